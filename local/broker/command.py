@@ -10,8 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from local.amqp import LOOPBACK
-
+from ..amqp import LOOPBACK
 from .service import Service
 from .topology import TopologyError
 

@@ -6,8 +6,7 @@ from typing import Any, Protocol
 
 from aiohttp import web
 
-from local.controls import explanations
-
+from ..controls import explanations
 from .clock import Clock
 
 # Method and path, what they take and do: GET answers it at the roots, and wherever only POST does something.

@@ -2,7 +2,7 @@
 
 from enum import StrEnum
 
-from local.amqp import AmqpError
+from ..amqp import AmqpError
 
 
 class MicrosoftCondition(StrEnum):

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from local.amqp import (
+from ..amqp import (
     AmqpError,
     Channel,
     Condition,
@@ -21,7 +21,7 @@ from local.amqp import (
     Section,
     encode_section,
 )
-from local.amqp.values import Int, Symbol
+from ..amqp.values import Int, Symbol
 
 
 @dataclass(frozen=True, slots=True)

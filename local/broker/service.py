@@ -9,8 +9,7 @@ from typing import Any, Protocol, Self
 
 from aiohttp import web
 
-from local.amqp import LOOPBACK, AmqpServer, Container
-
+from ..amqp import LOOPBACK, AmqpServer, Container
 from .clock import Clock
 from .control import control_app
 from .topology import read_document

@@ -2,8 +2,7 @@
 
 from collections.abc import Callable
 
-from local.amqp import Condition
-
+from ..amqp import Condition
 from .addresses import entity_path
 from .faults import MicrosoftCondition
 from .requests import Request, Response

@@ -6,8 +6,7 @@ from typing import Any
 
 from aiohttp import web
 
-from local.controls import explanations
-
+from ..controls import explanations
 from .clock import Clock
 from .faults import Fault, Faults
 from .holds import Holds

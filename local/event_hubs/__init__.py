@@ -5,8 +5,7 @@ lead where; `service` runs it all, and `python -m local.event_hubs` runs it alon
 like the real service.
 """
 
-from local.broker import Clock, TopologyError
-
+from ..broker import Clock, TopologyError
 from .service import EventHubs
 
 __all__ = ["Clock", "EventHubs", "TopologyError"]

@@ -2,8 +2,7 @@
 
 import sys
 
-from local.broker import Program
-
+from ..broker import Program
 from .service import EventHubs
 
 PROGRAM = Program(

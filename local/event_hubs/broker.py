@@ -4,9 +4,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from local.amqp import AmqpError, Condition, IncomingLink, OutgoingLink
-from local.broker import CBS_NODE, Clock, RequestNodes, TokenCheck, entity_path
-
+from ..amqp import AmqpError, Condition, IncomingLink, OutgoingLink
+from ..broker import CBS_NODE, Clock, RequestNodes, TokenCheck, entity_path
 from .encoding import MAX_PUBLICATION_SIZE
 from .faults import EntityNotFound
 from .hub import EventHub

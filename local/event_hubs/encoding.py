@@ -8,10 +8,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from local.amqp import BATCH_MESSAGE_FORMAT, Message, batch_entries
-from local.amqp.values import Symbol, Timestamp
-from local.broker import InvalidRequest, MicrosoftCondition
-
+from ..amqp import BATCH_MESSAGE_FORMAT, Message, batch_entries
+from ..amqp.values import Symbol, Timestamp
+from ..broker import InvalidRequest, MicrosoftCondition
 from .hub import Publication
 from .partition import Event, PartitionState
 

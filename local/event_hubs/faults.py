@@ -5,8 +5,8 @@ Source of the conditions: Microsoft, "AMQP 1.0 in Azure Service Bus and Event Hu
 
 from enum import StrEnum
 
-from local.amqp import AmqpError, Condition
-from local.broker import InvalidRequest, MicrosoftCondition
+from ..amqp import AmqpError, Condition
+from ..broker import InvalidRequest, MicrosoftCondition
 
 
 class ReceiverCondition(StrEnum):

@@ -5,9 +5,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from local.amqp import Message
-from local.broker import Clock
-
+from ..amqp import Message
+from ..broker import Clock
 from .faults import EntityNotFound, PartitionNotFound
 from .hashing import partition_of
 from .partition import Event, Partition

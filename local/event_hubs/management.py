@@ -6,10 +6,9 @@ Source: Microsoft, "AMQP 1.0 in Azure Service Bus and Event Hubs protocol guide"
 from collections.abc import Callable
 from typing import Any
 
-from local.amqp import AmqpError, Condition
-from local.amqp.values import Int, Timestamp, symbols
-from local.broker import InvalidRequest, Request, Response
-
+from ..amqp import AmqpError, Condition
+from ..amqp.values import Int, Timestamp, symbols
+from ..broker import InvalidRequest, Request, Response
 from .hub import EventHub
 
 READ = "READ"

@@ -9,9 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
 
-from local.amqp import Message
-from local.broker import Clock, milliseconds
-
+from ..amqp import Message
+from ..broker import Clock, milliseconds
 from .faults import PositionInvalid
 from .selector import From, Latest, Mark, Start
 

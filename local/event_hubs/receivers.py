@@ -2,9 +2,8 @@
 
 from collections import defaultdict
 
-from local.amqp import Outcome, OutgoingLink
-from local.broker import Clock, InvalidRequest, MicrosoftCondition, Turn
-
+from ..amqp import Outcome, OutgoingLink
+from ..broker import Clock, InvalidRequest, MicrosoftCondition, Turn
 from .encoding import MAX_PUBLICATION_SIZE, write_event
 from .ownership import Ownership
 from .partition import Partition, PartitionState

@@ -7,7 +7,7 @@ import re
 from dataclasses import dataclass
 from enum import StrEnum
 
-from local.broker import InvalidRequest
+from ..broker import InvalidRequest
 
 SELECTOR = re.compile(r"amqp\.annotation\.x-opt-(?P<mark>[a-z-]+)\s*(?P<operator>>=?)\s*'(?P<value>[^']*)'")
 NUMBER = re.compile(r"-?[0-9]{1,19}")  # what a long can hold, and a little more

@@ -1,7 +1,6 @@
 """Links that clients send into."""
 
-from local.amqp import IncomingDelivery
-
+from ..amqp import IncomingDelivery
 from .encoding import read_transfer
 from .hub import EventHub
 

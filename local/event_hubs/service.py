@@ -3,8 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from local.broker import Clock, Service
-
+from ..broker import Clock, Service
 from .broker import Broker
 from .topology import parse_topology
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
-from local.broker import Members, entities
+from ..broker import Members, entities
 
 MOST_PARTITIONS = 32
 MOST_CONSUMER_GROUPS = 20

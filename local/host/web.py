@@ -7,8 +7,7 @@ from datetime import timedelta
 
 from aiohttp import web
 
-from local.controls import explanations
-
+from ..controls import explanations
 from .clock import Clock
 from .errors import HostError
 from .listeners.base import ByHand, Invoker, Rewind

@@ -5,8 +5,7 @@ from typing import Any
 
 from aiohttp import web
 
-from local.controls import explanations
-
+from ..controls import explanations
 from .books import Books
 from .faults import Faults
 from .requests import Fault, Switches

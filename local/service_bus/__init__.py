@@ -6,8 +6,7 @@ AMQP links lead where; `service` runs it all, and `python -m local.service_bus` 
 where it is not like the real service.
 """
 
-from local.broker import Clock, TopologyError
-
+from ..broker import Clock, TopologyError
 from .service import ServiceBus
 
 __all__ = ["Clock", "ServiceBus", "TopologyError"]

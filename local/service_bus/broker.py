@@ -2,9 +2,8 @@
 
 from typing import Any
 
-from local.amqp import AmqpError, Condition, IncomingLink, OutgoingLink
-from local.broker import CBS_NODE, Clock, RequestNodes, TokenCheck, entity_path
-
+from ..amqp import AmqpError, Condition, IncomingLink, OutgoingLink
+from ..broker import CBS_NODE, Clock, RequestNodes, TokenCheck, entity_path
 from .encoding import MAX_MESSAGE_SIZE
 from .filters import Rules
 from .management import Node, message_operations, rule_operations, scheduling_operations, session_operations

@@ -3,7 +3,7 @@
 from collections.abc import Hashable
 from datetime import timedelta
 
-from local.broker import milliseconds
+from ..broker import milliseconds
 
 
 class DuplicateHistory:

@@ -10,10 +10,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from local.amqp import BATCH_MESSAGE_FORMAT, AmqpError, Condition, Message, Section, batch_entries, encode_section
-from local.amqp.values import Int, Symbol, Timestamp, UInt, text
-from local.broker import InvalidRequest, MicrosoftCondition
-
+from ..amqp import BATCH_MESSAGE_FORMAT, AmqpError, Condition, Message, Section, batch_entries, encode_section
+from ..amqp.values import Int, Symbol, Timestamp, UInt, text
+from ..broker import InvalidRequest, MicrosoftCondition
 from .stored import MessageState, StoredMessage, Submission
 
 # The Standard tier's limit for a message, and for a batch of them, in bytes.

@@ -6,8 +6,7 @@ Service Bus).
 
 from collections.abc import Callable, Iterator, Sequence
 
-from local.broker import Clock, milliseconds
-
+from ..broker import Clock, milliseconds
 from .agenda import Agenda
 from .duplicates import DuplicateHistory
 from .faults import MessageNotFound

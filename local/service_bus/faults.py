@@ -2,7 +2,7 @@
 
 from enum import StrEnum
 
-from local.amqp import AmqpError, Condition
+from ..amqp import AmqpError, Condition
 
 
 class ServiceBusCondition(StrEnum):

@@ -13,9 +13,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from local.amqp import AmqpError, Condition
-from local.broker import Clock, InvalidRequest, milliseconds
-
+from ..amqp import AmqpError, Condition
+from ..broker import Clock, InvalidRequest, milliseconds
 from .agenda import Agenda
 from .entrance import Entrance
 from .faults import LockLost, SessionLockLost, SessionRequired

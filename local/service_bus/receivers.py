@@ -4,9 +4,8 @@ import uuid
 from collections import deque
 from collections.abc import Callable
 
-from local.amqp import AmqpError, ErrorInfo, Outcome, OutgoingLink, Rejected
-from local.broker import Turn
-
+from ..amqp import AmqpError, ErrorInfo, Outcome, OutgoingLink, Rejected
+from ..broker import Turn
 from .encoding import MAX_MESSAGE_SIZE, write_message
 from .queue import Queue
 from .sessions import SessionLock

@@ -3,8 +3,7 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from local.amqp import IncomingDelivery
-
+from ..amqp import IncomingDelivery
 from .encoding import read_transfer
 from .stored import Submission
 

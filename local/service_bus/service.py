@@ -5,8 +5,7 @@ from typing import Any
 
 from aiohttp import web
 
-from local.broker import Clock, Service
-
+from ..broker import Clock, Service
 from .administration import administration
 from .broker import Broker
 from .topology import parse_topology

@@ -6,10 +6,9 @@ Source: Microsoft, "AMQP 1.0 in Azure Service Bus and Event Hubs protocol guide"
 from collections import deque
 from dataclasses import dataclass
 
-from local.amqp import LinkState, OutgoingLink
-from local.amqp.values import Symbol
-from local.broker import Clock, InvalidRequest, Turn
-
+from ..amqp import LinkState, OutgoingLink
+from ..amqp.values import Symbol
+from ..broker import Clock, InvalidRequest, Turn
 from .encoding import MAX_MESSAGE_SIZE
 from .faults import NoSessionAvailable, SessionLockLost
 from .queue import Queue

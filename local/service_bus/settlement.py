@@ -7,8 +7,7 @@ import uuid
 from collections.abc import Mapping
 from typing import Any
 
-from local.amqp import Accepted, Modified, Outcome, Rejected, Released
-
+from ..amqp import Accepted, Modified, Outcome, Rejected, Released
 from .queue import Queue
 from .reasons import DESCRIPTION_PROPERTY, REASON_PROPERTY, Reason
 

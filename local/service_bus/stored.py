@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Any
 
-from local.amqp import Message
+from ..amqp import Message
 
 
 class MessageState(IntEnum):

@@ -7,8 +7,7 @@ import itertools
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from local.broker import Clock
-
+from ..broker import Clock
 from .entrance import Entrance
 from .filters import MessageProperties, Rules
 from .queue import Queue

@@ -9,8 +9,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
 
-from local.broker import InvalidRequest, Members, TopologyError, entities
-
+from ..broker import InvalidRequest, Members, TopologyError, entities
 from .filters import (
     DEFAULT_RULE,
     CorrelationFilter,

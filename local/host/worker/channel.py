@@ -13,7 +13,7 @@ import sys
 import threading
 from collections.abc import Callable
 
-from local.host import wire
+from .. import wire
 
 
 class Channel:

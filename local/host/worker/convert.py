@@ -3,8 +3,7 @@
 from datetime import UTC, datetime
 from email.utils import format_datetime
 
-from local.host import wire
-
+from .. import wire
 from . import protos
 
 # RpcHttpCookie.SameSite numbers that a Set-Cookie header mentions; 0 says nothing.

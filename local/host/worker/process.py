@@ -7,8 +7,7 @@ import socket
 import sys
 from pathlib import Path
 
-from local.host import wire
-
+from .. import wire
 from . import runtime
 from .channel import Channel
 

@@ -5,8 +5,7 @@ from types import SimpleNamespace
 
 import azure_functions_runtime as library
 
-from local.host import wire
-
+from .. import wire
 from . import convert, protos
 
 # Loggers of the machinery itself. Production keeps their records out of the app's log stream.

@@ -11,8 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from local.amqp.values import Timestamp
-
+from ...amqp.values import Timestamp
 from .properties import MessageProperties, SystemProperty
 
 type Truth = bool | None

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Self
 
-from local.amqp import Message
-from local.amqp.values import text
+from ...amqp import Message
+from ...amqp.values import text
 
 
 class SystemProperty(StrEnum):

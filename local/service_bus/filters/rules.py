@@ -3,9 +3,8 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from local.amqp import AmqpError, Condition
-from local.broker import InvalidRequest
-
+from ...amqp import AmqpError, Condition
+from ...broker import InvalidRequest
 from ..faults import ServiceBusCondition
 from .filters import Filter
 from .properties import MessageProperties

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from local.amqp.values import Array
-from local.broker import InvalidRequest, Response
+from ...amqp.values import Array
+from ...broker import InvalidRequest, Response
 
 type Operation = Callable[[Mapping[str, Any]], Response]
 

@@ -4,10 +4,9 @@ import uuid
 from collections.abc import Mapping
 from typing import Any
 
-from local.amqp import Accepted, AmqpError, Condition, ErrorInfo, Modified, Outcome, Rejected
-from local.amqp.values import longs, timestamps
-from local.broker import InvalidRequest, Response
-
+from ...amqp import Accepted, AmqpError, Condition, ErrorInfo, Modified, Outcome, Rejected
+from ...amqp.values import longs, timestamps
+from ...broker import InvalidRequest, Response
 from ..encoding import read_message, write_message
 from ..faults import ServiceBusCondition
 from ..queue import Queue

@@ -2,9 +2,8 @@
 
 from collections.abc import Mapping
 
-from local.amqp import AmqpError, Condition
-from local.broker import InvalidRequest, Request, Response
-
+from ...amqp import AmqpError, Condition
+from ...broker import InvalidRequest, Request, Response
 from ..faults import ServiceBusCondition
 from .fields import Operation, named
 

@@ -3,10 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
-from local.amqp import AmqpError, Condition
-from local.amqp.values import Described, ULong
-from local.broker import InvalidRequest, Response
-
+from ...amqp import AmqpError, Condition
+from ...amqp.values import Described, ULong
+from ...broker import InvalidRequest, Response
 from ..filters import (
     CorrelationFilter,
     FalseFilter,

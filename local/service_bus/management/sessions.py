@@ -3,9 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
-from local.amqp.values import Int, Timestamp, strings
-from local.broker import Clock, Response
-
+from ...amqp.values import Int, Timestamp, strings
+from ...broker import Clock, Response
 from ..faults import ServiceBusCondition
 from ..queue import Queue
 from ..sessions import Sessions
