@@ -3,11 +3,11 @@
 Read `world.py` first. `python -m tests.simulation --help` says how to search further and how to replay.
 
 * `plan`: what one run consists of: workers, consumers, messages. `steps`: what handlers do, and how to check it.
-* `loop`, `process`, `database`, `broker`: the parts of a world; `faults`: what may go wrong in it.
+* `process`, `database`, `broker`: the parts of a world; `faults`: what may go wrong in it.
 * `outbox`: the relay beside the workers, with faults and invariants of its own.
 * `payments`: the other side of what handlers do outside the database, with its books.
 * `order`: what must hold where messages carry versions.
-* `oracle`: what must hold; `explore` and `shrink`: which schedules run, and the shortest that fails.
+* `oracle`: what must hold; `explore`: which schedules run. The scheduler is in `shared.testing`.
 * `breaks`: ways to break the core that the simulation has to notice.
 
 More kinds of handler steps go into `steps.STEPS`, faults into `faults.FAULTS`, invariants into `oracle.Oracle`.

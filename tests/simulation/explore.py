@@ -5,10 +5,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from .choices import Choices, seeded
+from shared.testing.choices import Choices, seeded
+from shared.testing.shrink import shortest
+
 from .oracle import Violation
 from .plan import Plan, draw
-from .shrink import shortest
 from .world import World
 
 _SHARE_ENUMERATED = 0.4

@@ -23,9 +23,9 @@ from shared.idempotency import (
 from shared.relay import feed
 from shared.relay.outlet import Outlet
 from shared.relay.relay import OutboxRelay
+from shared.testing.loop import Loop
 
 from .database import Commit, Database, Time
-from .loop import Loop
 from .oracle import Violation, new_markers
 from .steps import DESTINATION
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from functools import cache, cached_property
 
 from shared.idempotency import DeduplicationKey, Delivery, Fingerprint
+from shared.testing.choices import Choices
 
-from .choices import Choices
 from .steps import STEPS
 
 WINDOW = 10 * 86_400

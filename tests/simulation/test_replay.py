@@ -1,8 +1,9 @@
 """What was found is told in a few steps and can be replayed."""
 
+from shared.testing.shrink import shortest
+
 from .breaks import broken
 from .explore import Run, Search, again, story
-from .shrink import shortest
 
 BREAK = "a marker that overwrites another"
 

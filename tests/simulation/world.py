@@ -11,12 +11,12 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from shared.idempotency import Busy, CommitConflict, IdempotentConsumer, Refused, TransientFailure, reconcile
+from shared.testing.choices import Choices
+from shared.testing.loop import Loop
 
 from . import faults
 from .broker import Broker, Copy
-from .choices import Choices
 from .database import Database, Time
-from .loop import Loop
 from .oracle import Oracle, Violation
 from .order import Order
 from .outbox import Outbox

@@ -34,9 +34,9 @@ from shared.idempotency import (
 )
 from shared.idempotency.work.effects import idempotency_key
 from shared.stores.memory import MemoryStore
+from shared.testing.loop import Loop
 from tests.counter import delivery, parse
 from tests.faulty_store import FaultyStore, Step
-from tests.simulation.loop import Loop
 
 START = datetime(2026, 1, 31, 12, tzinfo=UTC)
 SKEWS = (-30.0, 0.0, 30.0)

@@ -1,0 +1,139 @@
+"""A deterministic event loop with virtual time.
+
+The standard loop decides what runs next by the wall clock and by sockets. This one runs ready callbacks in order until
+none is left, and then stops: its driver decides which pending call completes, and when time passes.
+"""
+
+import asyncio
+import heapq
+import itertools
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import Context, copy_context
+from typing import Any, NoReturn
+
+
+class RealIOError(RuntimeError):
+    """Code under test tried to use the network or to start a process."""
+
+
+class _Callback:
+    """A scheduled call; a cheaper `asyncio.Handle`."""
+
+    __slots__ = ("args", "context", "function")
+
+    def __init__(self, function: Callable[..., object], args: tuple[Any, ...], context: Context | None) -> None:
+        self.function: Callable[..., object] | None = function
+        self.args = args
+        self.context = copy_context() if context is None else context
+
+    def cancel(self) -> None:
+        self.function = None
+
+    def cancelled(self) -> bool:
+        return self.function is None
+
+
+class Loop(asyncio.AbstractEventLoop):
+    """Supports tasks, futures, locks, `gather`, `sleep`, `timeout` and `to_thread`, but no sockets or subprocesses."""
+
+    def __init__(self) -> None:
+        self._ready: deque[_Callback] = deque()
+        self._timers: list[tuple[float, int, _Callback]] = []
+        self._sequence = itertools.count()
+        self._time = 0.0
+
+    def run_until_idle(self) -> None:
+        """Run callbacks until none is ready. Time does not pass. May be called from a task of another loop."""
+        ready = self._ready
+        if not ready:
+            return
+        with _running(self):
+            while ready:
+                callback = ready.popleft()
+                if callback.function is not None:
+                    callback.context.run(callback.function, *callback.args)
+
+    def next_timer(self) -> float | None:
+        """The time at which the earliest timer is due, or None if there is no timer."""
+        while self._timers and self._timers[0][2].cancelled():
+            heapq.heappop(self._timers)
+        return self._timers[0][0] if self._timers else None
+
+    def advance_to(self, when: float) -> None:
+        """Move time forward, and make the timers that are due by then ready."""
+        self._time = max(self._time, when)
+        while self._timers and self._timers[0][0] <= self._time:
+            self._ready.append(heapq.heappop(self._timers)[2])
+
+    def time(self) -> float:
+        return self._time
+
+    def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> Any:  # type: ignore[override]
+        scheduled = _Callback(callback, args, context)
+        self._ready.append(scheduled)
+        return scheduled
+
+    def call_later(self, delay: float, callback: Any, *args: Any, context: Context | None = None) -> Any:  # type: ignore[override]
+        return self.call_at(self._time + delay, callback, *args, context=context)
+
+    def call_at(self, when: float, callback: Any, *args: Any, context: Context | None = None) -> Any:  # type: ignore[override]
+        scheduled = _Callback(callback, args, context)
+        heapq.heappush(self._timers, (when, next(self._sequence), scheduled))
+        return scheduled
+
+    def create_future(self) -> asyncio.Future[Any]:
+        return asyncio.Future(loop=self)
+
+    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
+        return asyncio.Task(coro, loop=self, **options)
+
+    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]  # noqa: ARG002
+        """Call the function at once, because a thread would make the order of events vary."""
+        future = self.create_future()
+        try:
+            with _running(None):
+                result = func(*args)
+        except Exception as error:  # noqa: BLE001 - raised where the future is awaited
+            future.set_exception(error)
+        else:
+            future.set_result(result)
+        return future
+
+    def get_debug(self) -> bool:
+        return False
+
+    def is_closed(self) -> bool:
+        return False
+
+    def is_running(self) -> bool:
+        return asyncio._get_running_loop() is self
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """Stay silent: the tasks of a crashed worker are abandoned on purpose."""
+
+    def _refuse(self, *_args: Any, **_options: Any) -> NoReturn:
+        raise RealIOError(
+            "The handler tried to open a connection or start a process, which an in-memory test does not support. "
+            "Make a call that changes something through work.effect(), and mock a call that only reads."
+        )
+
+    getaddrinfo = create_connection = create_unix_connection = create_datagram_endpoint = _refuse
+    sock_connect = subprocess_exec = subprocess_shell = _refuse
+
+
+@contextmanager
+def _running(loop: Loop | None) -> Iterator[None]:
+    """Make `loop` this thread's running loop, and restore the previous loop and its task afterwards."""
+    outer = asyncio._get_running_loop()
+    task = asyncio.current_task(outer) if outer else None
+    if outer and task:
+        asyncio._leave_task(outer, task)
+    asyncio._set_running_loop(loop)
+    try:
+        yield
+    finally:
+        asyncio._set_running_loop(outer)
+        if outer and task:
+            asyncio._enter_task(outer, task)
