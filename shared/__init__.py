@@ -1,1 +1,10 @@
-"""What is deployed: the library, its adapters, and the sample domain."""
+"""Idempotent consumers for Azure Functions: at-least-once delivery, effectively-once results.
+
+Installed as `idempotent_consumers`. This module exports the core, which needs only the standard library. Declare
+consumers with `idempotent_consumers.app` and test them with `idempotent_consumers.testing`.
+"""
+
+from .idempotency import *  # noqa: F403 - the core's exports are the package's
+from .idempotency import __all__ as __all__
+
+__version__ = "0.2.0"

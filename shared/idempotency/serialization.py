@@ -1,0 +1,44 @@
+"""Converts models to JSON values for documents, results and published messages."""
+
+from collections.abc import Mapping
+from dataclasses import fields, is_dataclass
+from datetime import date, time
+from decimal import Decimal
+from enum import Enum
+from typing import Any
+from uuid import UUID
+
+_PLAIN = frozenset({str, int, float, bool, type(None)})
+_MAX_EXPONENT = 100
+"""Beyond this a decimal keeps its exponent: `1E+999999` would otherwise become a million characters."""
+
+
+def to_json(value: Any) -> Any:
+    """Return a deep copy of `value` made of JSON types. Unknown types are left for the store or encoder to reject.
+
+    Pydantic models use their aliases. A `Decimal` becomes a string, because Cosmos DB stores numbers as doubles.
+    """
+    if type(value) in _PLAIN:
+        return value
+    match value:
+        case Mapping():
+            return {name: to_json(item) for name, item in value.items()}
+        case list() | tuple():
+            return [to_json(item) for item in value]
+        case Enum():
+            return to_json(value.value)
+        case float():
+            return float(value)
+        case Decimal() if value.is_finite():
+            return format(value, "f") if abs(value.adjusted()) <= _MAX_EXPONENT else str(value)
+        case date() | time():
+            return value.isoformat()
+        case UUID():
+            return str(value)
+        case type():
+            return value
+    if hasattr(value, "model_dump"):  # the core does not import pydantic
+        return value.model_dump(mode="json", by_alias=True)
+    if is_dataclass(value):
+        return {field.name: to_json(getattr(value, field.name)) for field in fields(value)}
+    return value
