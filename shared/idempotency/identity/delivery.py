@@ -12,7 +12,7 @@ def _no_properties() -> Mapping[str, Property]:
     return MappingProxyType({})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True, weakref_slot=True, kw_only=True)
 class Delivery:
     """One arrival of a message. The next arrival of the same message differs in `attempt` alone, never in identity."""
 
