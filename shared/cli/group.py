@@ -1,0 +1,82 @@
+"""The command group: finds commands, imports only the one that runs, and turns errors into exit codes."""
+
+from collections.abc import Sequence
+from importlib import import_module, metadata
+
+import click
+
+from ..operations.errors import InvalidRequest, ServiceUnavailable
+from .invocation import ExitCode, Invocation, common_options
+from .output import Output
+
+COMMANDS = {
+    "completion": "Print the shell completion script.",
+}
+"""Summaries, in the order of `--help`. Command `a-b` is the attribute `command` of the module `a_b`."""
+ALIASES = {"needs-a-person": "status", "lines": "sessions", "claims": "effects"}
+
+
+class _LazyGroup(click.Group):
+    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
+        return list(COMMANDS)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name = ALIASES.get(args[0], args[0])
+        if name not in COMMANDS:
+            return super().resolve_command(ctx, args)
+        return name, import_module(f".{name.replace('-', '_')}", __package__).command, args[1:]
+
+
+def _version() -> str:
+    try:
+        return metadata.version("idempotent-consumers")
+    except metadata.PackageNotFoundError:
+        return "unknown (source checkout)"
+
+
+@click.group(
+    cls=_LazyGroup,
+    # Help, completion and spelling suggestions need only names and summaries.
+    commands=[click.Command(name, short_help=summary) for name, summary in COMMANDS.items()],
+    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
+)
+@click.version_option(_version(), prog_name="idempotent-consumers")
+@common_options
+def group() -> None:
+    """Create, run and operate an app with idempotent consumers.
+
+    Settings come from the first of: --settings, a running `dev`, the selected azd environment, environment variables,
+    local.settings.json.
+
+    \b
+    Exit codes:
+      0  success
+      1  something needs attention
+      2  invalid argument, setting or credential
+      3  interrupted, or a service is unavailable; it is safe to run the command again
+    """
+
+
+def run(arguments: Sequence[str], program: str) -> int:
+    """Run a command line and return its exit code."""
+    # Known before parsing, because usage errors are JSON too.
+    invocation = Invocation(program, Output(as_json="--json" in arguments))
+    try:
+        return int(group.main(list(arguments), program, standalone_mode=False, obj=invocation) or ExitCode.OK)
+    except click.exceptions.NoArgsIsHelpError as error:
+        error.show()
+        return ExitCode.INVALID
+    except click.ClickException as error:
+        context = getattr(error, "ctx", None)
+        hint = f" See `{context.command_path} --help`." if context else ""
+        code, message = ExitCode.INVALID, " ".join(error.format_message().split()) + hint
+    except ServiceUnavailable as error:
+        code, message = ExitCode.UNAVAILABLE, f"{error} It is safe to run this command again."
+    except click.Abort:
+        code, message = ExitCode.UNAVAILABLE, "Interrupted. It is safe to run this command again."
+    except (InvalidRequest, OSError) as error:
+        code, message = ExitCode.INVALID, str(error)
+    invocation.output.error(message)
+    return code

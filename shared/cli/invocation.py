@@ -1,0 +1,143 @@
+"""What every command has: the common options, the app, the target environment and the exit codes."""
+
+import os
+import sys
+import traceback
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import cached_property
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import click
+
+from ..operations.errors import InvalidRequest, first_line
+from ..operations.target import Target, find_target, is_connection
+from ..operations.text import shell_words
+from .output import Output
+
+_DEFAULT_MODULE = "function_app"
+
+
+class ExitCode(IntEnum):
+    """Commands return one of these, or None for `OK`."""
+
+    OK = 0
+    ATTENTION = 1
+    INVALID = 2
+    UNAVAILABLE = 3
+
+
+@dataclass
+class Invocation:
+    """One run of the command line. Commands receive it through `click.pass_obj`."""
+
+    program: str
+    output: Output
+    app_option: str | None = None
+    settings_option: Path | None = None
+
+    @property
+    def folder(self) -> Path:
+        """The app's folder."""
+        return self._location()[0]
+
+    @cached_property
+    def target(self) -> Target:
+        """The environment to act on. Raises `InvalidRequest`."""
+        return find_target(self.folder, os.environ, self.settings_option)
+
+    def load_app(self) -> Any:
+        """Import the user's function app. Raises `InvalidRequest` with the file and line of an import error."""
+        import azure.functions as func
+
+        folder, name, attribute = self._location()
+        missing = InvalidRequest(f"No module {name} in {folder}. Change to the app's folder, or pass --app.")
+        if name == _DEFAULT_MODULE and not (folder / f"{name}.py").exists():
+            raise missing
+        if str(folder) not in sys.path:
+            sys.path.insert(0, str(folder))
+        try:
+            module = import_module(name)
+        except Exception as error:
+            if isinstance(error, ModuleNotFoundError) and error.name == name:
+                raise missing from error
+            cause = f"{type(error).__name__}: {first_line(error)}{_place(error, folder)}"
+            raise InvalidRequest(f"Cannot import {name}: {cause}.") from error
+        if attribute:
+            if not hasattr(module, attribute):
+                raise InvalidRequest(f"Module {name} has no attribute {attribute}. Check --app.")
+            return getattr(module, attribute)
+        apps = {each for each in vars(module).values() if isinstance(each, func.FunctionRegister)}
+        if len(apps) != 1:
+            raise InvalidRequest(f"Module {name} defines {len(apps)} function apps. Pass --app {name}:ATTRIBUTE.")
+        return apps.pop()
+
+    @contextmanager
+    def exported_settings(self) -> Iterator[None]:
+        """Put the target's settings into the environment, where the app's own code reads them."""
+        settings = dict(self.target.settings)
+        before = {name: os.environ.pop(name, None) for name in {*filter(is_connection, os.environ), *settings}}
+        os.environ.update(settings)
+        try:
+            yield
+        finally:
+            for name in settings:
+                os.environ.pop(name, None)
+            os.environ.update({name: value for name, value in before.items() if value is not None})
+
+    def command_line(self, words: Sequence[str]) -> str:
+        """A command to paste into a shell. It acts on the same app and target as this one."""
+        app = ("--app", self.app_option) if self.app_option else ()
+        settings = ("--settings", str(self.settings_option)) if self.settings_option else ()
+        return f"{self.program} {shell_words([*app, *settings, *words])}".rstrip()
+
+    def _location(self) -> tuple[Path, str, str]:
+        """Folder, module and attribute."""
+        place, colon, attribute = (self.app_option or ".").rpartition(":")
+        if not colon or not attribute.isidentifier():  # a drive letter has a colon too
+            place, attribute = self.app_option or ".", ""
+        path = Path(place).resolve()
+        if path.suffix == ".py":
+            return path.parent, path.stem, attribute
+        if (path / f"{_DEFAULT_MODULE}.py").exists() or not all(map(str.isidentifier, place.split("."))):
+            return path, _DEFAULT_MODULE, attribute
+        return Path.cwd(), place, attribute
+
+
+def _place(error: Exception, folder: Path) -> str:
+    """The last line of the user's own code in a traceback."""
+    for frame in reversed(traceback.extract_tb(error.__traceback__)[1:]):
+        if (path := Path(frame.filename)).is_relative_to(folder) and "site-packages" not in path.parts:
+            return f" ({path.relative_to(folder)}, line {frame.lineno})"
+    return ""
+
+
+def _remember(context: click.Context, parameter: click.Parameter, value: object) -> None:
+    if value is not None and context.obj:
+        setattr(context.obj, f"{parameter.name}_option", value)
+
+
+def common_options[F: Callable[..., Any]](command: F) -> F:
+    """Add --app, --settings and --json, which are accepted before and after the command's name."""
+    remembered: dict[str, Any] = {"expose_value": False, "callback": _remember}
+    for option in (
+        click.option("--json", is_flag=True, expose_value=False, help="Print one JSON document."),
+        click.option(
+            "--settings",
+            type=click.Path(dir_okay=False, path_type=Path),
+            help="Take all settings from this file, in the format of local.settings.json.",
+            **remembered,
+        ),
+        click.option(
+            "--app",
+            metavar="MODULE:ATTRIBUTE",
+            help="The app, or its folder. Default: function_app.py in the current folder.",
+            **remembered,
+        ),
+    ):
+        command = option(command)
+    return command

@@ -1,0 +1,15 @@
+"""The entry point. It imports no optional dependency, so that a missing extra is reported in one line."""
+
+import sys
+from collections.abc import Sequence
+
+
+def main(arguments: Sequence[str] | None = None, *, program: str = "idempotent-consumers") -> int:
+    """Run a command and return its exit code. `program` starts usage lines and suggested commands."""
+    try:
+        from .group import run
+
+        return run(sys.argv[1:] if arguments is None else arguments, program)
+    except ModuleNotFoundError as error:
+        sys.stderr.write(f"Error: {error}. Install the package with its cli extra: idempotent-consumers[cli].\n")
+        return 2

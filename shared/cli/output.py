@@ -1,0 +1,87 @@
+"""All printing: text with control characters escaped, or one JSON document."""
+
+import base64
+import json
+import os
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, fields, is_dataclass
+from datetime import datetime
+from typing import TextIO
+
+import click
+
+from ..operations.text import escaped
+
+_COLUMNS = "OPS_COLUMNS"
+"""Sets the width of tables in a pipe. Not `COLUMNS`: GNU readline sets that for every child process."""
+
+
+@dataclass(slots=True)
+class Output:
+    """A command calls both the text methods and `json`; only one kind prints."""
+
+    as_json: bool = False
+    _stream: TextIO = field(default_factory=lambda: sys.stdout)
+    _printed_json: bool = False
+
+    def line(self, text: str = "") -> None:
+        """One line, never wrapped."""
+        self.text(escaped(text))
+
+    def text(self, text: str) -> None:
+        """Several lines."""
+        if not self.as_json:
+            click.echo(escaped(text.replace("\r\n", "\n"), keep="\n\t"), self._stream)
+
+    def note(self, text: str) -> None:
+        """One line on standard error, also with --json."""
+        click.echo(escaped(text), err=True)
+
+    def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
+        """A table that is wrapped on a terminal, and has one line for each row in a pipe."""
+        if self.as_json:
+            return
+        cells = [[escaped(cell) for cell in row] for row in ([columns, *rows] if any(columns) else rows)]
+        width = os.environ.get(_COLUMNS, "")
+        if self._stream.isatty() or width.isdecimal():
+            self._wrapped(cells, len(columns), int(width) if width.isdecimal() else None)
+            return
+        widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+        for row in cells:
+            self.line("  ".join(map(str.ljust, row, widths)).rstrip())
+
+    def json(self, document: object) -> None:
+        """The command's result. Dataclasses become objects, without the fields that `repr` hides."""
+        if self.as_json and not self._printed_json:
+            self._printed_json = True
+            click.echo(json.dumps(document, default=_plain, indent=2), self._stream)
+
+    def error(self, message: str) -> None:
+        """One line on standard error, and the JSON document if there is none yet."""
+        self.note(f"Error: {message}")
+        self.json({"error": message})
+
+    def _wrapped(self, rows: Iterable[Sequence[str]], columns: int, width: int | None) -> None:
+        from rich.console import Console
+        from rich.table import Table
+
+        table = Table(box=None, pad_edge=False, show_header=False)
+        for position in range(columns):
+            table.add_column(overflow="fold", no_wrap=position == 0)  # names are there to be copied
+        for row in rows:
+            table.add_row(*row)
+        Console(file=self._stream, width=width, highlight=False, markup=False, emoji=False).print(table)
+
+
+def _plain(value: object) -> object:
+    if is_dataclass(value):
+        return {each.name: getattr(value, each.name) for each in fields(value) if each.repr}
+    match value:
+        case datetime():
+            return value.isoformat()
+        case bytes():
+            return {"base64": base64.b64encode(value).decode()}
+        case Mapping():
+            return dict(value)
+    return str(value)

@@ -1,0 +1,1 @@
+"""Operator tasks, without any printing. The command line and the web console both call these modules."""

@@ -1,0 +1,82 @@
+"""Chooses the environment that a command acts on. All settings come from one source, never from two."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import psutil
+
+from .errors import InvalidRequest
+from .settings_file import read_object, read_settings
+
+DEV_SETTINGS = Path(".idempotent-consumers/settings.json")
+"""Written into the app folder by a running `dev`: the format of local.settings.json, plus "Pid"."""
+_CONNECTIONS = ("CosmosConnection", "ServiceBusConnection", "EventHubConnection", "AzureWebJobsStorage")
+_KEYLESS = ("accountEndpoint", "fullyQualifiedNamespace", "accountName")
+_HOST = re.compile(r"(?:^|endpoint=)\w+://([\w.:-]+)(?:[/;]|$)|accountname=(\w+)", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The environment that a command acts on. `str()` names it and its hosts, and contains no secret."""
+
+    name: str
+    """Where the settings come from, such as `azd environment prod`."""
+    settings: Mapping[str, str] = field(repr=False)
+
+    def host(self, connection: str) -> str | None:
+        """The host or account that a connection setting points to."""
+        for suffix in _KEYLESS:
+            value = self.settings.get(f"{connection}__{suffix}", "")
+            if found := re.fullmatch(r"(?:\w+://)?([\w.:-]+)/?", value):
+                return found[1]
+        found = _HOST.search(self.settings.get(connection, ""))
+        return found[1] or found[2] if found else None
+
+    def __str__(self) -> str:
+        hosts = list(filter(None, map(self.host, _CONNECTIONS)))[:2]
+        return f"{self.name} ({', '.join(hosts)})" if hosts else self.name
+
+
+def find_target(folder: Path, environment: Mapping[str, str], settings_file: Path | None = None) -> Target:
+    """The first that exists: `settings_file`, a running `dev`, the selected azd environment, connections in
+    environment variables, local.settings.json. Raises `InvalidRequest`."""
+    if settings_file:
+        return Target(str(settings_file), read_settings(settings_file))
+    if dev_is_running(folder):
+        return Target("local dev", read_settings(folder / DEV_SETTINGS))
+    selected = _azd_environment(folder, environment)
+    if selected and (path := folder / ".azure" / selected / "settings.json").exists():
+        return Target(f"azd environment {selected}", read_settings(path))
+    if not any(is_connection(name) and value for name, value in environment.items()):
+        if selected:  # local.settings.json may point to another environment
+            raise InvalidRequest(
+                f"The selected azd environment has no .azure/{selected}/settings.json."
+                " Run `azd provision`, start `idempotent-consumers dev`, or pass --settings FILE."
+            )
+        if (path := folder / "local.settings.json").exists():
+            return Target(path.name, read_settings(path))
+    return Target("environment variables", environment)
+
+
+def is_connection(setting: str) -> bool:
+    """Whether a setting is part of a connection to an Azure service. Windows reports names in upper case."""
+    return setting.partition("__")[0].upper() in map(str.upper, _CONNECTIONS)
+
+
+def dev_is_running(folder: Path) -> bool:
+    """Whether the process that wrote `DEV_SETTINGS` is still alive."""
+    if not (path := folder / DEV_SETTINGS).exists():
+        return False
+    pid = read_object(path).get("pid")
+    try:
+        return isinstance(pid, int) and pid > 0 and psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
+def _azd_environment(folder: Path, environment: Mapping[str, str]) -> str | None:
+    config = folder / ".azure" / "config.json"
+    name = environment.get("AZURE_ENV_NAME") or (config.exists() and read_object(config).get("defaultenvironment"))
+    return str(name) if name else None

@@ -1,0 +1,42 @@
+"""Formats values for operators. Text from a producer never reaches a terminal or a shell unescaped."""
+
+import shlex
+from collections import Counter
+from collections.abc import Iterable
+from datetime import UTC, datetime
+
+
+def escaped(text: str, *, keep: str = "") -> str:
+    """Control, formatting and surrogate characters as backslash escapes, except those in `keep`."""
+    if text.isprintable():
+        return text
+    return "".join(each if each.isprintable() or each in keep else ascii(each)[1:-1] for each in text)
+
+
+def shell_words(words: Iterable[str]) -> str:
+    """Arguments quoted for bash or zsh. The result is printable."""
+    return " ".join(shlex.quote(word) if word.isprintable() else _ansi_quoted(word) for word in words)
+
+
+def _ansi_quoted(word: str) -> str:
+    data = word.encode(errors="surrogatepass")
+    return "$'" + "".join(chr(byte) if bytes([byte]).isalnum() else f"\\x{byte:02x}" for byte in data) + "'"
+
+
+def tally(counts: Counter[str]) -> str:
+    """`3 Malformed, 1 Refused`."""
+    return ", ".join(f"{number:,} {name}" for name, number in counts.most_common())
+
+
+def age(since: datetime, now: datetime | None = None) -> str:
+    """Elapsed time in one unit: `3 d`."""
+    seconds = ((now or datetime.now(UTC)) - since).total_seconds()
+    for unit, length in (("d", 86_400), ("h", 3_600), ("min", 60)):
+        if seconds >= length:
+            return f"{seconds / length:.0f} {unit}"
+    return f"{max(seconds, 0):.0f} s"
+
+
+def moment(at: datetime) -> str:
+    """A time in UTC, to the millisecond."""
+    return f"{at.astimezone(UTC):%Y-%m-%d %H:%M:%S.%f}"[:-3]
