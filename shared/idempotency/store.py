@@ -4,12 +4,16 @@ One contract suite holds every store to it.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Protocol
 
 type Body = Mapping[str, Any]
-"""A document as JSON members; `id` is one of them."""
+"""A document's JSON fields, including `id`."""
+TTL = "ttl"
+"""The field of a written body that sets its time to live in seconds, unless the operation sets one."""
+type Where = Mapping[str, str | int | float | bool | None]
+"""Required field values. A dot in a name selects a nested field."""
 
 type Place = tuple[str, str]
 """Where a document is: its partition and its id."""
@@ -27,6 +31,13 @@ class Document:
     """The members that were written, without the store's own."""
     etag: str
     """Changes with every write of the document."""
+    ttl: int | None = field(default=None, compare=False)
+    """Seconds from its last write until it expires, if it has a time to live."""
+
+    @property
+    def whole(self) -> Body:
+        """The body with its `ttl`: write this back to keep the document as it is."""
+        return self.body if self.ttl is None else {**self.body, TTL: self.ttl}
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +90,7 @@ class Store(Protocol):
 
     @property
     def partition_property(self) -> str:
-        """The member of each document that names its partition. Whoever writes a document may leave it out."""
+        """The partition key, as `PartitionKey.parse` reads it. The store adds its fields to every document."""
         ...
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
@@ -109,6 +120,24 @@ class Store(Protocol):
         before anything is sent, `Doubtful` when the answer was lost, `TransientFailure` for the rest that time may
         heal.
         """
+        ...
+
+
+class ReplicatedStore(Store, Protocol):
+    """A store whose reads can miss a recent commit of another process."""
+
+    async def latest_bookmark(self, partition: str) -> str | None:
+        """A bookmark that covers every commit to the partition so far; None if reads are always current."""
+        ...
+
+
+class FilteringStore(Store, Protocol):
+    """A store that supports `UnitOfWork.find`."""
+
+    async def find(
+        self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
+    ) -> Sequence[Document]:
+        """Up to `limit` documents of the partition that satisfy `work.filters.matches`, in any order."""
         ...
 
 

@@ -84,8 +84,8 @@ STEPS = {
         ("create", "replace", Create),
         ("create", "upsert", Create),
         ("create", "delete", (Create, Delete)),
-        ("upsert", "upsert", Upsert),
-        ("upsert", "replace", Upsert),
+        ("upsert", "upsert", Replace),
+        ("upsert", "replace", Replace),
         ("replace", "replace", Replace),
         ("replace", "upsert", Replace),
         ("replace", "delete", Delete),
@@ -93,7 +93,7 @@ STEPS = {
         ("delete", "upsert", Replace),
         ("create", "create", ValueError),
         ("upsert", "create", ValueError),
-        ("upsert", "delete", ValueError),
+        ("upsert", "delete", Delete),
         ("replace", "create", ValueError),
         ("delete", "replace", ValueError),
         ("delete", "delete", ValueError),
@@ -180,14 +180,14 @@ async def test_a_handler_cannot_write_a_marker(store):
             getattr(work_on(store), step)({"id": "b", "marker": 1})
 
 
-async def test_what_was_deleted_and_made_anew_is_another_document(store):
-    """A marker does not outlive its document."""
+async def test_what_was_deleted_and_made_anew_keeps_its_marker(store):
+    """The message that created the first one stays done."""
     await store.commit("1", [Create("e", {"id": "e", "n": 1, "marker": {"key": "k"}})])
     work = work_on(store)
     await work.get("e")
     work.delete("e")
     work.create({"id": "e", "n": 2})
-    assert work.operations[0].body == {"id": "e", "n": 2}
+    assert work.operations[0].body == {"id": "e", "n": 2, "marker": {"key": "k"}}
 
 
 async def test_reading_one_document_twice_asks_once(store):

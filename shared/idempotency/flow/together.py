@@ -3,8 +3,9 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 
+from .. import store_features
 from ..errors import TransientFailure
-from ..store import MOST_PLACES, Document, Operation, Place, Store
+from ..store import MOST_PLACES, Document, Operation, Place, Store, Where
 
 _REQUESTS_AT_ONCE = 8
 """Enough to hide a round trip, few enough for one connection pool and one instance."""
@@ -15,7 +16,7 @@ class Together:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self.partition_property = store.partition_property
+        self.partition_property = getattr(store, "partition_property", "")
         self._turns = asyncio.Semaphore(_REQUESTS_AT_ONCE)
         self._asked: list[Place] = []
         self._answer: asyncio.Task[Mapping[Place, Document]] | None = None
@@ -38,12 +39,24 @@ class Together:
     ) -> Mapping[str, Document]:
         """As `Store.read_many`, in its turn."""
         async with self._turns:
-            return await self._store.read_many(partition, ids, bookmark=bookmark)
+            return await store_features.read_many(self._store, partition, ids, bookmark=bookmark)
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         """As `Store.read_across`, in its turn."""
         async with self._turns:
-            return await self._store.read_across(places)
+            return await store_features.read_across(self._store, places)
+
+    async def find(
+        self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
+    ) -> Sequence[Document]:
+        """As `FilteringStore.find`, in its turn."""
+        async with self._turns:
+            return await store_features.find(self._store, partition, where, limit=limit, bookmark=bookmark)
+
+    async def latest_bookmark(self, partition: str) -> str | None:
+        """As `ReplicatedStore.latest_bookmark`, in its turn."""
+        async with self._turns:
+            return await store_features.latest_bookmark(self._store, partition)
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         """As `Store.commit`, in its turn."""

@@ -1,0 +1,231 @@
+"""The document half of a unit of work: reads, staged writes, and the conditions that tie the writes to the reads."""
+
+from collections.abc import Awaitable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ..errors import TooLarge, TransientFailure
+from ..proof.document_ids import document_id
+from ..proof.marker import FIELD
+from ..proof.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
+from ..store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
+from ..store_features import partition_key_of
+from .filters import check_filter, matches
+from .reads import Reads
+
+_CHANGEABLE = (dict, list, tuple)
+"""What else JSON has cannot be changed, so a copy may share it. A store refuses whatever is not JSON."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Fleeting:
+    """Created and removed again in one unit of work. Both are committed: only the create finds out what was there."""
+
+    create: Create
+
+    @property
+    def operations(self) -> list[Operation]:
+        return [self.create, Delete(self.create.id, None)]
+
+
+class Documents:
+    """The documents of one partition, as they will be after the commit."""
+
+    def __init__(self, store: Store, partition: str, bookmark: str | None) -> None:
+        self._partition = partition
+        self._partition_key = partition_key_of(store)
+        self._reads = Reads(store, partition, bookmark)
+        self._read = self._reads.documents
+        self._staged: dict[str, Operation | _Fleeting] = {}
+        self._guards: dict[str, list[Operation]] = {}
+        self.writes = 0
+        """How many document writes have been staged, counting each call."""
+        self.failure: TransientFailure | None = None
+        """The store's last failure, if any. It is not the message's fault."""
+
+    async def get(self, id: str, *, for_update: bool = False) -> dict[str, Any] | None:
+        """Return a copy of a document in this partition, staged writes included, or None if it does not exist.
+
+        A later write to this document commits only if it is still as it was read; otherwise the handler runs again.
+        `for_update` applies that condition even if the handler does not write it, at the cost of a write.
+        """
+        if document_id(id) not in self._staged:
+            await self._ask(self._reads.load(id))
+        if for_update:
+            self._guard(id)
+        body = self._current(id)
+        return None if body is None else _without_marker(body)
+
+    async def find(
+        self, where: Where | None = None, *, limit: int = 100, for_update: bool = False
+    ) -> list[dict[str, Any]]:
+        """Return the documents in this partition whose fields equal `where`, sorted by id, staged writes included.
+
+        Write a nested field as `"guest.name"`. Each result counts as read with `get`. A document that another message
+        adds before the commit is not detected. Raises `TooLarge` if more than `limit` (at most 1,000) match.
+        """
+        where = where or {}
+        check_filter(where, limit)
+        # Each known document may match in the store and not here.
+        await self._ask(self._reads.load_matching(where, limit + 1 + len(self._read.keys() | self._staged.keys())))
+        bodies = map(self._current, sorted(self._read.keys() | self._staged.keys()))
+        found = [_without_marker(body) for body in bodies if body and matches(body, where)]
+        if len(found) > limit:
+            raise TooLarge(f"More than {limit} documents match `find`. Compare more fields or raise its limit.")
+        if for_update:
+            for document in found:
+                self._guard(document["id"])
+        return found
+
+    def create(self, document: Body) -> None:
+        """Stage a new document. If it exists at commit, the handler runs again."""
+        id = document_id(document["id"])
+        if id in self._staged and self._current(id) is not None:
+            raise ValueError(f"Document {id!r} is staged already: replace it instead of creating it twice.")
+        may_exist = id not in self._staged and (id not in self._read or existing(self._read[id]))
+        self._stage(id, Create(id, _copy(document)) if may_exist else self._write(id, document))
+
+    def upsert(self, document: Body) -> None:
+        """Stage a document, whether or not it exists.
+
+        After `get`, the write is conditional on what was read, so no concurrent update is lost. Without `get`, it
+        overwrites whatever is stored, including a marker that the document carries.
+        """
+        id = document_id(document["id"])
+        self._stage(id, self._write(id, document))
+
+    def replace(self, document: Body) -> None:
+        """Stage a new version of a document that `get` returned. If it has changed since, the handler runs again."""
+        id = document_id(document["id"])
+        self._require(id)
+        self._stage(id, self._write(id, document))
+
+    def delete(self, id: str) -> None:
+        """Stage the removal of a document that `get` returned. An entity that carries a marker leaves a tombstone."""
+        self._require(document_id(id))
+        if isinstance(staged := self._staged.get(id), Create):
+            self._stage(id, _Fleeting(staged))
+        elif read := self._read.get(id):
+            self._stage(id, tombstone_for(read) or Delete(id, read.etag))
+        else:
+            raise ValueError(f"Document {id!r} is staged by an upsert without a read: get it first to delete it.")
+
+    @property
+    def operations(self) -> list[Operation]:
+        """What to commit: the staged writes in order, then the guards of documents that are only read."""
+        operations: list[Operation] = []
+        for staged in self._staged.values():
+            if isinstance(staged, _Fleeting):
+                operations += staged.operations
+            else:
+                operations.append(staged)
+        return operations + [each for guard in self._guards.values() for each in guard]
+
+    def has_read(self, id: str) -> bool:
+        """Whether the store was asked for this document."""
+        return id in self._read
+
+    @property
+    def has_unchecked_reads(self) -> bool:
+        """Whether the commit could succeed although something that was read is stale."""
+        return self._reads.has_queries or any(id not in self._staged and id not in self._guards for id in self._read)
+
+    async def confirm_reads(self) -> None:
+        """Raise `StaleRead` if a lagging replica served a read. For an outcome that no conditional write checks."""
+        await self._ask(self._reads.confirm())
+
+    def go_on_from(self, committed: Mapping[str, Document]) -> None:
+        """Treat documents as read: the previous commit of the batch left them so."""
+        self._read.update(committed)
+
+    def read_in(self, operations: Sequence[Operation], etags: Sequence[str] | None) -> dict[str, Document]:
+        """The documents that were read here, as a commit left them. Empty if the store returns no etags."""
+        left: dict[str, Document] = {}
+        for operation, etag in zip(operations, etags, strict=True) if etags else ():
+            if isinstance(operation, Delete):
+                left.pop(operation.id, None)
+            elif operation.id in self._read:
+                ttl = None if isinstance(operation, Upsert) else operation.ttl
+                left[operation.id] = Document(operation.id, self._as_stored(operation.body), etag, ttl)
+        return left
+
+    async def _ask(self, request: Awaitable[None]) -> None:
+        try:
+            await request
+        except TransientFailure as failure:
+            self.failure = failure
+            raise
+
+    def _current(self, id: str) -> Body | None:
+        match self._staged.get(id):
+            case Create(body=body) | Upsert(body=body) | Replace(body=body):
+                return None if is_tombstone(body) else self._as_stored(body)
+            case None if read := existing(self._read.get(id)):
+                return read.whole
+        return None
+
+    def _require(self, id: str) -> None:
+        if self._current(id) is not None:
+            return
+        if id in self._staged:
+            raise ValueError(f"Document {id!r} is staged for deletion: it can only be created again.")
+        raise LookupError(f"Document {id!r} was not read or does not exist: get it before you replace or delete it.")
+
+    def _stage(self, id: str, operation: Operation | _Fleeting) -> None:
+        self._staged[id] = operation
+        self._guards.pop(id, None)
+        self.writes += 1
+
+    def _write(self, id: str, document: Body) -> Operation:
+        """The write that is conditional on all that is known of a document, and keeps its marker."""
+        body, read = _copy(document), self._read.get(id)
+        if isinstance(self._staged.get(id), Create | _Fleeting):
+            return Create(id, body)
+        if read is None:
+            return Create(id, body) if id in self._read else Upsert(id, body)
+        if is_tombstone(read.body):
+            return recreate(read, body)
+        if FIELD in read.body:
+            body[FIELD] = read.body[FIELD]
+            if body.get(TTL) != read.whole.get(TTL):
+                check_ttl(body)
+        return Replace(id, body, read.etag)
+
+    def _guard(self, id: str) -> None:
+        """Cosmos DB checks conditions only on writes: rewrite the document, or create and delete an absent one."""
+        if id not in self._staged:
+            read = self._read[id]
+            absent = _Fleeting(Create(id, {"id": id}))
+            self._guards[id] = [Replace(id, read.whole, read.etag)] if read else absent.operations
+
+    def _as_stored(self, body: Body) -> Body:
+        """With the fields that a handler may leave out, so that it finds the same before the commit and after it."""
+        return self._partition_key.fill(body, self._partition) if self._partition_key else body
+
+
+def _copy(body: Body) -> dict[str, Any]:
+    """All the way down: what a handler changes after staging it is not what is committed.
+
+    `ValueError` for a member that is not the handler's.
+    """
+    if FIELD in body:
+        raise ValueError(f"Field {FIELD!r} of a document belongs to the library. Rename your field.")
+    return _copy_members(body)
+
+
+def _without_marker(body: Body) -> dict[str, Any]:
+    """What a handler gets of a document, copied all the way down: its changes are not what is committed."""
+    return _copy_members({name: value for name, value in body.items() if name != FIELD})
+
+
+def _copy_members(body: Body) -> dict[str, Any]:
+    return {name: _copy_value(value) if isinstance(value, _CHANGEABLE) else value for name, value in body.items()}
+
+
+def _copy_value(value: object) -> object:
+    match value:
+        case dict():
+            return _copy_members(value)
+        case list() | tuple():
+            return [_copy_value(element) for element in value]
+    return value

@@ -1,0 +1,66 @@
+"""What one unit of work has read: one version of each document, and whether those versions were current."""
+
+from collections.abc import Mapping
+
+from ..errors import PreconditionFailed
+from ..store import MOST_PLACES, Document, Store, Where
+from ..store_features import find, latest_bookmark, read_many
+
+
+class StaleRead(PreconditionFailed):
+    """A document is no longer as the handler read it."""
+
+    def __init__(self, document: str, bookmark: str) -> None:
+        super().__init__(f"Document {document} changed after it was read.", index=0, bookmark=bookmark)
+        self.document = document
+
+
+class Reads:
+    """The read set. Every method raises the store's `TransientFailure`."""
+
+    def __init__(self, store: Store, partition: str, bookmark: str | None) -> None:
+        self._store = store
+        self._partition = partition
+        self._bookmark = bookmark
+        self._queries: list[tuple[Where, int, Mapping[str, str]]] = []
+        self._confirmed = False
+        self.documents: dict[str, Document | None] = {}
+        """By id; None for one that was absent."""
+
+    @property
+    def has_queries(self) -> bool:
+        return bool(self._queries)
+
+    async def load(self, id: str) -> None:
+        """Read a document unless it is known. Of two concurrent reads, the first response counts."""
+        if id not in self.documents:
+            self.documents.setdefault(id, await self._store.read(self._partition, id, bookmark=self._bookmark))
+
+    async def load_matching(self, where: Where, limit: int) -> None:
+        """Read the documents that match a filter. Known documents keep their version."""
+        found = await find(self._store, self._partition, where, limit=limit, bookmark=self._bookmark)
+        self._queries.append((dict(where), limit, {document.id: document.etag for document in found}))
+        for document in found:
+            self.documents.setdefault(document.id, document)
+
+    async def confirm(self) -> None:
+        """Raise `StaleRead` if a read missed a commit. Later reads are current, so one confirmation is enough."""
+        if self._confirmed or not (self.documents or self._queries):
+            return
+        if bookmark := await latest_bookmark(self._store, self._partition):
+            self._bookmark = bookmark
+            for start in range(0, len(self.documents), MOST_PLACES):
+                ids = list(self.documents)[start : start + MOST_PLACES]
+                current = await read_many(self._store, self._partition, ids, bookmark=bookmark)
+                before = {id: document.etag for id in ids if (document := self.documents[id])}
+                _compare(before, {id: document.etag for id, document in current.items()}, bookmark)
+            for where, limit, etags in self._queries:
+                found = await find(self._store, self._partition, where, limit=limit, bookmark=bookmark)
+                if min(len(found), len(etags)) < limit:  # two truncated results need not be the same ones
+                    _compare(etags, {document.id: document.etag for document in found}, bookmark)
+        self._confirmed = True
+
+
+def _compare(before: Mapping[str, str], now: Mapping[str, str], bookmark: str) -> None:
+    if changed := before.items() ^ now.items():
+        raise StaleRead(min(changed)[0], bookmark)
