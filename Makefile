@@ -25,7 +25,7 @@ export PYTHONDONTWRITEBYTECODE :=
 $(foreach name,orders duplicates crashes events seed free_ports again,$(if $(filter command%,$(origin $(name))), \
 	$(error $(name)=$($(name)): the name is in capitals)))
 
-.PHONY: help run test bench up send console clean prerequisites
+.PHONY: help run test bench up services func send console clean prerequisites
 
 help:
 	@echo 'make run    process orders and events while workers die and messages come twice, then prove that nothing was lost or doubled'
@@ -34,6 +34,8 @@ help:
 	@echo 'make bench  measure what a message costs, beside other libraries too; minutes, best on an idle machine'
 	@echo 'make up     run broker, database, storage and the app until Ctrl-C; prints where they are'
 	@echo '            [FREE_PORTS=1 where the usual ports are taken]'
+	@echo 'make services  run Azurite and the stand-ins without a host, and print how to run `func start` against them'
+	@echo 'make func   the same, and run `func start` (needs Azure Functions Core Tools)'
 	@echo 'make send   send an order, a copy of it, a bad one and ten events to what `make up` runs; shows what becomes of them'
 	@echo 'make console  a page in the browser with all that waits for a person in what `make up` runs, until Ctrl-C'
 	@echo 'make clean  remove all that these commands made'
@@ -57,6 +59,12 @@ bench: $(BENCH_READY) $(AZURITE_READY)
 
 up: $(PYTHON_READY) $(AZURITE_READY)
 	@$(BIN)/python -m local.stack $(if $(FREE_PORTS),--free-ports)
+
+services: $(PYTHON_READY) $(AZURITE_READY)
+	@$(BIN)/python -m local.stack --no-host $(if $(FREE_PORTS),--free-ports)
+
+func: $(PYTHON_READY) $(AZURITE_READY)
+	@$(BIN)/python -m local.stack --func $(if $(FREE_PORTS),--free-ports)
 
 send: $(PYTHON_READY)
 	@$(BIN)/python -m local.demo.send $(if $(AGAIN),--again $(AGAIN))

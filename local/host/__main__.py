@@ -7,6 +7,7 @@ import signal
 import sys
 from pathlib import Path
 
+from . import interactive
 from .errors import HostError
 from .host import FunctionsHost
 from .host_json import log_level
@@ -22,22 +23,27 @@ def main() -> int:
     parser.add_argument("--app", type=Path, default=Path(), help="folder with host.json and function_app.py")
     parser.add_argument("--port", type=int, default=DEFAULT_PORT, help="0 picks a free one")
     parser.add_argument("--log-level", help="Trace … Critical; wins over logging.logLevel.default of host.json")
+    parser.add_argument("--no-settings-file", action="store_true", help="ignore local.settings.json")
+    parser.add_argument("--interactive", action="store_true", help="print the app's output only, and stop quickly")
     arguments = parser.parse_args()
     try:
-        return asyncio.run(_run(arguments.app, arguments.port, arguments.log_level))
+        return asyncio.run(_run(arguments))
     except HostError as error:
         print(f"host: {error}", file=sys.stderr)
         return CANNOT_RUN
 
 
-async def _run(app_dir: Path, port: int, level: str | None) -> int:
+async def _run(arguments: argparse.Namespace) -> int:
     stopping = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stopping.set)
-    host = FunctionsHost(app_dir)
+    grace = interactive.STOP_GRACE if arguments.interactive else None
+    host = FunctionsHost(arguments.app, settings_file=not arguments.no_settings_file, stop_grace=grace)
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(message)s", stream=sys.stderr)
-    logging.getLogger("local.host").setLevel(log_level(level) if level else host.log_level)
-    starting = asyncio.create_task(host.start(port))
+    logging.getLogger(__package__).setLevel(log_level(arguments.log_level) if arguments.log_level else host.log_level)
+    if arguments.interactive:
+        interactive.configure_logging()
+    starting = asyncio.create_task(host.start(arguments.port))
     stop_asked = asyncio.create_task(stopping.wait())
     try:
         await asyncio.wait((starting, stop_asked), return_when=asyncio.FIRST_COMPLETED)

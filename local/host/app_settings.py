@@ -1,11 +1,11 @@
 """App settings: local.settings.json, the process environment, and what a test passes in, in rising order of weight."""
 
-import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..settings_file import SettingsFileError, read_values
 from .errors import HostError
 
 _REFERENCE = re.compile(r"%([^%]+)%")
@@ -55,15 +55,7 @@ class AppSettings:
 
 
 def _local_values(file: Path) -> dict[str, str]:
-    if not file.exists():
-        return {}
     try:
-        content = json.loads(file.read_text(encoding="utf-8-sig"))
-    except ValueError as error:
-        raise HostError(f"{file.name} is not JSON: {error}") from error
-    if content.get("IsEncrypted"):
-        raise HostError(f"{file.name} is encrypted: run `func settings decrypt`")
-    values = content.get("Values", {})
-    if not all(isinstance(value, str) for value in values.values()):
-        raise HostError(f"every entry of Values in {file.name} must be a string")
-    return dict(values)
+        return read_values(file)
+    except SettingsFileError as error:
+        raise HostError(str(error)) from error

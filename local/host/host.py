@@ -37,13 +37,22 @@ _OWN_WEB_SERVER = "HttpUri"
 class FunctionsHost:
     """Runs one app folder until stopped."""
 
-    def __init__(self, app_dir: Path, settings: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        app_dir: Path,
+        settings: Mapping[str, str] | None = None,
+        *,
+        settings_file: bool = True,
+        stop_grace: timedelta | None = None,
+    ) -> None:
         """Reads host.json and the settings; `settings` win over the environment, which wins over the file.
 
         Raises HostError when host.json or local.settings.json cannot be used.
         """
         self._app_dir = app_dir.resolve()
-        self._settings = AppSettings.read(self._app_dir, os.environ, settings or {})
+        given = {**os.environ, **(settings or {})}
+        self._settings = AppSettings.read(self._app_dir, given, {}) if settings_file else AppSettings(given)
+        self._stop_grace = stop_grace
         self._host_json = HostJson.read(self._app_dir, self._settings.values)
         self._clock = Clock()
         self._functions: tuple[TriggeredFunction, ...] = ()
@@ -157,13 +166,13 @@ class FunctionsHost:
         # All are made before any starts: an app with a trigger we refuse must not have taken a message.
         others = [each for each in self._functions if each.trigger_type != HTTP_TRIGGER]
         listeners = [listener_for(each, surroundings) for each in others]
-        self._parts.push_async_callback(_stop_all, listeners)
+        self._parts.push_async_callback(_stop_all, listeners, self._stop_grace)
         disabled = [self._settings.is_off(each.function.name) for each in others]
         await asyncio.gather(*(each.start() for each, off in zip(listeners, disabled, strict=True) if not off))
         names = [each.function.name for each in self._functions]
         web.serve(http, self._host_json.route_prefix, Controls(rewinds(listeners), runs_by_hand(listeners), names))
 
 
-async def _stop_all(listeners: list[Listener]) -> None:
+async def _stop_all(listeners: list[Listener], grace: timedelta | None) -> None:
     # Together: the grace is one for all of them, and each SDK client takes a while to close.
-    await asyncio.gather(*(listener.stop(STOP_GRACE) for listener in listeners))
+    await asyncio.gather(*(listener.stop(grace or STOP_GRACE) for listener in listeners))

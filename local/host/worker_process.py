@@ -29,7 +29,7 @@ EXIT_GRACE = 2.0
 STANDARD_ERROR = 2
 
 _log = logging.getLogger(__name__)
-_app_log = logging.getLogger("local.host.functions")
+_app_log = logging.getLogger(f"{__package__}.functions")
 
 
 class WorkerProcess:
@@ -147,7 +147,7 @@ class WorkerProcess:
             stdin=theirs.fileno(),
             stdout=STANDARD_ERROR,  # what the app prints must not mix with the lines on ours that others parse
             cwd=self._app_dir,
-            env=self._environment,
+            env={**self._environment, "LOCAL_HOST_PACKAGE": str(__package__)},
             start_new_session=True,  # Ctrl-C is for the host, which then stops the worker in its own time
         )
 
@@ -159,7 +159,7 @@ class WorkerProcess:
             case wire.Log(invocation_id=invocation_id):
                 origin = f"{self._names.get(invocation_id, '-')} {invocation_id or '-'}"
                 text = frame.message.replace("\n", "\\n")
-                _app_log.log(frame.level, "%s %s: %s", origin, frame.logger, text)
+                _app_log.log(frame.level, "%s %s: %s", origin, frame.logger, text, extra={"app_message": frame.message})
             case wire.Indexed():
                 self.error = None
                 self._ready.set()

@@ -7,9 +7,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from . import FREE, WELL_KNOWN, ControlFailed, PartFailed, Ports, Stack, run_until_signal
+from aiohttp.test_utils import unused_port
+
+from ..settings_file import SettingsFileError, read_values
+from . import FREE, WELL_KNOWN, ControlFailed, PartFailed, Ports, Stack, core_tools, run_until_signal
+from .following import following
 from .launcher import ROOT, module
-from .part import Command, Part
+from .part import Command, Part, first_failure
 from .signals import SIGNAL_EXIT_BASE
 from .supervisor import LOGS
 from .terminal import foreground
@@ -21,34 +25,68 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m local.stack", description=__doc__)
     parser.add_argument("--app", type=Path, default=ROOT, help="the app's folder (default: this checkout)")
     parser.add_argument("--free-ports", action="store_true", help="listen on any free ports, not the usual ones")
+    parser.add_argument("--no-host", action="store_true", help="start the services only, for `func start`")
+    parser.add_argument("--func", action="store_true", help="run `func start` instead of the local host")
+    parser.add_argument("--logs", type=Path, default=LOGS, help="the folder for logs and settings.json")
     given = parser.parse_args()
+    ports, host = FREE if given.free_ports else WELL_KNOWN, not (given.no_host or given.func)
     with foreground():
-        code = run_until_signal(_run(given.app, FREE if given.free_ports else WELL_KNOWN))
+        code = run_until_signal(_run(given.app.resolve(), ports, given.logs.resolve(), host=host, func=given.func))
     return 0 if code == SIGNAL_EXIT_BASE + signal.SIGINT else code
 
 
-async def _run(app: Path, ports: Ports) -> int:
-    print("Starting, and ready:", end="", flush=True)
+async def _run(app: Path, ports: Ports, logs: Path, *, host: bool, func: bool) -> int:
     try:
-        async with Stack.running(app_dir=app, azurite=True, monitor=True, ports=ports, told=_say_ready) as stack:
+        if func:
+            core_tools.find_func()
+        # The sample needs no settings of its own, and its file may describe an Azure environment.
+        own = read_values(app / "local.settings.json") if host and app != ROOT else {}
+        print("Starting, and ready:", end="", flush=True)
+        async with Stack.running(
+            app_dir=app,
+            host=host,
+            azurite=True,
+            monitor=True,
+            ports=ports,
+            logs=logs,
+            told=_say_ready,
+            own_settings=own,
+        ) as stack:
             print(flush=True)
-            with published(stack):
-                print(_where(stack), flush=True)
-                async with _page() as address:
-                    print(f"\nWhat needs a person, and what goes on:  {address}", flush=True)
-                    raise await stack.failure()
-    except (PartFailed, ControlFailed) as failure:
+            with published(stack, logs / WHEREABOUTS.name):
+                raise await (_with_host(stack, logs) if host else _for_core_tools(stack, app, ports, logs, func=func))
+    except (PartFailed, ControlFailed, SettingsFileError) as failure:
         print(f"\n{failure}", file=sys.stderr)
         return 1
     finally:
         print("Stopped.", flush=True)
 
 
+async def _with_host(stack: Stack, logs: Path) -> PartFailed:
+    print(_where(stack, logs), flush=True)
+    async with _page(logs) as address:
+        print(f"\nConsole          {address}", flush=True)
+        return await stack.failure()
+
+
+async def _for_core_tools(stack: Stack, app: Path, ports: Ports, logs: Path, *, func: bool) -> PartFailed:
+    with core_tools.prepared(app, stack.services.settings(), logs) as tools:
+        if not func:
+            print(f"\n{tools.instructions()}\n\nRunning. Ctrl-C stops everything.", flush=True)
+            return await stack.failure()
+        part = await Part.start(tools.command(ports.host or unused_port()), logs)
+        try:
+            async with following(part.log):
+                return await first_failure((*stack.parts, part))
+        finally:
+            await part.stop()
+
+
 @asynccontextmanager
-async def _page() -> AsyncIterator[str]:
+async def _page(logs: Path) -> AsyncIterator[str]:
     """The operators' page, for the length of the block; its address. Raises PartFailed when it does not start."""
-    arguments = module("ops", "--settings", str(WHEREABOUTS), "console")
-    page = await Part.start(Command("console", arguments, r"(http://\S+)", ROOT, {}), LOGS)
+    arguments = module("ops", "--settings", str(logs / WHEREABOUTS.name), "console")
+    page = await Part.start(Command("console", arguments, r"(http://\S+)", ROOT, {}), logs)
     try:
         yield (await page.announced())[1]
     finally:
@@ -59,7 +97,7 @@ def _say_ready(part: str) -> None:
     print(f" {part}", end="", flush=True)
 
 
-def _where(stack: Stack) -> str:
+def _where(stack: Stack, logs: Path) -> str:
     storage = stack.services.settings()["AzureWebJobsStorage"]
     blobs, queues, tables = (_member(storage, f"{kind}Endpoint") for kind in ("Blob", "Queue", "Table"))
     return f"""
@@ -84,8 +122,8 @@ Storage          {blobs}  (blobs)
 Metrics          {stack.monitor.channel.base}/_local/metrics
 Traces           {stack.monitor.traces}
 Log lines        {stack.monitor.logs}
-App settings     {WHEREABOUTS}
-Logs of parts    {LOGS}/*.log
+App settings     {logs / WHEREABOUTS.name}
+Logs of parts    {logs}/*.log
 
 Running. Ctrl-C stops everything."""
 

@@ -27,22 +27,25 @@ class Azurite:
     """For the real SDKs and for `AzureWebJobsStorage`."""
 
 
-async def start_azurite(launcher: Launcher, ports: Sequence[int]) -> Azurite:
+async def start_azurite(
+    launcher: Launcher, ports: Sequence[int], *, program: Path = PROGRAM, data: Path | None = None
+) -> Azurite:
     """Start blob, queue and table storage on these ports, in this order. Raises PartFailed, ControlFailed."""
-    real_ports = await launcher.launch("azurite", _command(ports), ANNOUNCEMENT, ports)
+    real_ports = await launcher.launch("azurite", _command(ports, program, data), ANNOUNCEMENT, ports)
     for port in real_ports:
         await launcher.channel("azurite", port).answers()
     return Azurite(_connection_string(real_ports))
 
 
-def _command(ports: Sequence[int]) -> tuple[str, ...]:
+def _command(ports: Sequence[int], program: Path, data: Path | None) -> tuple[str, ...]:
     node = shutil.which("node")
-    if node is None or not PROGRAM.exists():
+    if node is None or not program.exists():
         raise PartFailed("azurite is not installed. `make run` and `make up` install it; they need Node 20 or newer.")
     flags = zip(("--blobPort", "--queuePort", "--tablePort"), map(str, ports), strict=True)
-    # In memory: nothing is left on disk. No version check: SDKs run ahead of the emulator.
-    options = ("--silent", "--inMemoryPersistence", "--skipApiVersionCheck", "--disableTelemetry")
-    return (node, str(PROGRAM), *options, *(word for flag in flags for word in flag))
+    persistence = ("--location", str(data)) if data else ("--inMemoryPersistence",)
+    # No version check: SDKs run ahead of the emulator.
+    options = ("--silent", *persistence, "--skipApiVersionCheck", "--disableTelemetry")
+    return (node, str(program), *options, *(word for flag in flags for word in flag))
 
 
 def _connection_string(ports: Sequence[int]) -> str:

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any, Literal, Self, TypedDict, Unpack
 
 from .channel import Channel
-from .launcher import Launcher, module
+from .launcher import PACKAGE, Launcher, module
 
 ANNOUNCEMENT = r"cosmos ready http://\S+?:(\d+)"
 
@@ -111,7 +111,7 @@ async def start_cosmos(launcher: Launcher, port: int, topology: Path, db: Path |
     Raises PartFailed, ControlFailed.
     """
     file = () if db is None else ("--db", str(db))
-    command = module("local.cosmos", "--port", str(port), "--topology", str(topology), *file)
+    command = module(f"{PACKAGE}.cosmos", "--port", str(port), "--topology", str(topology), *file)
     (real_port,) = await launcher.launch("cosmos", command, ANNOUNCEMENT, (port,))
     channel = launcher.channel("cosmos", real_port)
     await channel.call("GET", "/_local/ready")

@@ -6,7 +6,7 @@ from typing import Any, Self
 
 from .brokers import emulator_connection_string
 from .channel import Channel
-from .launcher import Launcher, module
+from .launcher import PACKAGE, Launcher, module
 
 ANNOUNCEMENT = r"event-hubs ready amqp=\S+?:(\d+) control=\S+?:(\d+)"
 
@@ -78,7 +78,7 @@ class EventHubs:
 async def start_event_hubs(launcher: Launcher, port: int, control_port: int, topology: Path) -> EventHubs:
     """Start the broker with the event hubs of the topology. Raises PartFailed, ControlFailed."""
     listening = ("--port", str(port), "--control-port", str(control_port))
-    command = module("local.event_hubs", *listening, "--topology", str(topology))
+    command = module(f"{PACKAGE}.event_hubs", *listening, "--topology", str(topology))
     amqp, control = await launcher.launch("event-hubs", command, ANNOUNCEMENT, (port, control_port))
     channel = launcher.channel("event-hubs", control)
     await channel.call("GET", "/ready")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from .channel import Channel, ControlFailed
-from .launcher import Launcher, module
+from .launcher import PACKAGE, Launcher, module
 
 ANNOUNCEMENT = r"host ready http://\S+?:(\d+)"
 
@@ -94,9 +94,9 @@ class Host:
         await self.channel.call("POST", "/_local/event-hubs/rewind", where)
 
 
-async def start_host(launcher: Launcher, port: int, app: Path, settings: Mapping[str, str]) -> Host:
+async def start_host(launcher: Launcher, port: int, app: Path, settings: Mapping[str, str], *flags: str) -> Host:
     """Start the host on an app folder with these app settings. Raises PartFailed, ControlFailed."""
-    command = module("local.host", "--app", str(app), "--port", str(port))
+    command = module(f"{PACKAGE}.host", "--app", str(app), "--port", str(port), "--no-settings-file", *flags)
     (real_port,) = await launcher.launch("host", command, ANNOUNCEMENT, (port,), environment=settings)
     channel = launcher.channel("host", real_port)
     host = Host(channel.base, channel)

@@ -12,8 +12,10 @@ import aiohttp
 from .channel import Channel
 from .part import Command, Part, PartFailed
 
-ROOT = Path(__file__).parents[2]
-"""The checkout, from which parts are started as modules."""
+PACKAGE = __name__.removesuffix(".stack.launcher")
+"""`local` in a checkout, `idempotent_consumers.local` when installed."""
+ROOT = Path(__file__).parents[2 + PACKAGE.count(".")]
+"""The checkout or site-packages, from which parts are started as modules."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,5 +73,5 @@ def _require_free(port: int, part: str) -> None:
         except OSError as error:
             raise PartFailed(
                 f"{part} needs port {port}, and another program has it. Stop that program, or use other ports:"
-                " `make up FREE_PORTS=1` (python -m local.stack --free-ports)."
+                " --free-ports (with make: FREE_PORTS=1)."
             ) from error

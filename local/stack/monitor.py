@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from .channel import Channel
-from .launcher import Launcher, module
+from .launcher import PACKAGE, Launcher, module
 
 ANNOUNCEMENT = r"monitor ready http://\S+?:(\d+)"
 
@@ -80,7 +80,7 @@ class Monitor:
 
 async def start_monitor(launcher: Launcher, port: int) -> Monitor:
     """Start the monitor; its files lie beside the parts' logs. Raises PartFailed, ControlFailed."""
-    command = module("local.monitor", "--port", str(port), "--directory", str(launcher.logs))
+    command = module(f"{PACKAGE}.monitor", "--port", str(port), "--directory", str(launcher.logs))
     (real_port,) = await launcher.launch("monitor", command, ANNOUNCEMENT, (port,))
     channel = launcher.channel("monitor", real_port)
     files = await channel.call("GET", "/_local/ready")

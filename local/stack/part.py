@@ -11,6 +11,8 @@ from io import BufferedWriter
 from pathlib import Path
 from typing import Self
 
+from .isolation import isolated
+
 GUARD = Path(__file__).with_name("guard.py")
 
 START_SECONDS = 60.0
@@ -66,7 +68,7 @@ class Part:
                     stdout=output,
                     stderr=subprocess.STDOUT,
                     cwd=command.directory,
-                    env={**os.environ, "PYTHONUNBUFFERED": "1", **command.environment},
+                    env=isolated(os.environ, {"PYTHONUNBUFFERED": "1", **command.environment}),
                     start_new_session=True,  # a terminal's Ctrl-C is for the supervisor alone
                 )
         except OSError as error:
@@ -107,6 +109,17 @@ class Part:
 
     def _output(self) -> str:
         return self.log.read_text(errors="replace")
+
+
+async def first_failure(parts: Sequence[Part]) -> PartFailed:
+    """Wait until one of the parts exits, and return the error that names it."""
+    watches = [asyncio.create_task(part.ended()) for part in parts]
+    try:
+        ended, _ = await asyncio.wait(watches, return_when=asyncio.FIRST_COMPLETED)
+        return ended.pop().result()
+    finally:
+        for watch in watches:
+            watch.cancel()
 
 
 def _new(log: Path) -> BufferedWriter:

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any, Literal, Self, TypedDict, Unpack
 
 from .channel import Channel
-from .launcher import Launcher, module
+from .launcher import PACKAGE, Launcher, module
 
 ANNOUNCEMENT = r"payments ready http://\S+?:(\d+)"
 
@@ -100,7 +100,7 @@ class Payments:
 
 async def start_payments(launcher: Launcher, port: int) -> Payments:
     """Start the provider. Raises PartFailed, ControlFailed."""
-    command = module("local.payments", "--port", str(port))
+    command = module(f"{PACKAGE}.payments", "--port", str(port))
     (real_port,) = await launcher.launch("payments", command, ANNOUNCEMENT, (port,))
     channel = launcher.channel("payments", real_port)
     await channel.call("GET", "/_local/ready")

@@ -6,7 +6,7 @@ from typing import Any, Self
 
 from .brokers import emulator_connection_string
 from .channel import Channel
-from .launcher import Launcher, module
+from .launcher import PACKAGE, Launcher, module
 
 ANNOUNCEMENT = r"service-bus ready amqp=\S+?:(\d+) control=\S+?:(\d+)"
 
@@ -106,7 +106,7 @@ class ServiceBus:
 async def start_service_bus(launcher: Launcher, port: int, control_port: int, topology: Path) -> ServiceBus:
     """Start the broker with the queues and topics of the topology. Raises PartFailed, ControlFailed."""
     listening = ("--port", str(port), "--control-port", str(control_port))
-    command = module("local.service_bus", *listening, "--topology", str(topology))
+    command = module(f"{PACKAGE}.service_bus", *listening, "--topology", str(topology))
     amqp, control = await launcher.launch("service-bus", command, ANNOUNCEMENT, (port, control_port))
     channel = launcher.channel("service-bus", control)
     await channel.call("GET", "/ready")

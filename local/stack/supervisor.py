@@ -12,9 +12,10 @@ from .azurite import Azurite, start_azurite
 from .cosmos import Cosmos, start_cosmos
 from .event_hubs import EventHubs, start_event_hubs
 from .host import Host, start_host
+from .isolation import isolated
 from .launcher import ROOT, Launcher
 from .monitor import Monitor, start_monitor
-from .part import Part, PartFailed
+from .part import Part, PartFailed, first_failure
 from .payments import Payments, start_payments
 from .ports import FREE, Ports
 from .service_bus import ServiceBus, start_service_bus
@@ -101,13 +102,7 @@ class Stack:
 
     async def failure(self) -> PartFailed:
         """Wait until any part ends by itself; answer the error that says which."""
-        watches = [asyncio.create_task(part.ended()) for part in self.parts]
-        try:
-            ended, _ = await asyncio.wait(watches, return_when=asyncio.FIRST_COMPLETED)
-            return ended.pop().result()
-        finally:
-            for watch in watches:
-                watch.cancel()
+        return await first_failure(self.parts)
 
     @classmethod
     @asynccontextmanager
@@ -123,11 +118,13 @@ class Stack:
         topology: Path = TOPOLOGY,
         logs: Path = LOGS,
         told: Callable[[str], None] = lambda _: None,
+        own_settings: Mapping[str, str] | None = None,
     ) -> AsyncGenerator["Stack"]:
         """Run the stack for the length of the block. Raises PartFailed or ControlFailed when a part does not start.
 
         `settings` are app settings, laid over those that lead to the services; `logs` is where the parts' output goes;
-        `told` is given each part's name once it listens.
+        `told` is given each part's name once it listens. The app's local.settings.json is not read; of `own_settings`
+        the app gets all but connections.
         """
         async with AsyncExitStack() as exits:
             session = await exits.enter_async_context(aiohttp.ClientSession())
@@ -135,7 +132,7 @@ class Stack:
             services = await _start_services(launcher, ports, topology, azurite=azurite, monitor=monitor)
             functions = None
             if host:
-                app_settings = {**services.settings(), **(settings or {})}
+                app_settings = isolated(own_settings or {}, {**services.settings(), **(settings or {})})
                 functions = await start_host(launcher, ports.host, app_dir, app_settings)
             yield cls(services, functions, tuple(launcher.parts))
 

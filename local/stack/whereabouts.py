@@ -25,8 +25,8 @@ class Whereabouts:
 @contextmanager
 def published(stack: Stack, file: Path = WHEREABOUTS) -> Iterator[None]:
     """The file is there while the block runs."""
-    channels = (stack.service_bus, stack.event_hubs, stack.cosmos, stack.host, stack.monitor, stack.payments)
-    controls = {each.channel.part: each.channel.base for each in channels}
+    channels = (stack.service_bus, stack.event_hubs, stack.cosmos, stack.functions, stack.monitor, stack.payments)
+    controls = {each.channel.part: each.channel.base for each in channels if each}
     content = {"IsEncrypted": False, "Values": stack.services.settings(), "Controls": controls}
     file.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
     try:

@@ -6,14 +6,18 @@ The socket to the host is standard input. The working directory is the app's fol
 are those of the real worker; settlement clients read them from `sys.argv`.
 """
 
+import importlib
 import os
 import sys
 from pathlib import Path
 
-# Only our own modules may come from here; by the time the app is loaded, its folder has taken this place.
-sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+# `local.host` in a checkout, `idempotent_consumers.local.host` when installed.
+HOST_PACKAGE = os.environ.pop("LOCAL_HOST_PACKAGE", "local.host")
 
-from local.host.worker import process
+# Only our own modules may come from here; by the time the app is loaded, its folder has taken this place.
+sys.path.insert(0, str(Path(__file__).resolve().parents[2 + HOST_PACKAGE.count(".")]))
+
+process = importlib.import_module(f"{HOST_PACKAGE}.worker.process")
 
 if __name__ == "__main__":
     sys.path[0] = os.getcwd()

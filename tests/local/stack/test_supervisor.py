@@ -56,10 +56,13 @@ async def read_setting(stack: Stack, name: str) -> str:
 
 async def test_an_app_is_led_to_the_services_and_its_worker_can_be_killed(app: Path, tmp_path: Path) -> None:
     """Settings arrive in the worker; after SIGKILL another worker takes over."""
+    keyless = "CosmosConnection__accountEndpoint"
+    (app / "local.settings.json").write_text(f'{{"Values": {{"{keyless}": "https://prod.invalid"}}}}')
     async with Stack.running(app_dir=app, settings={"Colour": "green"}, logs=tmp_path) as stack:
         assert await read_setting(stack, "ServiceBusConnection") == stack.service_bus.connection_string
         assert await read_setting(stack, "CosmosConnection") == stack.cosmos.connection_string
         assert await read_setting(stack, "Colour") == "green"
+        assert await read_setting(stack, keyless) == ""
         killed = await stack.host.kill_worker()
         successor = await stack.host.wait_running(after=killed)
         assert successor.worker_pid != killed.worker_pid
@@ -122,7 +125,7 @@ async def test_a_dead_part_is_noticed(tmp_path: Path) -> None:
 
 async def test_the_command_runs_until_ctrl_c_and_leaves_nothing(app: Path) -> None:
     """Every address that it printed is closed afterwards, and that is no failure."""
-    command = (sys.executable, "-m", "local.stack", "--free-ports", "--app", str(app))
+    command = (sys.executable, "-m", "local.stack", "--free-ports", "--app", str(app), "--logs", str(app.parent))
     process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdout=asyncio.subprocess.PIPE)
     assert process.stdout is not None
     try:

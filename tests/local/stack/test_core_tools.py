@@ -1,0 +1,114 @@
+"""Core Tools gets the local connections, and a user's own settings are neither changed nor used to reach Azure."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from local.settings_file import SettingsFileError, read_values
+from local.stack.core_tools import prepared
+from local.stack.isolation import isolated
+from local.stack.launcher import ROOT
+
+LOCAL = {"ServiceBusConnection": "Endpoint=sb://localhost:1", "AzureWebJobsStorage": "UseDevelopmentStorage=true"}
+CLOUD = {
+    "ServiceBusConnection": "Endpoint=sb://prod.invalid/;SharedAccessKey=a2V5",
+    "servicebusconnection__fullyQualifiedNamespace": "prod.invalid",
+    "ServiceBusConnection:clientId": "prod",
+    "AzureWebJobsServiceBusConnection": "prod",
+    "ConnectionStrings__ServiceBusConnection": "prod",
+    "AzureWebJobsStorage__accountName": "prod",
+    "Archive__blobServiceUri": "https://prod.invalid",
+    "Reports": "AccountEndpoint=https://localhost.prod.invalid/;AccountKey=a2V5",
+}
+RECORDING_FUNC = (
+    '#!/bin/sh\n{ env; cat local.settings.json function_app.py; command -v python; } > "$RECORD"\necho "func $1"\n'
+)
+
+
+@pytest.fixture
+def app(tmp_path):
+    folder = tmp_path / "my app"
+    folder.mkdir()
+    (folder / "function_app.py").write_text("# the app\n")
+    return folder
+
+
+@pytest.fixture
+def record(app, tmp_path, monkeypatch):
+    """What a `func` on the PATH saw, for a user with cloud connections in both the settings file and the shell."""
+    (app / "local.settings.json").write_text(json.dumps({"Values": CLOUD | {"Colour": "green"}}))
+    (tmp_path / "func").write_text(RECORDING_FUNC)
+    (tmp_path / "func").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("RECORD", str(tmp_path / "record"))
+    monkeypatch.setenv("ServiceBusConnection", CLOUD["ServiceBusConnection"])
+    return tmp_path / "record"
+
+
+def assert_ran_locally(record):
+    seen = record.read_text()
+    assert "prod.invalid" not in seen
+    for expected in ("sb://localhost:", '"Colour": "green"', "# the app", f"{Path(sys.executable).parent}/python\n"):
+        assert expected in seen
+
+
+@pytest.mark.parametrize("name", CLOUD)
+def test_a_cloud_connection_is_left_out_in_every_spelling(name):
+    harmless = {"Colour": "green", "Cache": "BlobEndpoint=http://127.0.0.1:1/a;AccountKey=a2V5"}
+    assert isolated({name: CLOUD[name]} | harmless, LOCAL) == LOCAL | harmless
+
+
+def test_a_generated_settings_file_exists_only_while_the_services_run(app, tmp_path):
+    with prepared(app, LOCAL, tmp_path):
+        assert read_values(app / "local.settings.json") == LOCAL
+    assert not (app / "local.settings.json").exists()
+
+
+def test_a_generated_file_that_the_user_edited_is_kept(app, tmp_path):
+    with prepared(app, LOCAL, tmp_path):
+        (app / "local.settings.json").write_text('{"Values": {"Colour": "green"}}')
+    assert read_values(app / "local.settings.json") == {"Colour": "green"}
+
+
+def test_the_printed_command_runs_func_locally_and_the_users_file_is_unchanged(app, record, tmp_path):
+    before = (app / "local.settings.json").read_bytes()
+    with prepared(app, LOCAL, tmp_path) as tools:
+        subprocess.run(tools.shell_command(), shell=True, check=True, timeout=60)  # noqa: S602 - as a user pastes it
+    assert_ran_locally(record)
+    assert (app / "local.settings.json").read_bytes() == before
+    assert (app / "function_app.py").exists()
+
+
+def make_func(app):
+    command = [sys.executable, "-m", "local.stack", "--func", "--free-ports", "--app", str(app)]
+    command += ["--logs", str(app.parent / "logs")]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=150)  # noqa: S603
+
+
+def test_make_func_runs_func_locally_and_shows_its_output(app, record):
+    assert "func start" in make_func(app).stdout
+    assert_ran_locally(record)
+
+
+def test_make_func_says_how_to_install_core_tools(app, monkeypatch):
+    monkeypatch.setenv("PATH", str(app))
+    result = make_func(app)
+    assert result.returncode == 1
+    assert "npm install -g azure-functions-core-tools@4" in result.stderr
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_settings_are_read_as_core_tools_reads_them(app, encoding):
+    file = app / "local.settings.json"
+    file.write_text('{// mine\n"Values": {"A": true, "B": 2, "C": null, "D": "é",},}', encoding=encoding)
+    assert read_values(file) == {"A": "true", "B": "2", "D": "é"}
+
+
+def test_a_syntax_error_in_the_settings_names_its_line(app):
+    (app / "local.settings.json").write_text('{\n"Values" {}}')
+    with pytest.raises(SettingsFileError, match=r"line 2 .* column 10"):
+        read_values(app / "local.settings.json")
