@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from secrets import token_hex
@@ -11,10 +11,11 @@ from .clock import Clock, SystemClock
 from .errors import Contended, Rejection, Superseded, TooLarge
 from .flow import many, one
 from .flow.course import Course, Underway
+from .flow.exceptions import ExceptionTypes, check_transient
 from .flow.failures import Failures
 from .flow.holding import Holding, hold
 from .flow.intake import Intake
-from .flow.missing import note_end
+from .flow.missing import Sessions
 from .flow.parts import Handler
 from .flow.patience import Patience
 from .flow.together import Together
@@ -31,6 +32,7 @@ from .work.effects import Claims, Effect
 from .work.lines import Line
 from .work.origin import producers_trace
 from .work.outbox import Destination
+from .work.outbox_documents import Unsent
 from .work.versions import Versions
 
 _MAX_BODY_BYTES = 1024 * 1024
@@ -98,6 +100,10 @@ class IdempotentConsumer[M]:
     """Larger bodies are rejected unread."""
     holding: Holding = field(default_factory=Holding)
     """How programming errors are held."""
+    transient: ExceptionTypes = ()
+    """Exception types of the handler that mean "retry later", like `TransientFailure`."""
+    dispatch: Callable[[Sequence[Unsent]], None] | None = None
+    """Receives the outgoing messages of each commit: `OutboxRelay.dispatch`. Must not block or raise."""
     cache: CompletedMarkers | None = None
     """Completed markers kept in the process, or None."""
     clock: Clock = field(default_factory=SystemClock)
@@ -107,6 +113,7 @@ class IdempotentConsumer[M]:
     random: Callable[[], float] = random.random
     """Uniform in [0, 1): jitter."""
     _failures: Failures = field(init=False, repr=False, compare=False)
+    _sessions: Sessions[M] | None = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         if not self.name:
@@ -117,6 +124,8 @@ class IdempotentConsumer[M]:
             )
         if len({effect.name for effect in self.effects}) < len(self.effects):
             raise ValueError(f"{self.name} declares two effects of one name.")
+        check_transient(self.transient)
+        object.__setattr__(self, "_sessions", Sessions(self, self.line) if self.line else None)
         object.__setattr__(self, "_failures", Failures(self.clock))
 
     async def consume(self, delivery: Delivery, *, patience: float = _PATIENCE) -> Outcome:
@@ -128,7 +137,7 @@ class IdempotentConsumer[M]:
         caller must not acknowledge that one as if it were done.
         """
         course = Course(delivery)
-        await self._see_through((course,), patience, self._settle_one)
+        await self._see_through((course,), patience)
         return course.result()
 
     async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float = _PATIENCE) -> list[Outcome]:
@@ -138,19 +147,21 @@ class IdempotentConsumer[M]:
         does, when all deliveries have come to an end: what is done by then is done, and is a duplicate next time.
         """
         courses = [Course(delivery) for delivery in deliveries]
-        await self._see_through(courses, patience, self._settle_one if len(courses) == 1 else self._settle_many)
+        await self._see_through(courses, patience)
         return [course.result() for course in courses]
 
-    async def _see_through(
-        self, courses: Sequence[Course], patience: float, run: Callable[..., Awaitable[None]]
-    ) -> None:
+    async def _see_through(self, courses: Sequence[Course], patience: float) -> None:
         """Run deliveries to their ends, and tell them."""
         started = self.clock.monotonic()
+        deadline = started + patience
+
+        async def run(some: Sequence[Course]) -> None:
+            settle = partial(self._settle_one if len(some) == 1 else self._settle_many, deadline=deadline)
+            left = deadline - self.clock.monotonic()
+            await hold(self, self.holding, self._failures, some, settle, left, probe=not self.effects)
+
         try:
-            await hold(self, self.holding, self._failures, courses, partial(run, deadline=started + patience), patience)
-            if self.line:
-                for course in courses:
-                    await note_end(self, self.line, course)
+            await (self._sessions.run(courses, run, deadline) if self._sessions else run(courses))
         except asyncio.CancelledError as error:  # may come before a delivery is taken in, and is its end all the same
             for course in courses:
                 course.error = course.error or error

@@ -123,6 +123,11 @@ class TransientFailure(Exception):
         super().__init__(message)
         self.retry_after = retry_after
 
+    from_handler = False
+    """Set by the library if the handler raised it and the store did not. `Holding.longest` limits such waits."""
+    waits_for: str | None = None
+    """Names what is missing, if known. Messages that wait for the same thing share one time limit."""
+
 
 class Doubtful(TransientFailure):
     """A commit was sent and its answer was lost: it may have happened. Read the marker before deciding."""

@@ -115,7 +115,7 @@ def due_in(timer: func.TimerRequest, now: datetime, every: Every | None) -> date
             return due
     if every is None:
         raise NoOccurrence("The run is for no time that was due, and the consumer does not say what to take it for.")
-    return every.latest(now)
+    return every.latest(now + min(_EARLY, every.period / 2))
 
 
 def _in_utc(text: str) -> datetime:

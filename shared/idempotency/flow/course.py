@@ -13,7 +13,7 @@ _LONGEST_DESCRIPTION = 2_000
 """Characters: half of what Service Bus takes as a dead-letter description, and more than anybody reads."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Course:
     """What is known of a delivery so far."""
 
@@ -27,6 +27,8 @@ class Course:
     """How it ended; None while it has not, or when an exception ended it."""
     error: BaseException | None = None
     """The exception that ended it, or its last try."""
+    behind: "Course | None" = None
+    """The earlier delivery of its partition that it waits for. It has not run, and ends as that one did."""
 
     @property
     def open(self) -> bool:
@@ -36,8 +38,27 @@ class Course:
     @property
     def bug(self) -> Exception | None:
         """The programming error that ended its last try: neither the message's fault nor one that time may heal."""
-        error = None if self.outcome else self.error
+        error = None if self.outcome or self.behind else self.error
         return error if isinstance(error, Exception) and not isinstance(error, TransientFailure) else None
+
+    @property
+    def own_failure(self) -> Exception | None:
+        """The exception of its last try, unless the store or an earlier delivery caused it."""
+        error = None if self.outcome or self.behind else self.error
+        return error if isinstance(error, TransientFailure) and error.from_handler else self.bug
+
+    @property
+    def retried(self) -> bool:
+        """Whether its last try ended so that it must be delivered again."""
+        return isinstance(self.outcome, Busy) if self.outcome else self.error is not None
+
+    def wait_for(self, earlier: "Course") -> None:
+        """End without running, so as not to overtake a delivery that will be retried."""
+        self.behind, self.outcome, self.error = earlier, earlier.outcome, earlier.error
+
+    def reopen(self) -> None:
+        """Prepare for another try."""
+        self.behind = self.outcome = self.error = None
 
     def refused(self, refusal: Rejection | Superseded | Contended) -> None:
         """It ended in a refusal, or somebody else is at it."""

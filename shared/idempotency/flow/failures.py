@@ -4,26 +4,36 @@ import hashlib
 import sys
 import traceback
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from ..clock import Clock
+from ..errors import TransientFailure
 from ..identity.delivery import Delivery
 from ..outcome import Processed
 from .course import Course
+
+type Run = Callable[[Sequence[Course]], Awaitable[None]]
+"""Gives each course an outcome or an exception."""
 
 _MOST_RECORDS = 10_000
 """Messages that fail at the same time; of more than that, those that have waited longest begin to count anew."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Record:
     """What is known of a message that fails."""
 
     since: float
-    """When it failed first in this process, on the clock's monotonic scale."""
+    """When it first failed, or waited behind a failure, in this process; on the clock's monotonic scale."""
+    first_try: int | None = None
+    """The number of its first failed try."""
     calls: int = 0
     """In how many calls it has failed."""
+    suspect: bool = False
+    """Whether it failed again after another message, started after its first failure, had succeeded."""
+    rejected: bool = False
+    """Whether it was rejected. If a neighbour makes its batch run again, it is not held a second time."""
 
 
 class Failures:
@@ -31,30 +41,40 @@ class Failures:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._records: OrderedDict[bytes, Record] = OrderedDict()
-        self.others_got_through = False
-        """Whether this code has processed any message in this process: the failing ones were not among them."""
+        self._records: OrderedDict[bytes | str, Record] = OrderedDict()
+        # Tries are numbered as they start: a success that was under way when an outage began proves nothing.
+        self._tries = 0
+        self._latest_success = -1
 
-    def ended(self, course: Course) -> None:
-        """Note how a call ended."""
-        if isinstance(course.outcome, Processed):
-            self.others_got_through = True
-        if course.outcome and self._records:
-            self._records.pop(_name(course.delivery), None)
+    async def track(self, courses: Sequence[Course], run: Run) -> None:
+        """Try deliveries once and note how each ended."""
+        first, known_success = self._tries, self._latest_success
+        self._tries += len(courses)
+        for course in courses:
+            course.reopen()
+        await run(courses)
+        for number, course in enumerate(courses, first):
+            if isinstance(course.outcome, Processed):
+                self._latest_success = max(self._latest_success, number)
+            if course.outcome and self._records:
+                self._records.pop(_name(course.delivery), None)
+            elif course.bug:
+                record = self.record_of(course)
+                if record.first_try is None:
+                    record.first_try = number
+                record.suspect = known_success > record.first_try
+            elif (course.behind or course).own_failure:
+                self.record_of(course)
 
-    def failed(self, courses: Sequence[Course]) -> list[tuple[Course, Record]]:
-        """Note which courses of a call ended in a programming error; what is known of their messages now.
+    def succeeded_since(self, record: Record) -> bool:
+        """Whether another message has succeeded since this one first failed."""
+        return record.first_try is not None and self._latest_success > record.first_try
 
-        A call counts once for a message, however many deliveries of it are in a batch.
-        """
-        names = [_name(course.delivery) for course in courses]
-        records = {name: self._failed(name) for name in dict.fromkeys(names)}
-        return [(course, records[name]) for course, name in zip(courses, names, strict=True)]
-
-    def _failed(self, name: bytes) -> Record:
-        record = self._records.pop(name, None) or Record(self._clock.monotonic())
-        record.calls += 1
-        self._records[name] = record
+    def record_of(self, course: Course) -> Record:
+        """The record of a failing message; created on first use."""
+        error = course.own_failure
+        name = (error.waits_for if isinstance(error, TransientFailure) else None) or _name(course.delivery)
+        record = self._records[name] = self._records.pop(name, None) or Record(self._clock.monotonic())
         if len(self._records) > _MOST_RECORDS:
             self._records.popitem(last=False)
         return record

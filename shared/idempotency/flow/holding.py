@@ -2,40 +2,43 @@
 
 A broker that gets a message back delivers it again at once, so that a bad deployment would empty a queue into the
 dead letters in seconds. Held here, it takes minutes for each message, and an alert meets somebody meanwhile. A message
-that keeps failing although the same code gets others through is at fault itself, and is refused.
+that keeps failing although others have succeeded since its first failure is at fault itself, and is refused.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from datetime import timedelta
 
-from ..errors import Failed
+from ..errors import Failed, TransientFailure
 from ..hooks import Held, Retrying
+from ..outcome import Processed, Rejected
 from .course import Course
-from .failures import Failures, Record, place_of
+from .failures import Failures, Record, Run, place_of
 from .parts import Watched
 
 _FIRST_PAUSE = 1.0
 """Seconds before a programming error is tried again: what heals by itself heals fast. Doubles with every try."""
 _LONGEST_PAUSE = 15.0
 """Seconds between two tries, at most."""
+_PROBES = 3
+"""Deliveries tried from behind a failing one, to tell a bad message from an outage. Few, so that an outage that ends
+just then gets few messages rejected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """How a consumer holds what ends in a programming error."""
+    """The retry policy for a handler that keeps failing."""
 
     seconds: float = 60.0
-    """Tried again for so long inside one call, within the caller's patience. Ten deliveries of a queue then last ten
-    minutes and more."""
+    """How long an unexpected exception is retried inside one invocation, within the trigger's retry budget."""
     tries: int = 3
-    """Calls after which a message is refused as `Failed`, if this code has got others through in this process."""
+    """Invocations after which a message is rejected as `Failed`, if others have succeeded since it first failed."""
     longest: timedelta = timedelta(hours=1)
-    """After so long it is refused even if nothing has got through: nobody but it may be waiting in its partition."""
+    """After this time it is rejected even if nothing else has succeeded. Also limits a handler's transient failures."""
 
     def __post_init__(self) -> None:
         if not self.seconds >= 0 or self.tries < 1 or self.longest <= timedelta():
-            raise ValueError("Holding takes at least 0 seconds, 1 try, and some time for the longest.")
+            raise ValueError("Holding needs seconds >= 0, tries >= 1 and a positive duration for longest.")
 
 
 async def hold(
@@ -43,48 +46,115 @@ async def hold(
     holding: Holding,
     failures: Failures,
     courses: Sequence[Course],
-    run: Callable[[Sequence[Course]], Awaitable[None]],
+    run: Run,
     patience: float,
+    *,
+    probe: bool = False,
 ) -> None:
-    """Run courses to their end. Each ends in an outcome, or in the exception that its caller is to raise."""
+    """Run courses to their end. Each ends in an outcome, or in the exception that its caller is to raise.
+
+    `probe`: whether a delivery may be tried out of turn, because a try that fails leaves nothing behind.
+    """
     deadline = parts.clock.monotonic() + min(holding.seconds, patience)
-    pause = _FIRST_PAUSE
-    await run(courses)
-    while (failing := [course for course in courses if course.bug]) and parts.clock.monotonic() + pause < deadline:
-        for course in failing:
-            _tell_retry(parts, course, pause)
-        await parts.clock.sleep(pause)
-        pause = min(pause * 2, _LONGEST_PAUSE)
-        for course in failing:
-            course.error = None
-        await run(failing)
-    for course in courses:
-        failures.ended(course)
-    for course, record in failures.failed(failing):
-        _judge(parts, holding, failures, course, record)
+    await failures.track(courses, run)
+    if any(course.error for course in courses):
+        await _Invocation(parts, holding, failures, run, deadline, probe).finish(courses)
 
 
-def _judge(parts: Watched, holding: Holding, failures: Failures, course: Course, record: Record) -> None:
-    """Decide whose fault it is, the message's or the code's; what is the code's is told, and given back."""
-    error = course.bug
-    assert error  # noqa: S101 - only failing courses are judged
-    is_messages_fault = failures.others_got_through and record.calls >= holding.tries
-    seconds = parts.clock.monotonic() - record.since
-    if is_messages_fault or seconds >= holding.longest.total_seconds():
-        others = "got others through" if failures.others_got_through else "got nothing else through"
-        course.refused(Failed(f"{place_of(error)}; failed in {record.calls} calls, and the same code has {others}."))
-        return  # its record stays: when a neighbour makes the batch run again, it is refused again
-    parts.hook(
-        Held(
-            consumer=parts.name,
-            delivery=course.delivery,
-            key=course.key.digest if course.key else None,
-            error=error,
-            calls=record.calls,
-            seconds=seconds,
-            others_got_through=failures.others_got_through,
-        )
-    )
+@dataclass(slots=True)
+class _Invocation:
+    """An invocation in which a delivery has failed."""
+
+    parts: Watched
+    holding: Holding
+    failures: Failures
+    run: Run
+    deadline: float
+    probe: bool
+    counted: set[Record] = field(default_factory=set)
+    """An invocation counts once for a message, however many copies of it the batch holds."""
+
+    async def finish(self, courses: Sequence[Course]) -> None:
+        """Retry and judge the failures, then run the deliveries that waited behind a rejected one."""
+        while True:
+            await self._retry(courses)
+            for course in courses:
+                if error := course.own_failure:
+                    await self._judge(course, error, [each for each in courses if each.behind is course])
+            courses = [each for each in courses if each.behind and isinstance(each.behind.outcome, Rejected)]
+            if not courses:
+                return
+            await self.failures.track(courses, self.run)
+
+    async def _retry(self, courses: Sequence[Course]) -> None:
+        clock, pause = self.parts.clock, _FIRST_PAUSE
+        while clock.monotonic() + pause < self.deadline:
+            failing = [course for course in courses if course.bug and not self.failures.record_of(course).rejected]
+            if not failing:
+                return
+            for course in failing:
+                _tell_retry(self.parts, course, pause)
+            await clock.sleep(pause)
+            pause = min(pause * 2, _LONGEST_PAUSE)
+            await self.failures.track([course for course in courses if (course.behind or course) in failing], self.run)
+
+    async def _judge(self, course: Course, error: Exception, waiting: Sequence[Course]) -> None:
+        """Reject the message if it is at fault or out of time. Otherwise it is given back."""
+        record = self._count(course)
+        seconds = self.parts.clock.monotonic() - record.since
+        expired, tried = seconds >= self.holding.longest.total_seconds(), record.calls >= self.holding.tries
+        if isinstance(error, TransientFailure):
+            if expired:
+                cause = error.__cause__ if isinstance(error.__cause__, Exception) else error
+                what = f"Waiting for {error.waits_for}" if error.waits_for else place_of(cause)
+                course.refused(Failed(f"{what}; gave up after {seconds:.0f} s. Fix the cause, then resubmit."))
+        elif expired or record.rejected or (tried and record.suspect):
+            self._reject(course, error)
+        elif not (tried and self.probe and await self._overtaken(course, waiting)):
+            self.parts.hook(
+                Held(
+                    consumer=self.parts.name,
+                    delivery=course.delivery,
+                    key=course.key.digest if course.key else None,
+                    error=error,
+                    calls=record.calls,
+                    seconds=seconds,
+                    others_got_through=self.failures.succeeded_since(record),
+                )
+            )
+
+    async def _overtaken(self, first: Course, waiting: Sequence[Course]) -> bool:
+        """Try the next deliveries. If one succeeds, the failures before it are rejected, so none is applied late."""
+        tried: list[Course] = []
+        for course in waiting[:_PROBES]:
+            await self.failures.track([course], self.run)
+            if isinstance(course.outcome, Processed):
+                for each in (first, *tried):
+                    if error := each.bug:
+                        self._reject(each, error)
+                return True
+            if not isinstance(course.error, Exception | None):
+                raise course.error  # cancelled
+            tried.append(course)
+            if course.retried and not course.bug:
+                break
+        for course in tried:
+            course.wait_for(first)
+        return False
+
+    def _count(self, course: Course) -> Record:
+        record = self.failures.record_of(course)
+        if course.bug and record not in self.counted:
+            self.counted.add(record)
+            record.calls += 1
+        return record
+
+    def _reject(self, course: Course, error: Exception) -> None:
+        record = self._count(course)
+        record.rejected = True
+        others = "other messages" if self.failures.succeeded_since(record) else "no other message"
+        why = f"{place_of(error)}; failed in {record.calls} invocations while {others} succeeded."
+        course.refused(Failed(f"{why} Fix the handler or the message, then resubmit."))
 
 
 def _tell_retry(parts: Watched, course: Course, pause: float) -> None:

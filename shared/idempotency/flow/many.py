@@ -3,7 +3,7 @@
 All that is learnt of markers, from the cache, from a read, or from our own commit, goes into one place and judges
 whatever delivery it belongs to: an event repeated within the batch is a duplicate of the one before it, and an event
 committed by us is processed. What cannot share a commit, because a handler refuses it or it is too large by itself, is
-settled alone, in its turn: all ends as it would one by one.
+settled alone, in its turn: all ends as it would one by one. Deliveries behind one that will be retried wait for it.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from ..work.unit_of_work import UnitOfWork
 from . import one
 from .attempts import Attempts, LostRace, MarkerConflict
 from .course import Underway
-from .parts import Parts, handle, passed, recall, remember, tell_published, unit_of_work
+from .parts import Parts, commit, handle, passed, recall, remember, tell_published, unit_of_work
 from .patience import Patience
 
 _MOST_OPERATIONS = 100
@@ -174,6 +174,7 @@ class Group[M]:
                 break
             try:
                 result = await handle(parts, intake, message, work)
+                marker = intake.marker(result, parts.clock.now())
             except Exception:  # noqa: BLE001 - as above
                 if work.failure:  # not this member's alone
                     raise work.failure from None
@@ -182,7 +183,6 @@ class Group[M]:
             markers = (len(staged) + 1) * parts.placement.documents
             if staged and len(operations) + markers > _MOST_OPERATIONS:
                 break
-            marker = intake.marker(result, parts.clock.now())
             staged[marker.key] = _Staged(member, marker, operations, work.published)
         return list(staged.values())
 
@@ -197,9 +197,9 @@ class Group[M]:
         while True:
             try:
                 operations = self._with_markers(staged)
-                etags = await self._parts.store.commit(self._partition, operations)
+                etags = await commit(self._parts, self._partition, operations)
                 break
-            except (LookupError, TooLarge):
+            except (LookupError, TooLarge, TypeError, ValueError):  # the last two: a value that cannot be stored
                 if len(staged) == 1:
                     return await self._settle_alone(staged[0].member)
                 staged = staged[: len(staged) // 2]
@@ -227,9 +227,16 @@ class Group[M]:
             await self._settle_alone(member)
 
     async def _settle_alone(self, member: Underway) -> None:
+        if not member.course.open:
+            return
         try:
             member.course.outcome = await one.settle(self._parts, member.intake, self._patience)
         except (Rejection, Superseded, Contended) as refusal:
             member.course.refused(refusal)
         except Exception as error:  # noqa: BLE001 - kept, and raised when the others are done
             member.course.error = error
+        # Strict versions keep their own order, and the missing version may be further back in the batch.
+        if member.course.retried and not (self._parts.versions and self._parts.versions.strict):
+            for later in self._pending[self._pending.index(member) + 1 :]:
+                if later.course.open:
+                    later.course.wait_for(member.course)

@@ -1,57 +1,109 @@
 """What a line of messages lacks: written down when one of them is refused, so that no gap is silent."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from ..errors import CommitConflict, Failed, Reason, Rejection, TransientFailure
 from ..hooks import LineBroken
 from ..identity.named import named_partition
-from ..outcome import Duplicate, Rejected
+from ..outcome import Duplicate, Rejected, Stale
 from ..store import Create, Document, Replace, Store
-from ..work.lines import AWAITED, AfterRejection, Line, line_id, with_missing, without_done
+from ..work.lines import AWAITED, AfterRejection, Line, LineFull, line_id, with_missing, without_done
 from .course import Course
 from .failures import place_of
 from .parts import Parts
+from .patience import Patience
 
 type _Change = Callable[[Document | None], dict[str, Any] | None]
 """From what is kept of a line to what is kept next; None where that is the same."""
 
 _TRIES = 5
 """For writing down what is missing: a line has one worker, so hardly anybody else writes there."""
+_MOST_UNWRITTEN = 100
+"""Gaps kept in memory during a database outage. Each holds its message and took all of its deliveries to arise."""
 
 
-async def note_end[M](parts: Parts[M], line: Line, course: Course) -> None:
-    """Write down that a message is missing from its line, or that it is not after all. What cannot be written makes the
-    message come again."""
-    error = course.error if course.outcome is None else None
-    if isinstance(error, Exception) and course.delivery.attempt >= line.max_deliveries:
-        course.refused(Failed(f"{place_of(error)}, at the last of {line.max_deliveries} deliveries."))
-    key = course.key.digest if course.key else ""
-    match course.outcome:
-        case Rejected(reason=reason):
-            missing = {"messageId": course.delivery.message_id, "key": key, "reason": reason.value}
-            change = partial(with_missing, line=line, consumer=parts.name, missing=missing)
-        case Duplicate():  # perhaps by a worker that had lost the message, and committed after it was refused
-            change = partial(without_done, key=key)
-        case _:
-            return
-    try:
-        await _change(parts.store, named_partition(parts.partition(course.delivery)), parts.name, change)
-    except Rejection:
-        return  # it names no line
-    except (TransientFailure, CommitConflict) as failure:
-        course.outcome, course.error = None, TransientFailure(f"What the line lacks cannot be noted: {failure}")
-        return
-    if isinstance(course.outcome, Rejected) and course.outcome.reason is not Reason.BLOCKED:
-        _tell(parts, line, course, course.outcome.reason)
+class Sessions[M]:
+    """Runs the deliveries of a consumer with a `Line`, recording each gap before the next delivery starts."""
+
+    def __init__(self, parts: Parts[M], line: Line) -> None:
+        self._parts = parts
+        self._line = line
+        self._unwritten: list[tuple[str, _Change]] = []
+
+    async def run(
+        self, courses: Sequence[Course], run: Callable[[Sequence[Course]], Awaitable[None]], deadline: float
+    ) -> None:
+        """Give each course its outcome or exception, one after the other."""
+        patience = Patience(deadline, self._parts.clock, self._parts.random)
+        retried: dict[str, Course] = {}
+        for course in courses:
+            try:
+                partition = named_partition(self._parts.partition(course.delivery))
+            except Exception:  # noqa: BLE001 - it names no line, and fails the same way when it runs
+                await run([course])
+                continue
+            if earlier := retried.get(partition):
+                course.wait_for(earlier)
+            elif await self._write(partition, course, patience):
+                await run([course])
+            if not isinstance(course.error, Exception | None):
+                raise course.error  # cancelled
+            await self._note_end(partition, course, patience)
+            if course.retried:
+                retried.setdefault(partition, course)
+
+    async def _note_end(self, partition: str, course: Course, patience: Patience) -> None:
+        """Record that a message is missing from its line, or no longer is."""
+        line, delivery, key = self._line, course.delivery, course.key.digest if course.key else ""
+        last = delivery.attempt >= line.max_deliveries
+        if last and course.retried:
+            why = place_of(course.error) if isinstance(course.error, Exception) else "Claimed by another worker"
+            course.refused(Failed(f"{why}, at the last of {line.max_deliveries} deliveries."))
+        match course.outcome:
+            case Rejected(reason=reason):
+                name = self._parts.name
+                gap = partial(with_missing, line=line, consumer=name, key=key, delivery=delivery, reason=reason)
+                written = await self._write(partition, course, patience, gap)
+                if last and not written:  # the broker dead-letters it anyway
+                    self._unwritten = [*self._unwritten, (partition, gap)][-_MOST_UNWRITTEN:]
+                if reason is not Reason.BLOCKED if written else last:
+                    _tell(self._parts, course, reason, stopped=written and line.after_rejection is AfterRejection.STOP)
+            case Duplicate() | Stale():  # a duplicate perhaps by a worker that committed after the rejection
+                done = partial(without_done, key=key, delivery=delivery, copy=isinstance(course.outcome, Duplicate))
+                await self._write(partition, course, patience, done)
+
+    async def _write(self, partition: str, course: Course, patience: Patience, change: _Change | None = None) -> bool:
+        """Write the partition's unwritten gaps, then `change`. If that fails, the delivery must come again."""
+        try:
+            for unwritten in [each for each in self._unwritten if each[0] == partition]:
+                with suppress(LineFull):  # it is blocked already, and its resubmissions must get through
+                    await self._retrying(*unwritten, patience)
+                self._unwritten = [each for each in self._unwritten if each is not unwritten]
+            if change:
+                await self._retrying(partition, change, patience)
+        except Rejection:
+            pass  # the store has no such partition, so there is no line to stop
+        except (TransientFailure, CommitConflict) as failure:
+            course.outcome, course.error = None, TransientFailure(f"The session's gap cannot be recorded: {failure}")
+            return False
+        return True
+
+    async def _retrying(self, partition: str, change: _Change, patience: Patience) -> None:
+        while True:
+            try:
+                return await _change(self._parts.store, partition, self._parts.name, change)
+            except TransientFailure as failure:
+                await self._parts.clock.sleep(patience.delay_after(failure))
 
 
 async def unblock(store: Store, partition: str, consumer: str) -> None:
-    """Let a line go on without what it waits for. Raises `LookupError` when it waits for nothing."""
+    """Let a blocked session continue without its missing messages. Raises `LookupError` if it is not blocked."""
     document = await store.read(partition, line_id(consumer))
     if document is None or not document.body[AWAITED]:
-        raise LookupError(f"Line {partition!r} of {consumer} does not wait for anybody.")
+        raise LookupError(f"Session {partition!r} of {consumer} does not wait for any message.")
     await store.commit(partition, [Replace(document.id, {**document.body, AWAITED: []}, document.etag)])
 
 
@@ -70,13 +122,13 @@ async def _change(store: Store, partition: str, consumer: str, change: _Change) 
                 raise
 
 
-def _tell[M](parts: Parts[M], line: Line, course: Course, reason: Reason) -> None:
+def _tell[M](parts: Parts[M], course: Course, reason: Reason, *, stopped: bool) -> None:
     parts.hook(
         LineBroken(
             consumer=parts.name,
             delivery=course.delivery,
             key=course.key.digest if course.key else None,
             reason=reason,
-            stopped=line.after_rejection is AfterRejection.STOP,
+            stopped=stopped,
         )
     )

@@ -19,7 +19,7 @@ from ..work.unit_of_work import UnitOfWork
 from .attempts import Attempts, LostRace, MarkerConflict
 from .claiming import Claiming
 from .intake import Intake
-from .parts import Parts, handle, passed, recall, remember, tell_published, unit_of_work
+from .parts import Parts, commit, handle, passed, recall, remember, tell_published, unit_of_work
 from .patience import Patience
 
 
@@ -89,7 +89,7 @@ async def _run[M](parts: Parts[M], intake: Intake, bookmark: str | None, claimin
 async def _commit[M](parts: Parts[M], intake: Intake, work: UnitOfWork, operations: Sequence[Operation]) -> None:
     """Write it all or nothing, and tell a conflict on the marker from one on a document."""
     try:
-        await parts.store.commit(intake.partition, operations)
+        await commit(parts, intake.partition, operations)
     except TransientFailure as failure:
         work.failure = failure
         raise

@@ -5,19 +5,22 @@ from datetime import datetime
 from typing import Protocol
 
 from ..clock import Clock
+from ..errors import TransientFailure
 from ..hooks import Hook, OutboxStaged
 from ..identity.delivery import Delivery
 from ..outcome import Json
 from ..proof.cache import CompletedMarkers
 from ..proof.marker import Marker
 from ..proof.placement import Placement
-from ..store import Store
+from ..store import Operation, Store
 from ..work.effects import Claims, Effect, Effects
 from ..work.lines import Line, keep_in_line
 from ..work.origin import Origin
 from ..work.outbox import Destination
+from ..work.outbox_documents import Unsent, ready_to_commit, unsent_in
 from ..work.unit_of_work import UnitOfWork
 from ..work.versions import Versions, advance
+from .exceptions import ExceptionTypes, classify
 from .intake import Intake
 
 type Handler[M] = Callable[[M, UnitOfWork], Awaitable[Json]]
@@ -61,6 +64,10 @@ class Parts[M](Watched, Protocol):
     @property
     def line(self) -> Line | None: ...
     @property
+    def transient(self) -> ExceptionTypes: ...
+    @property
+    def dispatch(self) -> Callable[[Sequence[Unsent]], None] | None: ...
+    @property
     def cache(self) -> CompletedMarkers | None: ...
     @property
     def random(self) -> Callable[[], float]: ...
@@ -95,11 +102,28 @@ async def handle[M](parts: Parts[M], intake: Intake, message: M, work: UnitOfWor
     delivery = intake.delivery
     traceparent, now = parts.traceparent(delivery), parts.clock.now()
     work.begin(Origin(key=intake.key, partition=intake.partition, delivery=delivery, traceparent=traceparent, at=now))
-    if parts.line:
-        await keep_in_line(parts.line, parts.name, intake.key.digest, work)
-    if parts.versions:
-        await advance(parts.versions, parts.name, delivery, intake.fingerprint, work)
-    return await parts.handler(message, work)
+    try:
+        if parts.line:
+            await keep_in_line(parts.line, parts.name, intake.key.digest, work)
+        if parts.versions:
+            await advance(parts.versions, parts.name, delivery, intake.fingerprint, work)
+        return await parts.handler(message, work)
+    except Exception as error:  # noqa: BLE001 - raised below, where a group does not become its own member's context
+        failure = classify(error, parts.transient)
+    if isinstance(failure, TransientFailure):
+        failure.from_handler = work.failure is None
+    raise failure
+
+
+async def commit[M](parts: Parts[M], partition: str, operations: Sequence[Operation]) -> Sequence[str]:
+    """Commit what handlers staged, as `Store.commit` does. Outgoing messages get the time of this commit."""
+    if not parts.publishes:
+        return await parts.store.commit(partition, operations)
+    operations = ready_to_commit(operations, parts.clock.now(), parts.store.partition_property)
+    etags = await parts.store.commit(partition, operations)
+    if parts.dispatch:
+        parts.dispatch(unsent_in(partition, operations, etags))
+    return etags
 
 
 def tell_published[M](parts: Parts[M], intake: Intake, published: Sequence[tuple[str, str]]) -> None:

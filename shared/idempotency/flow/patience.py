@@ -26,9 +26,13 @@ class Patience:
         self._ceiling = _FIRST_DELAY
 
     def delay_after(self, failure: TransientFailure) -> float:
-        """Seconds to wait before the next try. Raises the failure itself when the deadline comes first."""
+        """Seconds to wait before the next try. Raises the failure itself when the budget is spent.
+
+        A `retry_after` beyond the deadline uses up the budget first: the broker would redeliver at once.
+        """
         delay = max(self._ceiling * self._random(), failure.retry_after or 0.0)
         self._ceiling = min(self._ceiling * 2, _LONGEST_DELAY)
-        if self._clock.monotonic() + delay >= self._deadline:
+        left = self._deadline - self._clock.monotonic()
+        if left <= min(delay, _LONGEST_DELAY):
             raise failure
-        return delay
+        return min(delay, left)

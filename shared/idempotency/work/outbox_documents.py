@@ -7,14 +7,15 @@ So all that is sent stands in one opaque text.
 import base64
 import hashlib
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
 from ..errors import SendRefusal
 from ..identity.delivery import Property
 from ..proof.document_ids import OUTBOX_PREFIX
+from ..store import Body, Operation, Upsert
 from .origin import Origin
 from .outbox import CAUSATION_ID, TRACE_PARENTS, OutboxMessage
 
@@ -25,6 +26,8 @@ _ID_VERSION = "outbox 1"
 _LONGEST_DESCRIPTION = 300
 """Characters of a refusal's description that are stored: a message that filled its commit has room for them, since the
 marker that was beside it is not written again."""
+_ALIASES = {"key": "outboxKey", "destination": "outboxDestination"}
+"""Where a field is stored if the container's partition key has its name."""
 _BYTES = "base64"
 """Bytes among the properties, told from text: {"base64": "…"}."""
 
@@ -76,6 +79,7 @@ class Unsent:
     refused: bool
     """Whether it was refused for good before, and the others of its key wait for it."""
     _text: object = field(repr=False)
+    _aliased: str | None = field(default=None, repr=False)
 
     @classmethod
     def read(cls, body: Mapping[str, Any], *, partition: str, etag: str) -> "Unsent | None":
@@ -98,13 +102,14 @@ class Unsent:
             id=id,
             partition=own_partition or partition,
             etag=etag,
-            destination=str(body.get("destination")),
+            destination=str(field_of(body, "destination")),
             sequence=sequence if isinstance(sequence, int) else 0,
-            key=str(body.get("key")),
+            key=str(field_of(body, "key")),
             staged_at=staged_at,
             message=message,
             refused="refused" in body,
             _text=text,
+            _aliased=next((name for name, alias in _ALIASES.items() if alias in body), None),
         )
 
     def sent(self, at: datetime) -> dict[str, Any]:
@@ -121,7 +126,7 @@ class Unsent:
         return {**self._known(), **unsent, "refused": _judgement(at, reason, why)}
 
     def _known(self) -> dict[str, Any]:
-        return {
+        known = {
             "id": self.id,
             "type": _TYPE,
             "destination": self.destination,
@@ -129,6 +134,35 @@ class Unsent:
             "key": self.key,
             "stagedAt": self.staged_at.isoformat(),
         }
+        return _avoiding(self._aliased, known)
+
+
+def field_of(body: Body, name: str) -> Any:
+    """A field of an outbox document, whatever the container's partition key is called."""
+    return body.get(_ALIASES.get(name, name), body.get(name))
+
+
+def _avoiding(partition_property: str | None, body: Body) -> dict[str, Any]:
+    return {_ALIASES.get(name, name) if name == partition_property else name: value for name, value in body.items()}
+
+
+def ready_to_commit(operations: Sequence[Operation], now: datetime, partition_property: str) -> list[Operation]:
+    """Give a commit's outbox documents its time, by which the sweep orders them, and keep the partition key free."""
+    return [
+        replace(each, body=_avoiding(partition_property, each.body) | {UNSENT: now.timestamp()})
+        if isinstance(each, Upsert) and each.id.startswith(OUTBOX_PREFIX)
+        else each
+        for each in operations
+    ]
+
+
+def unsent_in(partition: str, operations: Sequence[Operation], etags: Sequence[str]) -> list[Unsent]:
+    """The outgoing messages that a commit wrote."""
+    return [
+        entry
+        for each, etag in zip(operations, etags, strict=True)
+        if isinstance(each, Upsert) and (entry := Unsent.read(each.body, partition=partition, etag=etag))
+    ]
 
 
 def message_id(origin: Origin, message: OutboxMessage, place: int) -> str:

@@ -54,7 +54,9 @@ async def advance(
         raise Superseded(f"Version {version} is there already.")
     awaited = last["version"] + 1 if last else 1
     if versions.strict and version > awaited:
-        raise TransientFailure(f"Version {awaited} has not come yet, and this one is {version}.")
+        gap = TransientFailure(f"Version {awaited} has not come yet, and this one is {version}.")
+        gap.waits_for = f"version {awaited} of {entity or 'the entity'} in partition {work.origin.partition}"
+        raise gap
     document = {"id": id, "type": "version", "consumer": consumer, "entity": entity}
     (work.replace if last else work.create)(document | {"version": version, "fingerprint": str(fingerprint)})
 

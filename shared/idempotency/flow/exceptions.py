@@ -1,0 +1,33 @@
+"""Classifies the exceptions that a handler raises."""
+
+from ..errors import Rejection, Superseded, TransientFailure
+
+type ExceptionTypes = tuple[type[Exception], ...]
+
+
+def check_transient(types: object) -> None:
+    """Raise `TypeError` unless `types` is a tuple of specific exception classes."""
+    if not isinstance(types, tuple) or not all(
+        isinstance(each, type) and issubclass(each, Exception) and each is not Exception for each in types
+    ):
+        raise TypeError(
+            f"transient={types!r} is invalid. Pass a tuple of specific exception classes, such as (ConnectionError,)."
+        )
+
+
+def classify(error: Exception, transient: ExceptionTypes) -> Exception:
+    """The exception that decides the outcome: groups are unwrapped and declared types become `TransientFailure`."""
+    if isinstance(error, ExceptionGroup):
+        return min((classify(each, transient) for each in error.exceptions), key=_finality)
+    if isinstance(error, transient) and not isinstance(error, TransientFailure | Rejection | Superseded):
+        # The original's text may quote the message.
+        failure = TransientFailure(f"The handler raised {type(error).__qualname__}, which is declared as transient.")
+        failure.__cause__ = error
+        return failure
+    return error
+
+
+def _finality(error: Exception) -> int:
+    """In a group the least final exception wins: a retry can still end in a rejection, but not the other way round."""
+    kinds = (TransientFailure, Rejection, Superseded)
+    return next((rank for rank, kind in enumerate(kinds, 1) if isinstance(error, kind)), 0)
