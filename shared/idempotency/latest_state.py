@@ -1,7 +1,7 @@
 """For events that carry a whole state: the newest is kept, whatever comes twice or late. No marker, one write.
 
 An event such as "the price is now 12.50" says all there is to say. Whoever keeps it with its version needs no proof
-that it was processed: what is there is as new or newer. See docs/which-consumer.md for what this does not give.
+that it was processed: what is there is as new or newer.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from .clock import Clock, SystemClock
-from .errors import CommitConflict, Doubtful, IdentityMismatch, Rejection, TooLarge, TransientFailure
+from .errors import CommitConflict, Doubtful, IdentityMismatch, Malformed, Rejection, TooLarge, TransientFailure
 from .flow.course import Course
 from .flow.failures import Failures
 from .flow.holding import Holding, hold
@@ -23,10 +23,11 @@ from .identity.delivery import Delivery
 from .identity.named import named_partition
 from .outcome import Outcome, Processed, Stale
 from .proof.document_ids import document_id
+from .serialization import to_json
 from .store import Body, Create, Replace, Store
+from .store_features import latest_bookmark
+from .work.version_numbers import VERSION, version_fields, version_number
 
-VERSION = "version"
-"""The member of a document that says how new it is."""
 _AT_ONCE = 8
 """Documents written side by side, as many as partitions of a batch elsewhere."""
 _REMEMBERED = 10_000
@@ -47,7 +48,9 @@ class State:
         """As it is stored: a time in microseconds since 1970, UTC, which a double holds exactly until 2255."""
         if isinstance(self.version, datetime):
             return round(self.version.astimezone(UTC).timestamp() * 1_000_000)
-        return self.version
+        if (number := version_number(self.version)) is None:
+            raise Malformed("The version must be a whole number of up to 64 bits or a datetime. Scale fractions up.")
+        return number
 
 
 type _Place = tuple[str, str]
@@ -67,7 +70,8 @@ class _Candidate:
 class _Known:
     """What is known to be stored."""
 
-    order: int
+    order: float
+    """An int, unless an earlier release stored a fraction."""
     etag: str
 
 
@@ -118,28 +122,35 @@ class LatestStateConsumer[M]:
         return [course.result() for course in courses]
 
     async def _settle(self, courses: Sequence[Course], deadline: float) -> None:
-        candidates = [candidate for course in courses if (candidate := self._read(course))]
-        newest: dict[_Place, _Candidate] = {}
-        for candidate in candidates:
-            best = newest.setdefault(candidate.place, candidate)
-            if candidate.state.order > best.state.order:
-                newest[candidate.place] = candidate
-        for candidate in candidates:
-            if candidate is not (best := newest[candidate.place]):
-                candidate.course.outcome = _not_newer(candidate.state, best.state.order)
+        by_place: dict[_Place, list[_Candidate]] = {}
+        for candidate in filter(None, map(self._read, courses)):
+            by_place.setdefault(candidate.place, []).append(candidate)
         at_once = asyncio.Semaphore(_AT_ONCE)
 
-        async def write(candidate: _Candidate) -> None:
+        async def write(candidates: Sequence[_Candidate]) -> None:
             async with at_once:
-                try:
-                    patience = Patience(deadline, self.clock, self.random)
-                    candidate.course.outcome = await self._keep(candidate, patience)
-                except Rejection as refusal:
-                    candidate.course.refused(refusal)
-                except Exception as error:  # noqa: BLE001 - kept, and raised when the others are done
-                    candidate.course.error = error
+                await self._keep_newest(candidates, Patience(deadline, self.clock, self.random))
 
-        await asyncio.gather(*map(write, newest.values()))
+        await asyncio.gather(*map(write, by_place.values()))
+
+    async def _keep_newest(self, candidates: Sequence[_Candidate], patience: Patience) -> None:
+        """Write the newest state that can be stored. The older ones are stale only once that has succeeded."""
+        ranked = sorted(candidates, key=lambda candidate: -candidate.state.order)
+        for position, candidate in enumerate(ranked):
+            try:
+                candidate.course.outcome = await self._keep(candidate, patience)
+            except Rejection as refusal:
+                candidate.course.refused(refusal)
+            except TransientFailure as failure:
+                for waiting in ranked[position:]:
+                    waiting.course.error = failure
+                return
+            except Exception as error:  # noqa: BLE001 - kept, and raised when the others are done
+                candidate.course.error = error
+            else:
+                for older in ranked[position + 1 :]:
+                    older.course.outcome = _not_newer(older.state, candidate.state.order)
+                return
 
     def _read(self, course: Course) -> _Candidate | None:
         """What an event says; None when that already is its end."""
@@ -147,8 +158,9 @@ class LatestStateConsumer[M]:
         try:
             if len(delivery.body) > self.max_body_bytes:
                 raise TooLarge(f"The body has {len(delivery.body)} bytes; {self.name} reads {self.max_body_bytes}.")
-            partition = named_partition(self.partition(delivery))
+            partition = named_partition(self.partition(delivery), self.store)
             state = self.state(self.parse(delivery))
+            state = State(to_json(state.document), state.order)
             return _Candidate(course, (partition, document_id(state.document["id"])), state)
         except Rejection as refusal:
             course.refused(refusal)
@@ -160,15 +172,17 @@ class LatestStateConsumer[M]:
         """Write the state unless what is there is as new. Who writes at the same time is found out by the etag."""
         place, state = candidate.place, candidate.state
         known = self._known.get(place)
+        if known and known.order >= state.order:  # the document may have been deleted or restored since
+            known = await self._look(place, None, patience)
         in_doubt = False
         while True:
             if known and known.order >= state.order:
                 return Processed(None) if in_doubt and known.order == state.order else _not_newer(state, known.order)
-            body = {**state.document, VERSION: state.order}
+            body = {**state.document, **version_fields(state.order)}
             write = Replace(place[1], body, known.etag) if known else Create(place[1], body)
             try:
-                (etag,) = await self.store.commit(place[0], [write])
-                self._remember(place, _Known(state.order, etag))
+                if etags := await self.store.commit(place[0], [write]):  # a custom store may return none
+                    self._remember(place, _Known(state.order, etags[0]))
                 return Processed(None)
             except CommitConflict as conflict:
                 known = await self._look(place, conflict.bookmark, patience)
@@ -181,16 +195,18 @@ class LatestStateConsumer[M]:
         """What is stored now. Raises `IdentityMismatch` for a document that has no version."""
         while True:
             try:
+                bookmark = bookmark or await latest_bookmark(self.store, place[0])
                 document = await self.store.read(*place, bookmark=bookmark)
                 break
             except TransientFailure as failure:
                 await self.clock.sleep(patience.delay_after(failure))
         if document is None:
             return None
-        order = document.body.get(VERSION)
-        if not isinstance(order, int | float):
+        stored = document.body.get(VERSION)
+        order = stored if isinstance(stored, float) else version_number(stored)
+        if order is None:
             raise IdentityMismatch(f"Document {place[1]} is there and has no version: no event of this kind wrote it.")
-        self._remember(place, _Known(int(order), document.etag))
+        self._remember(place, _Known(order, document.etag))
         return self._known[place]
 
     def _remember(self, place: _Place, known: _Known) -> None:
@@ -200,5 +216,5 @@ class LatestStateConsumer[M]:
             self._known.popitem(last=False)
 
 
-def _not_newer(state: State, stored: int) -> Stale:
+def _not_newer(state: State, stored: float) -> Stale:
     return Stale(f"Version {state.order} is not newer than {stored}.")

@@ -10,7 +10,9 @@ from dataclasses import dataclass
 
 import azure.functions as func
 
-from ..idempotency import Body, CommitConflict, Create, Document, Json, Replace, Store, TooLarge
+from ..idempotency import Body, CommitConflict, Create, Document, Json, Operation, Replace, Store, TooLarge
+from ..idempotency.proof.tombstones import existing, recreate
+from ..idempotency.store_features import latest_bookmark, partition_key_of
 from .http_answers import Answer, Problem, answered, granted, refused
 
 
@@ -47,7 +49,11 @@ async def put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRes
 
 
 async def _get(resource: HttpResource, name: str) -> func.HttpResponse:
-    document = await resource.store.read(name, name) if resource.is_name(name) else None
+    if not _is_name(resource, name):
+        return refused(Problem.NOT_FOUND)
+    document = existing(await resource.store.read(name, name))
+    if document is None and (bookmark := await latest_bookmark(resource.store, name)):
+        document = existing(await resource.store.read(name, name, bookmark=bookmark))
     if document is None:
         return refused(Problem.NOT_FOUND)
     return granted(Answer(200, resource.show(document.body)), ETag=_etag(document.etag))
@@ -57,7 +63,7 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
     if resource.read is None:
         raise LookupError(f"Clients only look at {resource.route}: it declares nothing that reads what they write.")
     name, body = request.route_params["id"], request.get_body()
-    if not resource.is_name(name):
+    if not _is_name(resource, name):
         return refused(Problem.NOT_FOUND)
     if len(body) > resource.max_body_bytes:
         raise TooLarge(f"The body has {len(body)} bytes; at most {resource.max_body_bytes} are read.")
@@ -65,20 +71,48 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
     shown = resource.show(members)
     bookmark: str | None = None
     while True:  # each turn but the first means that somebody else has written; the time for an answer ends it
-        there = await resource.store.read(name, name, bookmark=bookmark)
-        if there and resource.show(there.body) == shown:
-            # Whatever the condition: it may be this request itself that has made it so (RFC 9110, section 13.1.1).
-            return granted(Answer(200, shown), ETag=_etag(there.etag))
-        if problem := _unmet(request, there):
-            return refused(problem)
-        # What else stands in the document is not the client's: the library's marker, and members of other handlers.
-        write = Replace(name, {**there.body, **members}, there.etag) if there else Create(name, members)
+        stored = await resource.store.read(name, name, bookmark=bookmark)
+        there = existing(stored)
+        if response := _without_writing(resource, request, there, shown):
+            # No etag checks this decision, so it must not rest on a lagging replica.
+            if bookmark is None and (bookmark := await latest_bookmark(resource.store, name)):
+                continue
+            return response
         try:
-            (etag,) = await resource.store.commit(name, [write])
+            etags = await resource.store.commit(name, [_write(name, stored, members)])
         except CommitConflict as conflict:
             bookmark = conflict.bookmark
             continue
-        return granted(Answer(200 if there else 201, shown), ETag=_etag(etag))
+        answer = Answer(200 if there else 201, shown)
+        return granted(answer, ETag=_etag(etags[0])) if etags else granted(answer)
+
+
+def _is_name(resource: HttpResource, name: str) -> bool:
+    """The name is both the id and the partition, so it must fit the partition key too."""
+    key = partition_key_of(resource.store)
+    try:
+        fits = key is None or key.text(name) == name
+    except ValueError:
+        return False
+    return fits and bool(resource.is_name(name))
+
+
+def _without_writing(
+    resource: HttpResource, request: func.HttpRequest, there: Document | None, shown: Json
+) -> func.HttpResponse | None:
+    if there and resource.show(there.body) == shown:
+        # Whatever the condition: it may be this request itself that has made it so (RFC 9110, section 13.1.1).
+        return granted(Answer(200, shown), ETag=_etag(there.etag))
+    return refused(problem) if (problem := _unmet(request, there)) else None
+
+
+def _write(name: str, stored: Document | None, members: Body) -> Operation:
+    if stored is None:
+        return Create(name, members)
+    if existing(stored) is None:
+        return recreate(stored, members)
+    # The other fields are not the client's: the marker, the time to live, and the fields of other handlers.
+    return Replace(name, {**stored.whole, **members}, stored.etag)
 
 
 def _unmet(request: func.HttpRequest, there: Document | None) -> Problem | None:

@@ -65,14 +65,19 @@ class Shop:
         return found.body["price"] if found else None
 
 
-async def test_a_known_thing_costs_one_write_and_what_is_not_newer_none() -> None:
+async def test_a_known_thing_costs_one_write_and_what_is_not_newer_one_read() -> None:
     """Without looking: version and etag of the last write are remembered."""
     shop = Shop()
     worker = shop.worker()
-    for version, kind, calls in ((1, Processed, 1), (2, Processed, 1), (2, Stale, 0), (1, Stale, 0)):
+    for version, kind, call in (
+        (1, Processed, "commit"),
+        (2, Processed, "commit"),
+        (2, Stale, "read"),
+        (1, Stale, "read"),
+    ):
         shop.store.calls.clear()
         assert kinds(await worker.consume_all([price(version)])) == [kind]
-        assert shop.store.calls == ["commit"] * calls
+        assert shop.store.calls == [call]
 
 
 async def test_of_a_batch_the_newest_is_written_once() -> None:

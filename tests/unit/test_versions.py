@@ -77,7 +77,7 @@ async def test_a_strict_consumer_waits_for_what_is_missing() -> None:
     assert isinstance(await strict.consume(said(2, attempt=2)), Processed)
 
 
-@pytest.mark.parametrize("version", [None, "1", -1, True, 1.5])
+@pytest.mark.parametrize("version", [None, "one", 2**64, -1, True, 1.5])
 async def test_a_message_without_a_version_is_rejected(version: object) -> None:
     """It could be older than anything."""
     refused = await setting(Bench()).consume(said(version))

@@ -1,34 +1,19 @@
 """Trying until it is decided: what a failed try tells the next one, how long to wait for it, and when to stop."""
 
-from ..errors import AlreadyExists, CommitConflict, Conflict, Doubtful, TransientFailure
+from ..errors import AlreadyExists, Doubtful, TransientFailure
 from ..hooks import Retrying
 from ..proof.marker import Told
+from .conflicts import LostRace, MarkerConflict
 from .intake import Intake
 from .parts import Parts
 from .patience import Patience
+
+__all__ = ["Attempts", "LostRace", "MarkerConflict"]
 
 _LOST_RACES = 5
 """How often a handler runs again at once after losing a document; then it is contention, and waits like an outage."""
 _FIRST_RACE_DELAY = 0.02
 """Seconds before a handler runs again, at most: a commit takes about 10 ms; doubles with every lost race."""
-
-
-class MarkerConflict(Exception):
-    """The commit met a marker: somebody, perhaps we, has done the message."""
-
-    def __init__(self, bookmark: str | None) -> None:
-        super().__init__(bookmark)
-        self.bookmark = bookmark
-
-
-class LostRace(Exception):
-    """The markers were accepted and a business document was not: somebody else wrote it meanwhile."""
-
-    def __init__(self, conflict: CommitConflict, document: str) -> None:
-        super().__init__(str(conflict))
-        self.document = document
-        self.create = isinstance(conflict, Conflict)
-        self.bookmark = conflict.bookmark
 
 
 class Attempts[M]:

@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Protocol
 
 from ..clock import Clock
-from ..errors import TransientFailure
+from ..errors import Rejection, Superseded, TransientFailure
 from ..hooks import Hook, OutboxStaged
 from ..identity.delivery import Delivery
 from ..outcome import Json
@@ -18,8 +18,10 @@ from ..work.lines import Line, keep_in_line
 from ..work.origin import Origin
 from ..work.outbox import Destination
 from ..work.outbox_documents import Unsent, ready_to_commit, unsent_in
+from ..work.reads import StaleRead
 from ..work.unit_of_work import UnitOfWork
 from ..work.versions import Versions, advance
+from .conflicts import LostRace
 from .exceptions import ExceptionTypes, classify
 from .intake import Intake
 
@@ -107,21 +109,36 @@ async def handle[M](parts: Parts[M], intake: Intake, message: M, work: UnitOfWor
             await keep_in_line(parts.line, parts.name, intake.key.digest, work)
         if parts.versions:
             await advance(parts.versions, parts.name, delivery, intake.fingerprint, work)
-        return await parts.handler(message, work)
+        writes = work.writes
+        result = await parts.handler(message, work)
     except Exception as error:  # noqa: BLE001 - raised below, where a group does not become its own member's context
         failure = classify(error, parts.transient)
+    else:
+        if work.writes == writes and not work.published and work.has_unchecked_reads:
+            await _confirm_reads(work)
+        return result
+    if isinstance(failure, Rejection | Superseded):
+        await _confirm_reads(work)
     if isinstance(failure, TransientFailure):
         failure.from_handler = work.failure is None
     raise failure
+
+
+async def _confirm_reads(work: UnitOfWork) -> None:
+    """A decision to write nothing is checked by no etag. If it rests on a stale read, the handler runs again."""
+    try:
+        await work.confirm_reads()
+    except StaleRead as stale:
+        raise LostRace(stale, stale.document) from stale
 
 
 async def commit[M](parts: Parts[M], partition: str, operations: Sequence[Operation]) -> Sequence[str]:
     """Commit what handlers staged, as `Store.commit` does. Outgoing messages get the time of this commit."""
     if not parts.publishes:
         return await parts.store.commit(partition, operations)
-    operations = ready_to_commit(operations, parts.clock.now(), parts.store.partition_property)
+    operations = ready_to_commit(operations, parts.clock.now(), getattr(parts.store, "partition_property", ""))
     etags = await parts.store.commit(partition, operations)
-    if parts.dispatch:
+    if parts.dispatch and etags:
         parts.dispatch(unsent_in(partition, operations, etags))
     return etags
 

@@ -13,6 +13,7 @@ from .claims import CLAIMED_UNTIL
 from .document_ids import document_id
 from .marker import FIELD, MARKER_PREFIX, Marker, is_newer
 from .retention import RetentionWindow
+from .tombstones import RETENTION, Recreate, check_ttl
 
 
 class Placement(Protocol):
@@ -66,6 +67,8 @@ class EntityAsMarker:
 
     entity_id: Callable[[Delivery], object]
     """The created document's id, taken from what identifies the message. May raise a `Rejection`."""
+    retention: RetentionWindow | None = None
+    """How long the marker outlives an entity that a handler deletes; 30 days if None."""
     documents: ClassVar[int] = 0
 
     def marker_id(self, delivery: Delivery, key: DeduplicationKey) -> str:  # noqa: ARG002 - the port's signature
@@ -78,8 +81,11 @@ class EntityAsMarker:
     def with_marker(self, marker_id: str, marker: Marker, staged: Sequence[Operation]) -> list[Operation]:
         """As the port: the handler must create the entity, and nobody may remove it in the same commit."""
         writes = [position for position, operation in enumerate(staged) if operation.id == marker_id]
-        if len(writes) == 1 and isinstance(create := staged[writes[0]], Create):
-            entity = Create(marker_id, {**create.body, FIELD: marker.to_json()})
+        if len(writes) == 1 and isinstance(create := staged[writes[0]], Create | Recreate):
+            retention = {RETENTION: self.retention.seconds} if self.retention else {}
+            # A create even over a tombstone, which may be this very message's.
+            entity = Create(marker_id, {**create.body, FIELD: marker.to_json() | retention})
+            check_ttl(entity.body)
             return [entity, *staged[: writes[0]], *staged[writes[0] + 1 :]]
         raise LookupError(f"The handler did not create document {marker_id!r}, which should carry the marker.")
 

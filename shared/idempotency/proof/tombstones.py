@@ -39,7 +39,7 @@ def tombstone_for(entity: Document) -> Replace | None:
     marker = _marker(entity.body)
     if not marker:
         return None
-    body = {"id": entity.id, "type": TOMBSTONE, FIELD: {**marker, TOMBSTONE: _SCHEMA}}
+    body = {"id": entity.id, "deleted": True, FIELD: {**marker, TOMBSTONE: _SCHEMA}}
     return Replace(entity.id, body, entity.etag, ttl=marker.get(RETENTION, _DEFAULT_SECONDS))
 
 

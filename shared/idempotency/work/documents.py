@@ -8,13 +8,11 @@ from ..errors import TooLarge, TransientFailure
 from ..proof.document_ids import document_id
 from ..proof.marker import FIELD
 from ..proof.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
+from ..serialization import to_json
 from ..store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
 from ..store_features import partition_key_of
 from .filters import check_filter, matches
 from .reads import Reads
-
-_CHANGEABLE = (dict, list, tuple)
-"""What else JSON has cannot be changed, so a copy may share it. A store refuses whatever is not JSON."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,28 +75,28 @@ class Documents:
                 self._guard(document["id"])
         return found
 
-    def create(self, document: Body) -> None:
-        """Stage a new document. If it exists at commit, the handler runs again."""
-        id = document_id(document["id"])
+    def create(self, document: object) -> None:
+        """Stage a new document: a dict, dataclass or pydantic model. If it exists, the handler runs again."""
+        id, body = _body_of(document)
         if id in self._staged and self._current(id) is not None:
             raise ValueError(f"Document {id!r} is staged already: replace it instead of creating it twice.")
         may_exist = id not in self._staged and (id not in self._read or existing(self._read[id]))
-        self._stage(id, Create(id, _copy(document)) if may_exist else self._write(id, document))
+        self._stage(id, Create(id, body) if may_exist else self._write(id, body))
 
-    def upsert(self, document: Body) -> None:
+    def upsert(self, document: object) -> None:
         """Stage a document, whether or not it exists.
 
         After `get`, the write is conditional on what was read, so no concurrent update is lost. Without `get`, it
         overwrites whatever is stored, including a marker that the document carries.
         """
-        id = document_id(document["id"])
-        self._stage(id, self._write(id, document))
+        id, body = _body_of(document)
+        self._stage(id, self._write(id, body))
 
-    def replace(self, document: Body) -> None:
+    def replace(self, document: object) -> None:
         """Stage a new version of a document that `get` returned. If it has changed since, the handler runs again."""
-        id = document_id(document["id"])
+        id, body = _body_of(document)
         self._require(id)
-        self._stage(id, self._write(id, document))
+        self._stage(id, self._write(id, body))
 
     def delete(self, id: str) -> None:
         """Stage the removal of a document that `get` returned. An entity that carries a marker leaves a tombstone."""
@@ -176,9 +174,9 @@ class Documents:
         self._guards.pop(id, None)
         self.writes += 1
 
-    def _write(self, id: str, document: Body) -> Operation:
+    def _write(self, id: str, body: dict[str, Any]) -> Operation:
         """The write that is conditional on all that is known of a document, and keeps its marker."""
-        body, read = _copy(document), self._read.get(id)
+        read = self._read.get(id)
         if isinstance(self._staged.get(id), Create | _Fleeting):
             return Create(id, body)
         if read is None:
@@ -203,29 +201,16 @@ class Documents:
         return self._partition_key.fill(body, self._partition) if self._partition_key else body
 
 
-def _copy(body: Body) -> dict[str, Any]:
-    """All the way down: what a handler changes after staging it is not what is committed.
-
-    `ValueError` for a member that is not the handler's.
-    """
+def _body_of(document: object) -> tuple[str, dict[str, Any]]:
+    """The id and a deep copy as JSON: what a handler changes after staging it is not committed."""
+    body = to_json(document)
+    if not isinstance(body, dict):
+        raise TypeError(f"A document is a dict, a dataclass or a pydantic model, not {type(document).__name__}.")
     if FIELD in body:
         raise ValueError(f"Field {FIELD!r} of a document belongs to the library. Rename your field.")
-    return _copy_members(body)
+    return document_id(body.get("id")), body
 
 
 def _without_marker(body: Body) -> dict[str, Any]:
-    """What a handler gets of a document, copied all the way down: its changes are not what is committed."""
-    return _copy_members({name: value for name, value in body.items() if name != FIELD})
-
-
-def _copy_members(body: Body) -> dict[str, Any]:
-    return {name: _copy_value(value) if isinstance(value, _CHANGEABLE) else value for name, value in body.items()}
-
-
-def _copy_value(value: object) -> object:
-    match value:
-        case dict():
-            return _copy_members(value)
-        case list() | tuple():
-            return [_copy_value(element) for element in value]
-    return value
+    """The handler's own deep copy of a document."""
+    return {name: to_json(value) for name, value in body.items() if name != FIELD}

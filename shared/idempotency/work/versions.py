@@ -13,6 +13,7 @@ from ..errors import FingerprintMismatch, NoStableKey, Superseded, TransientFail
 from ..identity.delivery import Delivery
 from ..identity.fingerprint import Fingerprint
 from .unit_of_work import UnitOfWork
+from .version_numbers import version_fields, version_number
 
 
 def _whole_partition(delivery: Delivery) -> str:  # noqa: ARG001 - the signature of a declaration
@@ -24,7 +25,7 @@ class Versions:
     """How a consumer tells newer messages from older ones."""
 
     of: Callable[[Delivery], object]
-    """The message's version, a whole number that its producer counts up. A message without one is rejected."""
+    """The message's version: an increasing whole number of up to 64 bits, or its digits as a string."""
     entity: Callable[[Delivery], str] = _whole_partition
     """What is versioned, where a partition holds several such things."""
     strict: bool = False
@@ -40,25 +41,25 @@ async def advance(
     Raises `Superseded` for an older one and for a copy of the last, `FingerprintMismatch` for other content under the
     last version, `TransientFailure` while one before it is missing, `NoStableKey` for a message without a version.
     """
-    version = versions.of(delivery)
-    if type(version) is not int or version < 0:
-        raise NoStableKey("The message names no version, which is a whole number from 0 on.")
+    version = version_number(versions.of(delivery))
+    if version is None or version < 0:
+        raise NoStableKey("The message has no usable version. It must be a whole number from 0 to 2^64 - 1.")
     entity = versions.entity(delivery)
     id = _id(consumer, entity)
     last = await work.get(id)
-    if last and version < last["version"]:
+    if last and version < int(last["version"]):
         raise Superseded(f"Version {version} comes after version {last['version']}.")
-    if last and version == last["version"]:
+    if last and version == int(last["version"]):
         if last["fingerprint"] != str(fingerprint):
-            raise FingerprintMismatch(f"Version {version} is there with other content. Find out who counts it twice.")
+            raise FingerprintMismatch(f"Version {version} was processed with different content. Check the producer.")
         raise Superseded(f"Version {version} is there already.")
-    awaited = last["version"] + 1 if last else 1
+    awaited = int(last["version"]) + 1 if last else 1
     if versions.strict and version > awaited:
         gap = TransientFailure(f"Version {awaited} has not come yet, and this one is {version}.")
         gap.waits_for = f"version {awaited} of {entity or 'the entity'} in partition {work.origin.partition}"
         raise gap
     document = {"id": id, "type": "version", "consumer": consumer, "entity": entity}
-    (work.replace if last else work.create)(document | {"version": version, "fingerprint": str(fingerprint)})
+    (work.replace if last else work.create)(document | version_fields(version) | {"fingerprint": str(fingerprint)})
 
 
 def _id(consumer: str, entity: str) -> str:

@@ -1,0 +1,28 @@
+"""Version numbers of up to 64 bits, stored exactly although Cosmos DB rounds integers above 2^53."""
+
+import re
+from typing import Any
+
+from ..partition_key import MAX_EXACT_INTEGER
+
+VERSION = "version"
+"""The field of a document that holds its version."""
+_SCHEMA = "versionSchema"
+_AS_DIGITS = 2
+"""Schema 2 stores the version as a string of digits. Without a schema it is a JSON number."""
+_DIGITS = re.compile(r"-?[0-9]{1,20}")
+_LIMIT = 2**64
+
+
+def version_number(value: object) -> int | None:
+    """A whole number of up to 64 bits, or its digits as JSON producers write an int64. None for anything else."""
+    if isinstance(value, str) and _DIGITS.fullmatch(value):
+        value = int(value)
+    if isinstance(value, float) and value.is_integer() and abs(value) <= MAX_EXACT_INTEGER:
+        value = int(value)
+    return int(value) if isinstance(value, int) and not isinstance(value, bool) and abs(value) < _LIMIT else None
+
+
+def version_fields(version: int) -> dict[str, Any]:
+    """The fields that store a version."""
+    return {VERSION: version} if abs(version) <= MAX_EXACT_INTEGER else {VERSION: str(version), _SCHEMA: _AS_DIGITS}
