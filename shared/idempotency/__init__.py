@@ -27,12 +27,15 @@ from .errors import (
     Superseded,
     TooLarge,
     TransientFailure,
+    Unaccounted,
     Uncertain,
 )
 from .flow.holding import Holding
 from .flow.missing import unblock
 from .flow.parts import Handler
-from .flow.reconciling import reconcile, resolve
+from .flow.reconciling import reconcile
+from .flow.resolving import close_claim, lift_refusal, open_claims, read_claim, resolve, resolve_effect
+from .flow.stored_claims import Step, StoredClaim
 from .hooks import (
     ClaimLeft,
     DeliveryEnded,
@@ -59,6 +62,7 @@ from .identity.occurrence import Occurrence
 from .latest_state import LatestStateConsumer, State
 from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected, Stale
 from .proof.cache import CompletedMarkers
+from .proof.claims import StepState
 from .proof.marker import Marker
 from .proof.placement import EntityAsMarker, InboxMarker, Placement
 from .proof.retention import RetentionWindow
@@ -76,7 +80,7 @@ from .store import (
     Store,
     Upsert,
 )
-from .work.effects import CannotSay, Claims, Done, Effect, LookUp, Perform
+from .work.effects import CannotSay, Claims, Done, Effect, LookUp, NotPerformed, Perform
 from .work.lines import AfterRejection, Line
 from .work.origin import Origin, downstream_headers
 from .work.outbox import Destination, DestinationKind, OutboxMessage, WhenRefused
@@ -135,6 +139,7 @@ __all__ = [
     "Malformed",
     "Marker",
     "NoStableKey",
+    "NotPerformed",
     "Occurrence",
     "Operation",
     "Origin",
@@ -165,21 +170,30 @@ __all__ = [
     "SettlementFailed",
     "Stale",
     "State",
+    "Step",
+    "StepState",
     "Store",
     "StoreCall",
+    "StoredClaim",
     "Superseded",
     "SystemClock",
     "TooLarge",
     "TransientFailure",
+    "Unaccounted",
     "Uncertain",
     "UnitOfWork",
     "Unsent",
     "Upsert",
     "Versions",
     "WhenRefused",
+    "close_claim",
     "downstream_headers",
+    "lift_refusal",
+    "open_claims",
+    "read_claim",
     "reconcile",
     "resolve",
+    "resolve_effect",
     "silent",
     "unblock",
 ]

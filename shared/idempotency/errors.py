@@ -22,6 +22,7 @@ class Reason(StrEnum):
     FAILED = "Failed"
     UNCERTAIN = "Uncertain"
     BLOCKED = "Blocked"
+    UNACCOUNTED = "Unaccounted"
 
 
 class SendRefusal(StrEnum):
@@ -98,6 +99,12 @@ class Uncertain(Rejection):
     """An effect was begun, and nobody can say whether it happened: it is not repeated, and a person has to find out."""
 
     reason = Reason.UNCERTAIN
+
+
+class Unaccounted(Rejection):
+    """An external call completed, but the message ended without a commit that uses it. An operator must decide."""
+
+    reason = Reason.UNACCOUNTED
 
 
 class Blocked(Rejection):

@@ -47,7 +47,8 @@ class Problem(Enum):
         None,
     )
     FAILED = "failed", 500, "Something went wrong here.", None
-    UNCERTAIN = "uncertain", 500, "Something was begun, and nobody can say whether it was done. People look.", None
+    UNCERTAIN = "uncertain", 500, "The outcome of an external call is unknown. Do not retry with a new key.", None
+    UNACCOUNTED = "unaccounted", 500, "The request failed after an external call. Do not retry with a new key.", None
     UNAVAILABLE = "unavailable", 503, "Not possible now. Send the same request again.", 5
 
     def __init__(self, slug: str, status: int, title: str, retry_after: int | None) -> None:
@@ -67,6 +68,7 @@ OF_REASON: Mapping[Reason, Problem] = {
     Reason.REFUSED: Problem.REFUSED,
     Reason.FAILED: Problem.FAILED,
     Reason.UNCERTAIN: Problem.UNCERTAIN,
+    Reason.UNACCOUNTED: Problem.UNACCOUNTED,
     Reason.BLOCKED: Problem.BLOCKED,
 }
 

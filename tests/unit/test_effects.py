@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -20,15 +20,12 @@ from shared.idempotency import (
     Reason,
     Refused,
     Rejected,
-    Stale,
-    Superseded,
     TransientFailure,
     UnitOfWork,
 )
 from tests.counter import Bench, delivery, kinds, many
 
 DAY = timedelta(days=1)
-EPOCH = datetime.fromtimestamp(0, UTC)
 LEASE = Claims(lease=timedelta(seconds=30), skew=timedelta(seconds=60))
 
 
@@ -313,7 +310,7 @@ async def test_a_call_ends_with_its_claim() -> None:
     bench.store.on_commit = [lambda: asyncio.sleep(0), *[TransientFailure("down")] * 50]
     effect = Effect(name="charge", deadline=timedelta(hours=1), look_up=provider.look_up)
     began = bench.clock.monotonic()
-    with pytest.raises(TransientFailure, match="did not answer"):
+    with pytest.raises(TransientFailure, match="did not respond"):
         await bench.consumer(handler=handle, effects=(effect,), claims=LEASE).consume(delivery(), patience=0)
     assert cancelled[0] - began <= LEASE.lease.total_seconds()
 
@@ -410,18 +407,3 @@ async def test_an_answer_counts_although_the_claim_was_lost_meanwhile() -> None:
         await bench.consumer(handler=handle, effects=(effect,), claims=LEASE).consume(delivery()), Processed
     )
     assert provider.calls == 1
-
-
-async def test_a_claim_ends_with_the_retention_window_when_all_is_known() -> None:
-    """Charged, and superseded after that: nobody sends the message again, and nothing is left to find out."""
-    bench, provider = Bench(), Provider()
-
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        await work.effect("charge", provider.charge)
-        raise Superseded
-
-    consumer = bench.consumer(handler=handle, effects=(Effect(name="charge"),), claims=LEASE)
-    assert isinstance(await consumer.consume(delivery()), Stale)
-    assert len(await bench.memory.claimed(EPOCH, bench.clock.now() + DAY)) == 1
-    bench.clock.advance(DAY.total_seconds())
-    assert await bench.memory.claimed(EPOCH, bench.clock.now() + DAY) == []

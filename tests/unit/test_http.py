@@ -19,6 +19,7 @@ from shared.idempotency import (
     Rejected,
     Stale,
     TransientFailure,
+    Unaccounted,
     Uncertain,
     UnitOfWork,
 )
@@ -182,6 +183,7 @@ REFUSALS = [
         (Refused, 422, "refused"),
         (IdentityMismatch, 422, "identity-mismatch"),
         (Failed, 500, "failed"),
+        (Unaccounted, 500, "unaccounted"),
         (Uncertain, 500, "uncertain"),
     ]
 ]

@@ -128,14 +128,14 @@ def document(**changes: object) -> Document:
 
 def test_a_marker_of_a_newer_version_is_read_as_far_as_it_is_known():
     """What it has beside it is passed over; a duplicate of it is a duplicate."""
-    assert marker_in(document(schema=3, claimed={"owner": "x"})) == MARKER
+    assert marker_in(document(schema=4, claimed={"owner": "x"})) == MARKER
 
 
 @pytest.mark.parametrize("changes", [{"fingerprint": "cbor.v9:1"}, {"result": None, "processedAt": {"new": "form"}}])
 def test_a_marker_that_only_a_newer_version_can_read_is_held(changes: dict[str, object]):
     """It proves that the message is done: never new, never somebody else's."""
     with pytest.raises(TransientFailure, match="newer version"):
-        marker_in(document(schema=3, **changes))
+        marker_in(document(schema=4, **changes))
     with pytest.raises(IdentityMismatch):
         marker_in(document(**changes))
 

@@ -20,6 +20,7 @@ from shared.idempotency import (
     resolve,
 )
 from tests.counter import Bench, delivery
+from tests.effect_bench import EffectBench, virtual_time
 from tests.unit.test_effects import LEASE, Provider, paying
 
 
@@ -149,16 +150,17 @@ async def test_no_claim_hides_those_behind_it() -> None:
             raise broken.pop()
         return await provider.look_up(key)
 
-    with pytest.raises(ExceptionGroup, match="seen to"):
+    with pytest.raises(ExceptionGroup, match="reconciled"):
         await reconcile(bench.memory, [paying(bench, provider, look_up=look_up)])
-    assert told(bench) == [("m2", False)]
+    assert told(bench) == [("m1", False), ("m2", False)]
 
 
+@virtual_time
 async def test_a_message_that_comes_back_meanwhile_is_not_told_of() -> None:
     """It has seen to its claim by itself."""
-    bench, provider = Bench(), Provider(honours_keys=False)
+    bench, provider = EffectBench(), Provider(honours_keys=False)
     await left_behind(bench, provider)
-    bench.clock.advance(1000)
+    await asyncio.sleep(1000)
 
     async def look_up(key: str) -> Done | None:
         back = paying(bench, provider, look_up=provider.look_up)
@@ -173,7 +175,7 @@ async def test_nobody_resolves_what_may_be_under_way() -> None:
     """Its owner would call a second time, or another would."""
     bench, provider = Bench(), Provider(honours_keys=False)
     await left_behind(bench, provider)
-    with pytest.raises(LookupError, match="waits for nobody"):
+    with pytest.raises(LookupError, match="has no step"):
         await resolve(bench.memory, "1", await marker_id(bench), "charge", None)
 
 
@@ -181,7 +183,7 @@ async def test_there_is_nothing_to_say_of_what_is_done() -> None:
     """Nor of what does not exist."""
     bench, provider = Bench(), Provider()
     await paying(bench, provider).consume(delivery())
-    with pytest.raises(LookupError, match="waits for nobody"):
+    with pytest.raises(LookupError, match="has no step"):
         await resolve(bench.memory, "1", "marker-1", "charge", None)
 
 
@@ -194,6 +196,6 @@ async def test_what_is_known_needs_nobody_to_resolve_it() -> None:
     await resolve(bench.memory, "1", await marker_id(bench), "charge", Done("by phone"))
     provider.after = [TransientFailure("no answer")]
     await consumer.consume(delivery())
-    with pytest.raises(LookupError, match="waits for nobody"):
+    with pytest.raises(LookupError, match="has no step"):
         await resolve(bench.memory, "1", await marker_id(bench), "charge", Done("by phone"))
     assert isinstance(await consumer.consume(delivery()), Rejected)

@@ -349,5 +349,5 @@ async def test_an_uncertain_message_is_dead_lettered(shop: Shop) -> None:
         await shop.receive(examples.service_bus_message(delivery_count=attempt), **paying(charge))
         shop.lock_again()
     assert [settled[:2] for settled in shop.service.settled] == [("dead_letter", "Uncertain")] * 2
-    assert f"under key {calls[0]}" in shop.service.settled[0][2]
+    assert f"idempotency key {calls[0]}" in shop.service.settled[0][2]
     assert len(calls) == 1

@@ -1,122 +1,109 @@
-"""Effects of one delivery: claimed before the first call, performed, and confirmed with the commit."""
+"""How a delivery with effects ends: every call that happened is part of its commit, or stays listed in its claim."""
 
-import asyncio
-import copy
 from contextlib import suppress
 from dataclasses import replace
-from typing import NoReturn
 
-from ..errors import Rejection, TransientFailure
-from ..hooks import EffectDone
-from ..outcome import Json
-from ..proof.claims import EffectRecord
+from ..errors import Rejection, Superseded, TransientFailure, Unaccounted, Uncertain
 from ..proof.marker import Marker
 from ..store import Document, Operation
-from ..work.effects import CannotSay, Done, Effect, Perform, idempotency_key, uncertain
+from ..work.effects import unaccounted
 from .attempts import MarkerConflict
+from .effect_scope import EffectScope
 from .intake import Intake
 from .lease import Lease
 from .parts import Parts
+from .steps import Steps
 
 
 class Claiming[M]:
-    """What one delivery does outside the database, if it does anything there."""
+    """The claim of one delivery, across all runs of its handler.
+
+    Its methods raise `MarkerConflict` when the handler has to run again, because the claim is not what the run assumed.
+    """
 
     def __init__(self, parts: Parts[M], intake: Intake) -> None:
         self._parts = parts
         self._intake = intake
         self._lease = Lease(parts, intake)
-        self._records: dict[str, EffectRecord] = {}  # of effects that are done, or may be
-        self._refusal: Rejection | None = None  # why the message does not go on
-        self._one_by_one = asyncio.Lock()
+        self._steps = Steps(parts, intake, self._lease)
+        self._scope: EffectScope[M] | None = None  # of the last run, unless another owner's claim has outdated it
+
+    def scope(self) -> EffectScope[M]:
+        """Start a run of the handler."""
+        self._scope = EffectScope(self._parts.name, self._parts.effects, self._steps)
+        return self._scope
 
     def saw(self, document: Document | None, marker: Marker | None) -> None:
-        """Take note of what stands where the marker belongs, before running. What we know to be done stays so."""
-        self._lease.etag = document.etag if document else None
-        if marker and marker.attempt_id != self._intake.attempt_id:
-            done = {name: record for name, record in self._records.items() if record.done}
-            self._records = {**marker.effects, **done}
+        """Take note of the marker document, which allows this delivery to run."""
+        etag = document.etag if document else None
+        if marker and marker.attempt_id != self._intake.attempt_id and etag != self._lease.etag:
+            self._steps.adopt(marker.effects)
+            self._scope = None
+        self._lease.etag = etag
 
-    async def effect(self, name: str, perform: Perform) -> Json:
-        """As `UnitOfWork.effect`. A handler that asks for several at once gets them one after the other."""
-        effect = next((each for each in self._parts.effects if each.name == name), None)
-        if effect is None:
-            raise LookupError(f"{self._parts.name} declares no effect {name!r}.")
-        async with self._one_by_one:
-            if self._refusal:
-                await self._refuse(self._refusal)
-            record = self._records.get(name)
-            if record is None or not record.done:
-                record = self._records[name] = await self._see_through(effect, perform, record)
-            return copy.deepcopy(record.result)
+    def withdraw(self) -> None:
+        """The stored marker rejects this delivery, which therefore has nothing to write."""
+        self._lease.etag, self._lease.is_held = None, False
 
     async def completed(self, marker: Marker) -> Marker:
-        """The proof, with what the effects have answered.
-
-        Raises a `Rejection` where the other side refused one, or its end is not known. Nobody would ever find out if
-        the handler, which caught that or has not asked for it this time, could go on all the same.
-        """
-        if self._refusal:
-            await self._refuse(self._refusal)
-        for name, record in self._records.items():
-            if not record.done:
-                await self._refuse(uncertain(name, record, self._key(name)))
-        return replace(marker, effects=self._records) if self._records else marker
+        """The marker to commit, with the recorded steps. Raises `Uncertain` or `Unaccounted` if it would hide one."""
+        if not self._steps.records:
+            return marker
+        if unused := await self._unused_results():
+            raise unaccounted(unused, "the handler ran again and did not use the result")
+        return replace(marker, effects=dict(self._steps.records))
 
     def confirming(self, operations: list[Operation]) -> list[Operation]:
         """The commit that ends the claim, if there is one: it succeeds only over the claim that we know."""
         return self._lease.over(operations)
 
+    async def rejected(self, cause: Rejection | Superseded) -> Rejection | Superseded:
+        """Record that the message ends without a commit. Returns `cause` only if no call can have happened."""
+        if self._lease.etag is None:
+            return cause
+        if self._scope is None:
+            raise MarkerConflict(None)
+        refusal = await self._lasting_refusal(cause)
+        with suppress(Rejection):  # a claim that has outgrown the store stays listed in its previous version
+            await self._lease.write(self._steps.records, released=True, refusal=refusal, closed=refusal is None)
+        return refusal or cause
+
     async def release(self) -> None:
         """Nothing was committed: keep what is known of the effects, and let others go on at once where that is safe.
 
-        A call without an answer may still reach a side that ignores keys: others then wait for the claim's end. What
-        cannot be written now is left to that as well.
+        An in-doubt call may still reach a provider that ignores keys: others then wait for the lease to expire. They
+        also do if this write fails.
         """
         if self._lease.is_held:
-            is_safe = all(record.done or self._is_honoured(name, record) for name, record in self._records.items())
+            is_safe = all(map(self._steps.is_repeatable, self._steps.in_doubt()))
             with suppress(TransientFailure, MarkerConflict, Rejection):
-                await self._lease.write(self._records, released=is_safe, refusal=self._refusal)
+                await self._lease.write(self._steps.records, released=is_safe)
 
-    async def _see_through(self, effect: Effect, perform: Perform, begun: EffectRecord | None) -> EffectRecord:
-        """Claim the message, and make the call unless an earlier one has done it. `begun`: where there may be one."""
-        clock, name = self._parts.clock, effect.name
-        started, key = clock.monotonic(), self._key(name)
-        record = begun or EffectRecord(begun_at=clock.now())
-        await self._lease.write({**self._records, name: record})
-        found = await self._find_out(effect, key, record) if begun else None
-        self._records[name] = record
-        result = found.result if found else await self._perform(effect, key, perform)
-        how, seconds = "found" if found else "performed", clock.monotonic() - started
-        message = self._intake.key.digest
-        self._parts.hook(EffectDone(consumer=self._parts.name, key=message, effect=name, how=how, seconds=seconds))
-        return replace(record, done=True, result=copy.deepcopy(result))
-
-    async def _find_out(self, effect: Effect, key: str, begun: EffectRecord) -> Done | None:
-        """What became of a call that was begun; None when it is safe to make it."""
-        if effect.look_up:
-            with suppress(CannotSay):
-                return await self._lease.keep(effect.look_up(key), effect.deadline)
-        if self._is_honoured(effect.name, begun):
-            return None
-        return await self._refuse(uncertain(effect.name, begun, key))
-
-    async def _perform(self, effect: Effect, key: str, perform: Perform) -> Json:
+    async def _lasting_refusal(self, cause: Rejection | Superseded) -> Rejection | None:
+        """The rejection that every copy of the message gets; None if a copy may run the handler again."""
+        if isinstance(cause, Uncertain | Unaccounted):
+            return cause
         try:
-            return await self._lease.keep(perform(key), effect.deadline)
-        except Rejection as refusal:
-            return await self._refuse(refusal)
+            await self._unused_results()
+        except Uncertain as doubt:
+            return doubt
+        if done := self._steps.done():
+            ending = cause.reason.value if isinstance(cause, Rejection) else "Stale"
+            return unaccounted(done, f"the message then ended as {ending}", str(cause))
+        return next((each.refusal for each in self._steps.records.values() if each.refusal is cause), None)
 
-    async def _refuse(self, refusal: Rejection) -> NoReturn:
-        """Write down why the message does not go on, and raise it: its duplicates get the same answer."""
-        self._refusal = refusal
-        await self._lease.write(self._records, refusal=refusal)
-        raise refusal
-
-    def _key(self, name: str) -> str:
-        return idempotency_key(self._intake.partition, self._intake.key.digest, name)
-
-    def _is_honoured(self, name: str, begun: EffectRecord) -> bool:
-        """Whether an effect can be repeated with its key, whatever became of it."""
-        now, skew = self._parts.clock.now(), self._parts.claims.skew
-        return any(each.name == name and each.is_honoured(begun, now, skew) for each in self._parts.effects)
+    async def _unused_results(self) -> set[str]:
+        """Decide every in-doubt step, then name the completed steps whose result the last run did not receive."""
+        steps, scope = self._steps, self._scope
+        if scope is None:
+            raise MarkerConflict(None)
+        for step in steps.in_doubt():
+            await self._lease.write(steps.records)
+            if not await steps.look_up(step):
+                if step in scope.attempted and steps.is_repeatable(step):
+                    raise TransientFailure("An effect is in doubt. It will be retried with the same idempotency key.")
+                raise steps.uncertain(step)
+        unused = steps.done() - scope.received
+        if unused & scope.attempted:  # the handler went on as if the call had failed; the next run gets its result
+            raise MarkerConflict(None)
+        return unused

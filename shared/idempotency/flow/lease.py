@@ -11,8 +11,9 @@ from datetime import timedelta
 from typing import Any
 
 from ..clock import until_done
-from ..errors import CommitConflict, Rejection, TransientFailure
+from ..errors import CommitConflict, Doubtful, Rejection, TransientFailure
 from ..proof.claims import Claim, EffectRecord
+from ..proof.placement import marker_in
 from ..store import Create, Operation, Replace
 from .attempts import MarkerConflict
 from .intake import Intake
@@ -20,6 +21,18 @@ from .parts import Parts
 
 _RENEWALS = 3
 """In the time for which a claim is made: one may fail, and another comes in time."""
+
+
+class CallTimeout(TransientFailure):
+    """A call was cancelled without a response. Its request may still reach the provider."""
+
+
+def over_claim(operations: list[Operation], etag: str | None) -> list[Operation]:
+    """A commit whose first operation creates the marker, changed to replace one version of its claim."""
+    marker = operations[0]
+    if etag is None or not isinstance(marker, Create):
+        return operations
+    return [Replace(marker.id, marker.body, etag, marker.ttl), *operations[1:]]
 
 
 class Lease[M]:
@@ -34,29 +47,58 @@ class Lease[M]:
         self._intake = intake
         self._ends = 0.0  # on the clock's monotonic scale
         self._effects: Mapping[str, EffectRecord] = {}
+        self._lost_a_response = False
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether the last confirmed write is too old to start a call on."""
+        return self._parts.clock.monotonic() >= self._ends
 
     def over(self, operations: list[Operation]) -> list[Operation]:
         """A commit whose first operation creates the marker. Over a claim, it replaces the one we know and no other."""
-        marker = operations[0]
-        if self.etag is None or not isinstance(marker, Create):
-            return operations
-        return [Replace(marker.id, marker.body, self.etag, marker.ttl), *operations[1:]]
+        return over_claim(operations, self.etag)
 
     async def write(
-        self, effects: Mapping[str, EffectRecord], *, released: bool = False, refusal: Rejection | None = None
+        self,
+        effects: Mapping[str, EffectRecord],
+        *,
+        released: bool = False,
+        refusal: Rejection | None = None,
+        closed: bool = False,
     ) -> None:
         """Make, take over, renew or give up the claim. Raises `MarkerConflict` when somebody else has written it."""
         parts, intake, lease = self._parts, self._intake, self._parts.claims.lease
         now, started = parts.clock.now(), parts.clock.monotonic()
-        claim = Claim(until=now + lease, released=released, refusal=refusal)
+        claim = Claim(until=now + lease, released=released, refusal=refusal, closed=closed)
         marker = replace(intake.marker(None, now), effects=effects, claim=claim)
-        operations = self.over(parts.placement.with_marker(intake.marker_id, marker, ()))
-        try:
-            (self.etag,) = await parts.store.commit(intake.partition, operations)
-        except CommitConflict as conflict:
-            raise MarkerConflict(conflict.bookmark) from conflict
+        await self._commit(parts.placement.with_marker(intake.marker_id, marker, ()))
         self.is_held = not released and refusal is None
-        self._ends, self._effects = started + lease.total_seconds(), effects
+        self._ends, self._effects = started + lease.total_seconds(), dict(effects)
+
+    async def _commit(self, operations: list[Operation]) -> None:
+        while True:
+            try:
+                (self.etag,) = await self._parts.store.commit(self._intake.partition, self.over(operations))
+            except Doubtful:
+                self._lost_a_response = self.is_held = True
+                raise
+            except CommitConflict as conflict:
+                if not (self._lost_a_response and await self._recover_etag(conflict.bookmark)):
+                    raise MarkerConflict(conflict.bookmark) from conflict
+            else:
+                self._lost_a_response = False
+                return
+
+    async def _recover_etag(self, bookmark: str | None) -> bool:
+        """Whether a conflict was with our own write, whose response was lost. If so, continue from that write."""
+        intake = self._intake
+        document = await self._parts.store.read(intake.partition, intake.marker_id, bookmark=bookmark)
+        marker = marker_in(document)
+        is_ours = marker and marker.attempt_id == intake.attempt_id and marker.claim and not marker.claim.refusal
+        if not is_ours or document is None or document.etag == self.etag:
+            return False
+        self.etag = document.etag
+        return True
 
     async def keep[R](self, call: Awaitable[R], deadline: timedelta) -> R:
         """What a call answers; the claim is renewed meanwhile.
@@ -73,7 +115,7 @@ class Lease[M]:
                 left = min(latest, self._ends) - clock.monotonic()
                 if left <= 0:
                     # It may still arrive at the other side: whoever asks there what became of it asks later.
-                    raise TransientFailure("The other side did not answer in time.", retry_after=patience)
+                    raise CallTimeout("The provider did not respond in time.", retry_after=patience)
                 await until_done(calling, clock.sleep(min(left, pause)))
                 if left > pause and not calling.done():
                     await self._renew(calling)

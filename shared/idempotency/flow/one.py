@@ -10,7 +10,7 @@ claim: `claiming.py`. The commit then replaces that claim, and fails if somebody
 
 from collections.abc import Sequence
 
-from ..errors import CommitConflict, TransientFailure
+from ..errors import CommitConflict, Rejection, Superseded, TransientFailure
 from ..outcome import Outcome, Processed
 from ..proof.marker import Told
 from ..proof.placement import marker_in
@@ -35,7 +35,14 @@ async def settle[M](parts: Parts[M], intake: Intake, patience: Patience) -> Outc
     attempts = Attempts(parts, intake, patience, Told.REDELIVERED if intake.delivery.attempt > 1 else None)
     claiming = Claiming(parts, intake)
     try:
-        return await _try(parts, intake, attempts, claiming)
+        while True:
+            try:
+                return await _try(parts, intake, attempts, claiming)
+            except (Rejection, Superseded) as cause:
+                try:
+                    raise await claiming.rejected(cause)
+                except (MarkerConflict, TransientFailure) as failure:
+                    await attempts.failed(failure)
     except Exception:
         await claiming.release()
         raise
@@ -57,8 +64,12 @@ async def _look[M](
 ) -> Outcome | None:
     """Read the marker and say what it means; None means run."""
     document = await parts.store.read(intake.partition, intake.marker_id, bookmark=bookmark)
-    marker = marker_in(document)
-    outcome = intake.judge(told, marker, passed(parts))
+    try:
+        marker = marker_in(document)
+        outcome = intake.judge(told, marker, passed(parts))
+    except Rejection:
+        claiming.withdraw()
+        raise
     if outcome is None:
         claiming.saw(document, marker)
     if marker:
@@ -68,9 +79,11 @@ async def _look[M](
 
 async def _run[M](parts: Parts[M], intake: Intake, bookmark: str | None, claiming: Claiming[M]) -> Outcome:
     """Let the handler stage its writes and commit them with the marker: the one round trip of a new message."""
-    work = unit_of_work(parts, intake.partition, bookmark, claiming)
+    effects = claiming.scope()
+    work = unit_of_work(parts, intake.partition, bookmark, effects)
     try:
-        result = await handle(parts, intake, parts.parse(intake.delivery), work)
+        async with effects:
+            result = await handle(parts, intake, parts.parse(intake.delivery), work)
         marker = await claiming.completed(intake.marker(result, parts.clock.now()))
         operations = parts.placement.with_marker(intake.marker_id, marker, work.operations)
         await _commit(parts, intake, work, claiming.confirming(operations))

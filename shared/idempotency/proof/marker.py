@@ -15,7 +15,7 @@ MARKER_PREFIX = "marker-"
 """Ids that begin so belong to markers; handlers cannot touch them."""
 FIELD = "marker"
 """The member of a document that carries a marker: alone in an inbox marker, beside the business in an entity."""
-SCHEMA = 2
+SCHEMA = 3
 """Version of the stored form that this app reads. A newer app may have written a higher one: see `Marker.from_json`."""
 _SCHEMA_OF_COMPLETED = 1
 """What is done is written as the first version reads it."""
@@ -44,7 +44,7 @@ class Marker:
     result: Json
     """What the handler returned."""
     effects: Mapping[str, EffectRecord] = field(default_factory=dict)
-    """How far the message's effects are, by name."""
+    """How far the message's effects are, by step id."""
     claim: Claim | None = None
     """None once the work is done."""
 

@@ -55,8 +55,8 @@ class InboxMarker:
         claim = marker.claim
         if claim and not claim.is_final:
             body[CLAIMED_UNTIL] = claim.until.timestamp()
-            if not all(record.done for record in marker.effects.values()):
-                # It stays until somebody knows what became of the call.
+            if any(record.done or record.in_doubt for record in marker.effects.values()):
+                # No TTL: a call that may have happened stays listed until a commit or an operator accounts for it.
                 return [Create(marker_id, body), *staged]
         return [Create(marker_id, body, ttl=self.retention.seconds), *staged]
 

@@ -1,0 +1,70 @@
+"""Checks on the result of an effect: that it can be stored, and that it has the declared shape."""
+
+import json
+from collections.abc import Mapping
+from types import UnionType
+from typing import get_args
+
+from ..outcome import Json
+from ..serialization import to_json
+
+type Shape = type | UnionType | Mapping[str, Shape]
+"""A JSON type such as `str` or `int | None`, or the required fields of an object with their shapes."""
+
+MAX_RESULT_BYTES = 1_500_000
+"""For all results of one message. They share a marker, and a Cosmos DB item holds 2 MB."""
+_MAX_EXACT_INTEGER = 2**53
+_JSON_TYPES = (str, int, float, bool, list, dict, type(None))
+
+
+def storable(result: object, room: int = MAX_RESULT_BYTES) -> Json:
+    """A copy of `result` as the store will return it. Raises `ValueError` with the cause, never the value."""
+    try:
+        encoded = json.dumps(to_json(result), allow_nan=False, ensure_ascii=False).encode()
+    except UnicodeEncodeError:
+        raise ValueError("A string is not valid Unicode") from None
+    except (TypeError, RecursionError) as error:
+        raise ValueError(str(error)) from None
+    if len(encoded) > room:
+        raise ValueError(f"The effect results of one message are limited to {MAX_RESULT_BYTES} bytes")
+    stored: Json = json.loads(encoded, parse_int=_exact)
+    return stored
+
+
+def size_of(result: Json) -> int:
+    """Bytes, as `storable` counts them."""
+    return len(json.dumps(result, ensure_ascii=False).encode())
+
+
+def describe(shape: Shape) -> str:
+    """The shape as operators see it. Raises `ValueError` if JSON cannot have that shape."""
+    if isinstance(shape, Mapping):
+        return "{" + ", ".join(f'"{name}": {describe(each)}' for name, each in shape.items()) + "}"
+    if any(each not in _JSON_TYPES for each in _types(shape)):
+        raise ValueError(f"Invalid result_shape {shape!r}. Use str, int, float, bool, list, dict or a dict of fields.")
+    return " | ".join(each.__name__.replace("NoneType", "null") for each in _types(shape))
+
+
+def mismatch(result: Json, shape: Shape, path: str = "result") -> str | None:
+    """The first difference between a result and its shape, or None. Extra fields are allowed."""
+    if not isinstance(shape, Mapping):
+        fits = type(result) in _types(shape) or (type(result) is int and float in _types(shape))
+        return None if fits else f"{path} must be {describe(shape)}"
+    if not isinstance(result, dict):
+        return f"{path} must be an object"
+    for name, each in shape.items():
+        if name not in result:
+            return f"{path}.{name} is missing"
+        if difference := mismatch(result[name], each, f"{path}.{name}"):
+            return difference
+    return None
+
+
+def _types(shape: type | UnionType) -> tuple[type, ...]:
+    return get_args(shape) if isinstance(shape, UnionType) else (shape,)
+
+
+def _exact(digits: str) -> int:
+    if abs(number := int(digits)) > _MAX_EXACT_INTEGER:
+        raise ValueError("An integer is larger than 2^53")
+    return number

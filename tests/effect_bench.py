@@ -1,0 +1,99 @@
+"""A consumer with effects on the simulation's event loop, for scenarios in which durations matter."""
+
+import asyncio
+from collections.abc import Coroutine
+from datetime import UTC, datetime, timedelta
+from functools import wraps
+from typing import Any
+
+from shared.idempotency import ClaimLeft, Done, Effect, Outcome, Rejected, StoredClaim, open_claims, reconcile
+from shared.testing.loop import Loop
+from tests.counter import Bench
+
+START = datetime(2026, 1, 31, 12, tzinfo=UTC)
+
+
+class LoopClock:
+    """The running loop's virtual time."""
+
+    def __init__(self, skew: float = 0) -> None:
+        self._skew = skew
+
+    def now(self) -> datetime:
+        return START + timedelta(seconds=self.monotonic() + self._skew)
+
+    def monotonic(self) -> float:
+        return asyncio.get_running_loop().time()
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(max(seconds, 1e-6))
+
+
+def run_virtually(main: Coroutine[Any, Any, Any]) -> Any:
+    """Run a coroutine to its end, skipping every wait."""
+    loop = Loop()
+    task = loop.create_task(main)
+    loop.run_until_idle()
+    while not task.done():
+        due = loop.next_timer()
+        assert due is not None, "deadlock"
+        loop.advance_to(due)
+        loop.run_until_idle()
+    return task.result()
+
+
+def virtual_time(test: Any) -> Any:
+    """Run an async test in virtual time."""
+
+    @wraps(test)
+    def run(**arguments: Any) -> None:
+        run_virtually(test(**arguments))
+
+    return run
+
+
+def ending(outcome: Outcome) -> str:
+    """The reason of a rejection, or the type of any other outcome."""
+    return outcome.reason.value if isinstance(outcome, Rejected) else type(outcome).__name__
+
+
+class EffectBench(Bench):
+    """Has a provider that ignores idempotency keys, so that every repeated call shows in `done`."""
+
+    def __init__(self) -> None:
+        super().__init__(clock=LoopClock())
+        self.done: list[str] = []
+        self.by_key: dict[str, str] = {}
+
+    def call(self, label: str, *, seconds: float = 0, before: Any = (), after: Any = ()) -> Any:
+        """A `perform` that returns `label`. `before`, `after`: lists of exceptions, of which each call uses up one."""
+
+        async def perform(key: str) -> str:
+            if before:
+                raise before.pop(0)
+            self.done.append(label)
+            self.by_key[key] = label
+            await asyncio.sleep(seconds)
+            if after:
+                raise after.pop(0)
+            return label
+
+        return perform
+
+    async def look_up(self, key: str) -> Done | None:
+        return Done(self.by_key[key]) if key in self.by_key else None
+
+    def running(self, handler: Any, **declared: Any) -> Any:
+        """A consumer whose effects are all declared alike."""
+        effects = [Effect(name=name, **declared) for name in ("charge", "ship", "refund")]
+        return self.consumer(handler=handler, effects=effects)
+
+    async def listed(self) -> list[StoredClaim]:
+        return [claim async for claim in open_claims(self.consumer(store=self.memory))]
+
+    async def alerts(self, consumer: Any) -> list[bool]:
+        """For each claim that a later reconciliation reports, whether it needs an operator."""
+        await asyncio.sleep(600)
+        self.events.clear()
+        await reconcile(self.memory, [consumer])
+        return [event.needs_a_person for event in self.events if isinstance(event, ClaimLeft)]
