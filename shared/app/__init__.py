@@ -1,0 +1,16 @@
+"""Declare idempotent consumers with decorators. Requires the extra `app`."""
+
+from ..transports.http_answers import Answer, created
+from ..transports.timer import Every
+from .application import IdempotentApp, IdempotentBlueprint
+from .consumers import Declared
+from .declarations import ConsumerDeclaration, Declarations, Trigger
+from .discovery import declarations_of
+from .errors import DeclarationError, SettingsError
+from .handles import Container, Dependency, Entity, Setting
+from .openapi import openapi_document
+from .runtime import Adapters, Runtime
+from .settings import Connections, Service
+from .topology import Topology
+
+__all__ = ["Adapters","Answer","Connections","ConsumerDeclaration","Container","DeclarationError","Declarations","Declared","Dependency","Entity","Every","IdempotentApp","IdempotentBlueprint","Runtime","Service","Setting","SettingsError","Topology","Trigger","created","declarations_of","openapi_document"]

@@ -1,0 +1,176 @@
+"""`IdempotentApp` and `IdempotentBlueprint`: collect declarations and hand the generated functions to the worker."""
+
+import logging
+import os
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import azure.functions as func
+from azure.functions.decorators.function_app import DecoratorApi, Function, FunctionBuilder
+
+from ..telemetry import quiet_sdks
+from .declarations import Declarations
+from .decorators import ConsumerApi
+from .discovery import GENERATED, default_topology_file
+from .errors import DeclarationError
+from .runtime import Runtime
+from .settings import Connections, Service
+from .topology import Topology
+from .triggers import functions_for
+from .validation import check_distinct
+
+_logger = logging.getLogger("idempotency.app")
+
+
+class _Registry(ConsumerApi):
+    declarations: Declarations
+    """Everything declared so far."""
+    _function_builders: list[FunctionBuilder]
+    _closed: str | None = None
+    """Why further declarations would never run."""
+
+    def _configure(
+        self, database: str | None, topology: Topology | Path | str | None, connections: Connections | None
+    ) -> None:
+        file = None if isinstance(topology, Topology) else Path(topology) if topology else self._default_file()
+        self.declarations = Declarations(
+            database=database,
+            connections=connections or Connections(),
+            configured=topology if isinstance(topology, Topology) else _read(file),
+            topology_file=file,
+        )
+
+    def _default_file(self) -> Path | None:
+        return None
+
+    @cached_property
+    def runtime(self) -> Runtime:
+        """The worker's runtime, configured from the process environment."""
+        self._closed = self._closed or "The app has already started. Declare consumers while function_app.py is imported."
+        return Runtime(self.declarations, os.environ, check_all=True)
+
+    def register_functions(self, function_container: DecoratorApi) -> None:
+        """Add a blueprint's consumers and ordinary functions. Register it after its last declaration."""
+        if isinstance(function_container, func.FunctionRegister):
+            raise TypeError("An app cannot be registered on another app. Use an IdempotentBlueprint.")
+        if isinstance(function_container, IdempotentBlueprint):
+            self._declare(function_container.declarations)
+            function_container._closed = _REGISTERED
+        self._function_builders.extend(function_container._function_builders.copy())
+
+    register_blueprint = register_functions
+
+    def _declare(self, addition: Declarations) -> None:
+        if self._closed:
+            raise DeclarationError(self._closed)
+        merged = self.declarations.merged(addition)
+        check_distinct(merged.consumers.values())
+        self._check(merged)
+        self.declarations = merged
+
+    def _check(self, declarations: Declarations) -> None:
+        """Run the checks that need the whole app's topology."""
+
+    def _generate(self, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
+        declarations = self.declarations
+        _check_complete(declarations)
+        quiet_sdks()  # the exporter logs each export, which would be exported in turn
+        if declarations.topology_file and declarations.drift:
+            _logger.warning(
+                "topology.json lacks %s. Default settings are assumed. Add them to the file and provision again.",
+                ", ".join(declarations.drift),
+            )
+        functions = functions_for(self.runtime, qualify_timers=qualify_timers)
+        GENERATED.update(dict.fromkeys(functions, declarations))
+        return functions
+
+
+class IdempotentApp(_Registry, func.FunctionApp):
+    """A `FunctionApp` with decorators for idempotent consumers.
+
+    `database` is the Cosmos DB database. `topology` defaults to the topology.json beside function_app.py, if there is
+    one. `connections` renames the connection settings.
+    """
+
+    def __init__(
+        self,
+        http_auth_level: func.AuthLevel | str = func.AuthLevel.FUNCTION,
+        *,
+        database: str | None = None,
+        topology: Topology | Path | str | None = None,
+        connections: Connections | None = None,
+    ) -> None:
+        func.FunctionApp.__init__(self, http_auth_level)
+        self._configure(database, topology, connections)
+        self._indexed = False
+
+    def get_functions(self) -> list[Function]:
+        """Return the ordinary and the generated functions. The worker calls this after importing the app."""
+        if not self._indexed:
+            self._function_builders.extend(self._generate())
+            self._indexed = True
+        self.functions_bindings = None  # otherwise the SDK takes a second call's functions for duplicates
+        return super().get_functions()
+
+    def _default_file(self) -> Path | None:
+        return default_topology_file()
+
+    def _check(self, declarations: Declarations) -> None:
+        _check_complete(declarations)
+
+
+class IdempotentBlueprint(_Registry, func.Blueprint):
+    """A `Blueprint` with the decorators and arguments of `IdempotentApp`.
+
+    On an `IdempotentApp` or another blueprint it shares the parent's configuration. On a plain `FunctionApp` it has its
+    own connections, relays and timers.
+    """
+
+    def __init__(
+        self,
+        *,
+        database: str | None = None,
+        topology: Topology | Path | str | None = None,
+        connections: Connections | None = None,
+    ) -> None:
+        func.Blueprint.__init__(self)
+        self._configure(database, topology, connections)
+        self._function_builders = _Builders(self._standalone_functions)
+
+    def _standalone_functions(self) -> list[FunctionBuilder]:
+        if self.declarations.configured is None and (file := default_topology_file()):
+            self.declarations = self.declarations.merged(Declarations(configured=_read(file), topology_file=file))
+        self._closed = _REGISTERED
+        return self._generate(qualify_timers=True)
+
+
+_REGISTERED = (
+    "This blueprint is already registered, so a later declaration would never run. "
+    "Call register_functions(blueprint) after its last declaration."
+)
+
+
+class _Builders(list[Any]):
+    """A plain `FunctionApp` registers a blueprint by iterating over this list. The SDK offers no other hook."""
+
+    def __init__(self, generate: Callable[[], list[FunctionBuilder]]) -> None:
+        super().__init__()
+        self._generate = generate
+
+    def __iter__(self) -> Iterator[FunctionBuilder]:
+        return iter(self.copy() + self._generate())
+
+
+def _read(file: Path | None) -> Topology | None:
+    try:
+        return Topology.read(file) if file else None
+    except (OSError, ValueError) as error:
+        raise DeclarationError(f"Cannot load {file}: {str(error).removeprefix(f'{file}: ')}") from None
+
+
+def _check_complete(declarations: Declarations) -> None:
+    if Service.COSMOS in declarations.services and not declarations.topology.database:
+        raise DeclarationError('No Cosmos DB database is set. Pass database="..." to the app or blueprint.')
+    Runtime(declarations, {})  # runs the consumers' own checks, and opens nothing

@@ -1,0 +1,115 @@
+"""The Azure clients of one runtime, opened on first use."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import AsyncExitStack
+from functools import partial
+from typing import cast
+
+from azure.cosmos.aio import CosmosClient
+
+from ..idempotency import Hook, TransientFailure
+from ..parking import storage_account
+from ..parking.storage_account import KeyedAccount, KeylessAccount
+from ..relay.brokers import Brokers
+from ..relay.namespace import KeyedNamespace, KeylessNamespace, Namespace
+from ..stores.cosmos import CosmosStore
+from ..stores.cosmos_account import Account, ContainerUnusable, open_client, open_container
+from .declarations import Declarations
+from .errors import SettingsError
+from .handles import Container
+from .settings import (
+    ConnectionSettings,
+    CosmosSettings,
+    EventHubsSettings,
+    NamespaceSettings,
+    ServiceBusSettings,
+    StorageSettings,
+    read_all,
+)
+
+_CONNECTIONS = (CosmosSettings, StorageSettings, ServiceBusSettings, EventHubsSettings)
+
+
+class AzureClients:
+    """Invalid settings raise `TransientFailure`, so messages wait while an operator fixes them."""
+
+    def __init__(self, declarations: Declarations, environment: Mapping[str, str], *, check_all: bool) -> None:
+        self._declarations = declarations
+        self._environment = environment
+        self._unchecked = check_all
+        self._settings: dict[type[ConnectionSettings], ConnectionSettings] = {}
+        self._opened = AsyncExitStack()
+        self._connecting = asyncio.Lock()
+        self._cosmos: CosmosClient | None = None
+        self.brokers = Brokers(partial(self._namespace, ServiceBusSettings), partial(self._namespace, EventHubsSettings))
+        self._opened.push_async_callback(self.brokers.close)
+
+    def check_settings(self) -> None:
+        """Validate every setting that the app uses. Raises one `SettingsError` that lists all faults."""
+        used = self._declarations.services
+        readers: list[Callable[[], object]] = [partial(self._read, kind) for kind in _CONNECTIONS if kind.service in used]
+        read_all(*readers, *(partial(each.read, self._environment) for each in self._declarations.settings.values()))
+        self._unchecked = False
+
+    def settings[S: ConnectionSettings](self, kind: type[S]) -> S:
+        """Return the settings of one connection. Valid settings are read only once."""
+        try:
+            if self._unchecked:
+                self.check_settings()
+            return self._read(kind)
+        except SettingsError as error:
+            raise TransientFailure(str(error)) from error
+
+    async def cosmos(self) -> CosmosClient:
+        """Return the shared Cosmos DB client."""
+        async with self._connecting:
+            if self._cosmos is None:
+                self._cosmos = await self._opened.enter_async_context(open_client(self._account()))
+            return self._cosmos
+
+    async def open_store(self, container: Container, hook: Hook) -> CosmosStore:
+        """Check a container's configuration and return it as a store."""
+        database = self._declarations.topology.database
+        try:
+            proxy = await open_container(
+                await self.cosmos(), database, container.name, partition_key_path=container.partition_key
+            )
+        except ContainerUnusable as error:
+            raise TransientFailure(str(error)) from error
+        return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook)
+
+    def storage(self, container: str = storage_account.CONTAINER) -> storage_account.Clients:
+        """Return new clients for the parking table and a blob container. The caller closes them."""
+        settings = self.settings(StorageSettings)
+        if settings.connection_string:
+            return storage_account.connect(KeyedAccount(settings.connection_string.get_secret_value()), container)
+        account = KeylessAccount(
+            settings.account_name or "", settings.client_id, settings.blob_service_uri, settings.table_service_uri
+        )
+        return storage_account.connect(account, container)
+
+    async def close(self) -> None:
+        """Close the shared clients."""
+        await self._opened.aclose()
+
+    def _read[S: ConnectionSettings](self, kind: type[S]) -> S:
+        if kind not in self._settings:
+            name = self._declarations.connections[kind.service]
+            settings = kind.read(self._environment, name)
+            if isinstance(settings, StorageSettings):
+                settings.accepted_by(lambda text: storage_account.connect(KeyedAccount(text)), name)
+            self._settings[kind] = settings
+        return cast(S, self._settings[kind])
+
+    def _account(self) -> Account:
+        settings = self.settings(CosmosSettings)
+        if settings.connection_string:
+            return Account.from_connection_string(settings.connection_string.get_secret_value())
+        return Account(settings.endpoint or "", client_id=settings.client_id)
+
+    def _namespace(self, kind: type[NamespaceSettings]) -> Namespace:
+        settings = self.settings(kind)
+        if settings.connection_string:
+            return KeyedNamespace(settings.connection_string.get_secret_value())
+        return KeylessNamespace(settings.host or "", settings.client_id)

@@ -1,0 +1,219 @@
+"""Builds the core's consumer and its transport from a declaration."""
+
+import functools
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, fields, replace
+from math import ceil
+from typing import Any
+
+from ..idempotency import (
+    AfterRejection,
+    Clock,
+    CompletedMarkers,
+    Delivery,
+    Destination,
+    EntityAsMarker,
+    Hook,
+    IdempotentConsumer,
+    InboxMarker,
+    LatestStateConsumer,
+    Line,
+    Occurrence,
+    RetentionWindow,
+    UnitOfWork,
+    Versions,
+)
+from ..idempotency.serialization import to_json
+from ..telemetry import Telemetry
+from ..transports.event_hubs import StreamConsumer
+from ..transports.http import HttpConsumer
+from ..transports.http_answers import Answer
+from ..transports.parking import ParkingLot
+from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
+from ..transports.timer import CatchUpConsumer, TimerConsumer
+from ..transports.webhooks import WebhookConsumer
+from .context import Scope
+from .declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
+from .errors import DeclarationError
+from .fields import MessageReader
+from .options import Selector
+from .parsing import body_parser
+from .topology import Queue, Subscription, Topology
+
+type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
+type Declared = (
+    QueueConsumer[Any]
+    | SubscriptionConsumer[Any]
+    | StreamConsumer[Any]
+    | HttpConsumer[Any]
+    | WebhookConsumer[Any]
+    | TimerConsumer[Any]
+    | CatchUpConsumer[Any]
+)
+"""A consumer together with its transport."""
+
+DEFAULT_RETENTION = RetentionWindow(28 * 86_400)
+"""For triggers without a broker. Equals the window of a queue with default settings."""
+_CACHE_SIZE = 10_000
+"""About 10 MB per consumer. Only for brokers, which redeliver in bulk."""
+_EVENT_GRID = "eventgrid.azure.net"
+_MARKER_OPTIONS = {"entity_id", "retention", "cache_size", "after_rejection"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConsumerFactory:
+    """The parts that the consumers of one runtime share."""
+
+    topology: Topology
+    scope: Scope
+    parking: ParkingLot
+    telemetry: Telemetry
+    hook: Hook
+    clock: Clock
+    random: Callable[[], float]
+
+    def consumer(self, declaration: ConsumerDeclaration) -> Consumer:
+        """Build the consumer. Raises `ValueError` for options that cannot be combined."""
+        options = declaration.options
+        reader = MessageReader(_parser(declaration))
+        select = functools.partial(_selector, declaration, reader)
+        values = {
+            **options,
+            "name": declaration.name,
+            "parse": reader.parse,
+            "partition": select(options.get("partition", lambda _: declaration.name)),
+            "store": self.scope.stores[declaration.container.name],
+            "hook": self.hook,
+            "clock": self.clock,
+            "random": self.random,
+        }
+        if options.get("latest_state"):
+            unsupported = (_fields(IdempotentConsumer) | _MARKER_OPTIONS) - _fields(LatestStateConsumer)
+            if given := sorted(unsupported.intersection(options)):
+                raise DeclarationError(f"latest_state=True keeps no markers. Remove {', '.join(given)}.")
+            return _construct(LatestStateConsumer, values, state=declaration.handler)
+        retention = self._retention(declaration)
+        cache_size = options.get("cache_size", _CACHE_SIZE if declaration.trigger in SOURCE_KINDS else 0)
+        versions, entity_id = options.get("versions"), options.get("entity_id")
+        return _construct(
+            IdempotentConsumer,
+            values,
+            handler=self.scope.bind(_returning_json(declaration.handler)),
+            placement=EntityAsMarker(select(entity_id)) if entity_id else InboxMarker(retention),
+            publishes=tuple(map(self.destination, declaration.publishes)),
+            effects=tuple(
+                replace(effect, look_up=self.scope.bind(effect.look_up)) if effect.look_up else effect
+                for effect in declaration.effects
+            ),
+            versions=versions if isinstance(versions, Versions | None) else Versions(select(versions)),
+            line=self._line(declaration),
+            cache=CompletedMarkers(cache_size, retention.duration) if cache_size else None,
+            traceparent=self.telemetry.traceparent,
+        )
+
+    def transport(self, declaration: ConsumerDeclaration, consumer: Consumer) -> Declared:
+        """Connect a consumer to its source."""
+        source, telemetry = declaration.source, self.telemetry
+        session = self._session_entity(declaration)
+        values = {
+            "consumer": consumer,
+            "parking": self.parking,
+            "session_lock": session.lock_duration if session else None,
+            "respond": functools.partial(Answer, declaration.options.get("status", 200)),
+            "allowed_origins": (_EVENT_GRID,),
+            **declaration.options,
+        }
+        match declaration.trigger:
+            case Trigger.QUEUE:
+                return _construct(QueueConsumer, values, queue=source, observe=telemetry.message)
+            case Trigger.SUBSCRIPTION:
+                values["subscription"] = declaration.group
+                return _construct(SubscriptionConsumer, values, topic=source, observe=telemetry.message)
+            case Trigger.EVENT_HUB:
+                return _construct(StreamConsumer, values, hub=source, observe=telemetry.batch)
+            case Trigger.HTTP:
+                return _construct(HttpConsumer, values, route=source, observe=telemetry.request)
+            case Trigger.WEBHOOK:
+                return _construct(WebhookConsumer, values, route=source, observe=telemetry.request)
+            case Trigger.TIMER:
+                if due := declaration.options.get("due"):
+                    return _construct(CatchUpConsumer, values, due=self.scope.bind_generator(due))
+                return _construct(TimerConsumer, values, schedule=declaration.name)
+
+    def destination(self, entity: Destination) -> Destination:
+        """Complete a declared destination from the topology."""
+        sessions = entity.requires_session or self.topology.requires_session(entity.name, entity.kind)
+        values = {name: getattr(entity, name) for name in _fields(Destination)}
+        return _construct(Destination, values, requires_session=sessions)
+
+    def _retention(self, declaration: ConsumerDeclaration) -> RetentionWindow:
+        needed = None
+        if declaration.trigger is Trigger.QUEUE:
+            needed = self.topology.queue(declaration.source).retention()
+        elif declaration.trigger is Trigger.SUBSCRIPTION:
+            needed = self.topology.topic(declaration.source).retention(declaration.group)
+        elif declaration.trigger is Trigger.EVENT_HUB:
+            needed = self.topology.event_hub(declaration.source).retention()
+        if (chosen := declaration.options.get("retention")) is None:
+            return needed or DEFAULT_RETENTION
+        if needed and chosen < needed.duration:
+            raise DeclarationError(
+                f"A copy from {declaration.source!r} can arrive for {needed.duration}, after its marker has expired. "
+                "Raise retention=, or lower the entity's time to live and resubmission allowance in topology.json."
+            )
+        return RetentionWindow(ceil(chosen.total_seconds()))
+
+    def _session_entity(self, declaration: ConsumerDeclaration) -> Queue | Subscription | None:
+        entity: Queue | Subscription | None = None
+        if declaration.trigger is Trigger.QUEUE:
+            entity = self.topology.queue(declaration.source)
+        elif declaration.trigger is Trigger.SUBSCRIPTION:
+            entity = self.topology.topic(declaration.source).subscriptions[declaration.group]
+        return entity if entity and entity.requires_session else None
+
+    def _line(self, declaration: ConsumerDeclaration) -> Line | None:
+        after_rejection = declaration.options.get("after_rejection")
+        if entity := self._session_entity(declaration):
+            return Line(entity.max_delivery_count, AfterRejection(after_rejection or AfterRejection.STOP))
+        if after_rejection:
+            raise DeclarationError("after_rejection= applies to sessions. Pass sessions=True, or remove it.")
+        return None
+
+
+def _parser(declaration: ConsumerDeclaration) -> Callable[[Delivery], Any]:
+    custom: Callable[[Delivery], Any] | None = declaration.options.get("parse")
+    if custom:
+        return custom
+    if declaration.message_type is Delivery:
+        return lambda delivery: delivery
+    if declaration.trigger is Trigger.TIMER:
+        return Occurrence.of
+    parse = body_parser(declaration.message_type)
+    return lambda delivery: parse(delivery.body)
+
+
+def _selector(declaration: ConsumerDeclaration, reader: MessageReader, given: Selector) -> Callable[[Delivery], object]:
+    if callable(given):
+        return given
+    if not isinstance(given, str):
+        raise DeclarationError(f"Replace {given!r} with the name of a field, or a function of the Delivery.")
+    if given in declaration.route_parameters:
+        return lambda delivery: delivery.properties.get(given)
+    return reader.field(given)
+
+
+def _returning_json(handler: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(handler)
+    async def handle(message: object, work: UnitOfWork) -> Any:
+        return to_json(await handler(message, work))
+
+    return handle
+
+
+def _fields(cls: Any) -> set[str]:
+    return {field.name for field in fields(cls) if field.init}
+
+
+def _construct[T](cls: type[T], values: Mapping[str, Any], **overrides: Any) -> T:
+    """Instantiate a dataclass from those `values` that it has a field for."""
+    return cls(**{name: values[name] for name in _fields(cls).intersection(values)} | overrides)

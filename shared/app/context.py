@@ -1,0 +1,63 @@
+"""Gives handlers the runtime that is calling them, so one app can run against Azure and in a test at the same time."""
+
+import functools
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from contextlib import aclosing
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any
+
+from ..stores.late import SearchedStore
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The part of a runtime that user code can reach."""
+
+    stores: Mapping[str, SearchedStore]
+    environment: Mapping[str, str]
+    on_close: Callable[[Callable[[], Awaitable[object]]], object]
+    dependencies: dict[Any, Any] = field(default_factory=dict)
+
+    def bind[**P, R](self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+        """Return `function`, running in this scope."""
+
+        @functools.wraps(function)
+        async def bound(*args: P.args, **kwargs: P.kwargs) -> R:
+            outer = _current.get()
+            _current.set(self)
+            try:
+                return await function(*args, **kwargs)
+            finally:
+                # Not `reset`: an abandoned coroutine is closed in another context, where the token is invalid.
+                if _current.get() is self:
+                    _current.set(outer)
+
+        return bound
+
+    def bind_generator[**P, R](self, function: Callable[P, AsyncGenerator[R]]) -> Callable[P, AsyncGenerator[R]]:
+        """Return the async generator function `function`, running each step in this scope."""
+
+        async def bound(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[R]:
+            async with aclosing(function(*args, **kwargs)) as items:
+                step = self.bind(items.__anext__)
+                while True:
+                    try:
+                        yield await step()
+                    except StopAsyncIteration:
+                        return
+
+        return bound
+
+
+_current: ContextVar[Scope | None] = ContextVar("idempotent_consumers.scope", default=None)
+
+
+def current_scope() -> Scope:
+    """Return the calling runtime's scope. Raises `LookupError` outside a handler."""
+    if scope := _current.get():
+        return scope
+    raise LookupError(
+        "Stores, settings and dependencies are available only while the app runs a handler, `look_up` or `due`. "
+        "In a test, send the message through Harness(app)."
+    )

@@ -1,0 +1,207 @@
+"""An app's declarations as plain data, for the runtime, the test harness and the command line."""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Self
+
+import azure.functions as func
+
+from ..idempotency import Body, Destination, DestinationKind, Effect, Json
+from .errors import DeclarationError
+from .handles import Container, Setting
+from .settings import Connections, Service
+from .topology import Topology
+from .topology_merge import TopologyMerge
+
+OUTBOX_PATHS = ("/unsent/?", "/parked/at/?")
+"""Queried by the sweep and by the operator commands."""
+CLAIM_PATHS = ("/claimedUntil/?",)
+"""Queried by reconciliation."""
+ROUTE_PARAMETER = re.compile(r"\{\**(\w+)(?:[^{}]|\{\{|\}\})*\}")
+"""An ASP.NET route parameter, with any constraints."""
+
+
+class Trigger(StrEnum):
+    """The source of a consumer's messages. The decorator is named `on_<value>`."""
+
+    QUEUE = "queue"
+    SUBSCRIPTION = "subscription"
+    EVENT_HUB = "event_hub"
+    HTTP = "http"
+    WEBHOOK = "webhook"
+    TIMER = "timer"
+
+
+SOURCE_KINDS = {
+    Trigger.QUEUE: DestinationKind.QUEUE,
+    Trigger.SUBSCRIPTION: DestinationKind.TOPIC,
+    Trigger.EVENT_HUB: DestinationKind.EVENT_HUB,
+}
+_PARKING = frozenset({Trigger.EVENT_HUB, Trigger.WEBHOOK})
+"""Triggers without a dead-letter queue."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class ConsumerDeclaration:
+    """One decorated handler."""
+
+    name: str
+    function_name: str
+    trigger: Trigger
+    source: str
+    """The queue, topic, event hub, route or schedule."""
+    group: str
+    """The subscription or consumer group; empty for other triggers."""
+    container: Container
+    handler: Callable[..., Any]
+    message_type: Any
+    result_type: Any
+    options: Mapping[str, Any]
+    """The decorator's keyword arguments; see `options.py`."""
+
+    @property
+    def publishes(self) -> Sequence[Destination]:
+        return tuple(self.options.get("publishes", ()))
+
+    @property
+    def effects(self) -> Sequence[Effect]:
+        return tuple(self.options.get("effects", ()))
+
+    @property
+    def methods(self) -> Sequence[str]:
+        """The HTTP methods; empty for other triggers."""
+        default = {Trigger.HTTP: ("POST",), Trigger.WEBHOOK: ("POST", "OPTIONS")}.get(self.trigger, ())
+        return tuple(str(method).upper() for method in self.options.get("methods", default))
+
+    @property
+    def route_parameters(self) -> Sequence[str]:
+        return ROUTE_PARAMETER.findall(self.source) if self.methods else ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class ResourceDeclaration:
+    """Documents served with GET and, if `read` is set, replaced with PUT. The functions are those of `HttpResource`."""
+
+    name: str
+    route: str
+    container: Container
+    model: Any
+    is_name: Callable[[str], object]
+    show: Callable[[Body], Json]
+    read: Callable[[str, bytes], Body] | None
+    auth_level: func.AuthLevel | None
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """The health check or the OpenAPI document."""
+
+    route: str
+    auth_level: func.AuthLevel | None
+    info: Mapping[str, str] = field(default_factory=dict)
+    """The `info` object of the OpenAPI document."""
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Declarations:
+    """Everything an app or blueprint declares. Reading it needs no settings and no network."""
+
+    database: str | None = None
+    connections: Connections = field(default_factory=Connections)
+    configured: Topology | None = None
+    """The topology as the user wrote it."""
+    topology_file: Path | None = None
+    consumers: Mapping[str, ConsumerDeclaration] = field(default_factory=dict)
+    containers: Mapping[str, Container] = field(default_factory=dict)
+    entities: Mapping[str, Destination] = field(default_factory=dict)
+    """Declared with `queue`, `topic` or `event_hub`. `topology` also has those that only a trigger names."""
+    resources: Mapping[str, ResourceDeclaration] = field(default_factory=dict)
+    settings: Mapping[str, Setting] = field(default_factory=dict)
+    endpoints: Mapping[str, Endpoint] = field(default_factory=dict)
+    """By function name: `health` and `openapi`."""
+
+    def merged(self, other: "Declarations") -> Self:
+        """Return the union with `other`. Raises `DeclarationError` if the two conflict."""
+        default = Connections()
+        connections = [each.connections for each in (self, other) if each.connections != default]
+        return type(self)(
+            database=_agreed("database", self.database, other.database),
+            connections=_agreed("connections", *connections) or default,
+            configured=_agreed("topology", self.configured, other.configured),
+            topology_file=self.topology_file or other.topology_file,
+            consumers=_union("consumer", self.consumers, other.consumers, "Give one of them another name=."),
+            containers=_union("container", self.containers, other.containers),
+            entities=_union("entity", self.entities, other.entities),
+            resources=_union("resource", self.resources, other.resources, "Give one of them another name=."),
+            settings=_union("setting", self.settings, other.settings),
+            endpoints=_union("endpoint", self.endpoints, other.endpoints, "Remove one of them."),
+        )
+
+    @property
+    def services(self) -> frozenset[Service]:
+        """The services that the app uses. Only their settings are required."""
+        triggers = {each.trigger for each in self.consumers.values()}
+        kinds = {SOURCE_KINDS.get(trigger) for trigger in triggers}
+        kinds |= {destination.kind for each in self.consumers.values() for destination in each.publishes}
+        used = {
+            Service.COSMOS: self.containers,
+            Service.STORAGE: triggers & _PARKING,
+            Service.SERVICE_BUS: kinds & {DestinationKind.QUEUE, DestinationKind.TOPIC},
+            Service.EVENT_HUBS: DestinationKind.EVENT_HUB in kinds,
+        }
+        return frozenset(service for service, users in used.items() if users)
+
+    @property
+    def relay_functions(self) -> Mapping[str, str]:
+        """The name of the relay function of each container that has an outbox."""
+        containers = [each.container.name for each in self.consumers.values() if each.publishes]
+        return {name: f"relay_{re.sub(r'[^A-Za-z0-9_-]', '_', name)}_outbox" for name in containers}
+
+    @cached_property
+    def topology(self) -> Topology:
+        """The effective topology: the file's settings, plus defaults for whatever is only declared."""
+        return self._merge.result()
+
+    @property
+    def drift(self) -> Sequence[str]:
+        """The declared entities and index paths that the topology file lacks."""
+        return self._merge.added
+
+    @cached_property
+    def _merge(self) -> TopologyMerge:
+        merge = TopologyMerge(self.configured or Topology(), self.database)
+        for container in self.containers.values():
+            merge.container(container.name, container.partition_key, container.indexed)
+        for entity in self.entities.values():
+            merge.entity(entity.kind, entity.name, entity.requires_session or None)
+        for each in self.consumers.values():
+            paths = (OUTBOX_PATHS if each.publishes else ()) + (CLAIM_PATHS if each.effects else ())
+            merge.container(each.container.name, each.container.partition_key, paths)
+            sessions = each.options.get("sessions")
+            if each.trigger is Trigger.QUEUE:
+                merge.entity(DestinationKind.QUEUE, each.source, sessions)
+            elif each.trigger is Trigger.SUBSCRIPTION:
+                merge.subscription(each.source, each.group, sessions, each.options.get("subject"))
+            elif each.trigger is Trigger.EVENT_HUB:
+                merge.consumer_group(each.source, each.group)
+        return merge
+
+
+def _agreed[T](argument: str, *values: T | None) -> T | None:
+    given = [value for value in values if value is not None]
+    if any(value != given[0] for value in given):
+        raise DeclarationError(f"The app and its blueprints set different values for {argument}=. Set it in one place.")
+    return given[0] if given else None
+
+
+def _union[T](
+    kind: str, first: Mapping[str, T], second: Mapping[str, T], fix: str = "Declare it once and share the object."
+) -> dict[str, T]:
+    for name, value in second.items():
+        if first.get(name, value) != value:
+            raise DeclarationError(f"The {kind} {name!r} is declared twice. {fix}")
+    return {**first, **second}

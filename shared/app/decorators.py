@@ -1,0 +1,159 @@
+"""The methods that `IdempotentApp` and `IdempotentBlueprint` share."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Protocol, Unpack
+
+import azure.functions as func
+from pydantic import BaseModel
+
+from ..idempotency import Body, DestinationKind, WhenRefused
+from .declarations import ROUTE_PARAMETER, Declarations, Endpoint, ResourceDeclaration, Trigger
+from .errors import DeclarationError
+from .handles import Container, Dependency, Entity, Setting
+from .options import EventHubOptions, HttpOptions, QueueOptions, SubscriptionOptions, TimerOptions, WebhookOptions
+from .resources import document_reader, is_document_id, projection
+from .validation import declare
+
+
+class Decorator(Protocol):
+    """Registers a handler and returns it unchanged."""
+
+    def __call__[H: Callable[..., Any]](self, handler: H, /) -> H: ...
+
+
+class ConsumerApi(ABC):
+    """Declares containers, entities and consumers. An invalid declaration raises `DeclarationError`."""
+
+    @abstractmethod
+    def _declare(self, addition: Declarations) -> None: ...
+
+    def container(self, name: str, *, partition_key: str, indexed: Sequence[str] = ()) -> Container:
+        """Declare a Cosmos DB container. `indexed` lists paths, such as `/day/?`, that your own queries need."""
+        container = Container(name, partition_key, tuple(indexed))
+        self._declare(Declarations(containers={name: container}))
+        return container
+
+    def queue(self, name: str, *, sessions: bool = False, when_refused: WhenRefused = WhenRefused.PARK) -> Entity:
+        """Declare a Service Bus queue to publish to. With `sessions`, every message needs a session id."""
+        return self._entity(Entity(name, DestinationKind.QUEUE, sessions, WhenRefused(when_refused)))
+
+    def topic(self, name: str, *, sessions: bool = False, when_refused: WhenRefused = WhenRefused.PARK) -> Entity:
+        """Declare a Service Bus topic to publish to. With `sessions`, every message needs a session id."""
+        return self._entity(Entity(name, DestinationKind.TOPIC, sessions, WhenRefused(when_refused)))
+
+    def event_hub(self, name: str, *, when_refused: WhenRefused = WhenRefused.PARK) -> Entity:
+        """Declare an event hub to publish to."""
+        return self._entity(Entity(name, DestinationKind.EVENT_HUB, when_refused=WhenRefused(when_refused)))
+
+    def setting(
+        self, name: str, *, check: Callable[[str], object] | None = None, expected: str = "a valid value"
+    ) -> Setting:
+        """Declare a required app setting. Handlers read its `value`, and the health check validates it."""
+        setting = Setting(name, check, expected)
+        self._declare(Declarations(settings={name: setting}))
+        return setting
+
+    def dependency[T](
+        self, factory: Callable[[], T], *, close: Callable[[T], Awaitable[object]] | None = None
+    ) -> Dependency[T]:
+        """Declare an object that handlers share through its `value`. It is created on the event loop, on first use."""
+        return Dependency(factory, close)
+
+    def on_queue(self, queue: str | Entity, **options: Unpack[QueueOptions]) -> Decorator:
+        """Consume a Service Bus queue. Rejected messages are dead-lettered with their reason."""
+        return self._consumer(Trigger.QUEUE, queue, "", options)
+
+    def on_subscription(
+        self, topic: str | Entity, subscription: str, **options: Unpack[SubscriptionOptions]
+    ) -> Decorator:
+        """Consume a subscription of a Service Bus topic. Rejected messages are dead-lettered with their reason."""
+        return self._consumer(Trigger.SUBSCRIPTION, topic, subscription, options)
+
+    def on_event_hub(self, hub: str | Entity, **options: Unpack[EventHubOptions]) -> Decorator:
+        """Consume an event hub, one event per handler call. Rejected events are parked."""
+        return self._consumer(Trigger.EVENT_HUB, hub, options.get("consumer_group") or "$Default", options)
+
+    def on_http(self, route: str, **options: Unpack[HttpOptions]) -> Decorator:
+        """Process each `Idempotency-Key` once. A retry gets the first response again."""
+        return self._consumer(Trigger.HTTP, route, "", options)
+
+    def on_webhook(self, route: str, **options: Unpack[WebhookOptions]) -> Decorator:
+        """Consume events that are pushed over HTTP. Rejected events are parked."""
+        return self._consumer(Trigger.WEBHOOK, route, "", options)
+
+    def on_timer(self, schedule: str, **options: Unpack[TimerOptions]) -> Decorator:
+        """Process each `Occurrence` of an NCRONTAB schedule once."""
+        return self._consumer(Trigger.TIMER, schedule, "", options)
+
+    def resource(
+        self,
+        route: str,
+        *,
+        name: str,
+        container: Container,
+        model: type[BaseModel],
+        writable: bool = False,
+        read: Callable[[str, bytes], Body] | None = None,
+        is_name: Callable[[str], object] = is_document_id,
+        auth_level: func.AuthLevel | None = None,
+    ) -> None:
+        """Serve the `model` fields of the document whose id and partition are the route's `{id}`, as `get_<name>`.
+
+        `writable` adds a conditional PUT, `put_<name>`. So does `read`, which builds the document from id and body.
+        """
+        if ROUTE_PARAMETER.findall(route) != ["id"]:
+            raise DeclarationError(f"The route of resource {name!r} needs exactly one parameter, named {{id}}.")
+        resource = ResourceDeclaration(
+            name=name,
+            route=route,
+            container=container,
+            model=model,
+            is_name=is_name,
+            show=projection(model),
+            read=read or (document_reader(model, container) if writable else None),
+            auth_level=auth_level,
+        )
+        self._declare(Declarations(resources={name: resource}, containers={container.name: container}))
+
+    def health(self, route: str = "health", *, auth_level: func.AuthLevel = func.AuthLevel.ANONYMOUS) -> None:
+        """Serve a health check: 200 if the settings are valid and every container responds, else 503."""
+        self._declare(Declarations(endpoints={"health": Endpoint(route, auth_level)}))
+
+    def openapi(
+        self,
+        route: str = "openapi.json",
+        *,
+        title: str = "API",
+        version: str = "1",
+        auth_level: func.AuthLevel | None = None,
+    ) -> None:
+        """Serve an OpenAPI document of the `on_http` routes and resources."""
+        endpoint = Endpoint(route, auth_level, {"title": title, "version": version})
+        self._declare(Declarations(endpoints={"openapi": endpoint}))
+
+    def _entity(self, entity: Entity) -> Entity:
+        self._declare(Declarations(entities={entity.name: entity}))
+        return entity
+
+    def _consumer(self, trigger: Trigger, source: str | Entity, group: str, options: Mapping[str, Any]) -> Decorator:
+        if not isinstance(source, str | Entity):
+            raise DeclarationError(f'Call the decorator with its source: @app.on_{trigger}("...", container=...).')
+        given = {name: value for name, value in options.items() if value is not None}
+
+        def register[H: Callable[..., Any]](handler: H, /) -> H:
+            try:
+                consumer = declare(trigger, source, group, handler, given)
+            except DeclarationError as error:
+                raise DeclarationError(f"{getattr(handler, '__name__', 'handler')}: {error}") from error.__cause__
+            entities = [*consumer.publishes, *([source] if isinstance(source, Entity) else [])]
+            self._declare(
+                Declarations(
+                    consumers={consumer.name: consumer},
+                    containers={consumer.container.name: consumer.container},
+                    entities={entity.name: entity for entity in entities},
+                )
+            )
+            return handler
+
+        return register

@@ -1,0 +1,38 @@
+"""Finds the declarations of an app object, and its topology file."""
+
+import inspect
+from functools import reduce
+from pathlib import Path
+from weakref import WeakKeyDictionary
+
+from .declarations import Declarations
+from .errors import DeclarationError
+
+GENERATED: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
+"""The origin of each generated function: a plain `FunctionApp` keeps only the functions of its blueprints."""
+
+
+def declarations_of(app: object) -> Declarations:
+    """Return the declarations of an `IdempotentApp`, a blueprint, or a plain `FunctionApp` with such blueprints."""
+    if isinstance(own := getattr(app, "declarations", app), Declarations):
+        return own
+    found = dict.fromkeys(GENERATED[each] for each in getattr(app, "_function_builders", ()) if each in GENERATED)
+    if not found:
+        raise DeclarationError(
+            f"This {type(app).__name__} declares no idempotent consumers. "
+            "Use an IdempotentApp, or register an IdempotentBlueprint on it."
+        )
+    return reduce(Declarations.merged, found)
+
+
+def default_topology_file() -> Path | None:
+    """Find topology.json beside the `function_app.py` that is being imported, or else beside the calling module."""
+    callers = []
+    frame = inspect.currentframe()
+    while frame:
+        if frame.f_globals.get("__package__") != __package__:
+            callers.append(frame.f_code.co_filename)
+        frame = frame.f_back
+    script = Path(next((name for name in callers if Path(name).name == "function_app.py"), callers[0]))
+    file = script.absolute().with_name("topology.json")
+    return file if script.suffix == ".py" and file.is_file() else None

@@ -1,0 +1,107 @@
+"""The objects that `app.container`, `app.topic`, `app.setting` and `app.dependency` return."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
+from typing import TypedDict, Unpack
+
+from ..idempotency import Destination, OutboxMessage, Property, TransientFailure
+from ..stores.late import SearchedStore
+from .context import current_scope
+from .errors import SettingsError
+from .parsing import encode_body
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """A Cosmos DB container that holds documents and their markers."""
+
+    name: str
+    partition_key: str
+    """The partition key path, such as `/accountId`."""
+    indexed: tuple[str, ...] = ()
+    """Index paths for the app's own queries. The library adds those it needs."""
+
+    @property
+    def partition_property(self) -> str:
+        """The document field that holds the partition key."""
+        return self.partition_key.removeprefix("/")
+
+    @property
+    def store(self) -> SearchedStore:
+        """The container, for reading other partitions in a handler. These reads are not part of the transaction."""
+        return current_scope().stores[self.name]
+
+
+class MessageOptions(TypedDict, total=False):
+    """The optional fields of an `OutboxMessage`."""
+
+    name: str | None
+    subject: str | None
+    content_type: str | None
+    properties: Mapping[str, Property]
+    session_id: str | None
+    partition_key: str | None
+    delay: timedelta | None
+
+
+class Entity(Destination):
+    """A queue, topic or event hub."""
+
+    __slots__ = ()
+
+    def message(self, body: object, **options: Unpack[MessageOptions]) -> OutboxMessage:
+        """Build a message for `work.publish`. A model, dataclass, dict or list is sent as JSON."""
+        encoded, content_type = encode_body(body)
+        options.setdefault("content_type", content_type)
+        return OutboxMessage(destination=self.name, body=encoded, **options)
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """A required app setting."""
+
+    name: str
+    check: Callable[[str], object] | None = None
+    """Returns whether a value is valid."""
+    expected: str = "a valid value"
+    """Describes a valid value in errors."""
+
+    def read(self, environment: Mapping[str, str]) -> str:
+        """Return the value in `environment`. Raises `SettingsError`."""
+        value = environment.get(self.name, "")
+        try:
+            valid = value.strip() and (self.check is None or self.check(value))
+        except ValueError:  # its message may quote the value
+            valid = False
+        if not valid:
+            raise SettingsError(f"{self.name}: Expected {self.expected}.")
+        return value
+
+    @property
+    def value(self) -> str:
+        """The value, in a handler. Raises `TransientFailure` if it is missing or invalid, so the message waits."""
+        try:
+            return self.read(current_scope().environment)
+        except SettingsError as error:
+            raise TransientFailure(str(error)) from error
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Dependency[T]:
+    """A shared object, such as an HTTP client, that is created on first use and that tests can replace."""
+
+    factory: Callable[[], T]
+    close: Callable[[T], Awaitable[object]] | None = None
+
+    @property
+    def value(self) -> T:
+        """The object, in a handler."""
+        scope = current_scope()
+        if self not in scope.dependencies:
+            scope.dependencies[self] = self.factory()
+            if self.close:
+                scope.on_close(partial(self.close, scope.dependencies[self]))
+        instance: T = scope.dependencies[self]
+        return instance

@@ -1,0 +1,122 @@
+"""The keyword arguments of the decorators.
+
+An option named like a field of the consumer class or of the transport's class is passed to that field, so exposing a
+new field takes one line here. `consumers.py` translates the others.
+"""
+
+from collections.abc import AsyncGenerator, Callable, Collection, Sequence
+from datetime import datetime, timedelta
+from typing import Any, Required, TypedDict
+
+import azure.functions as func
+
+from ..idempotency import AfterRejection, Claims, Delivery, Destination, Effect, Holding, Occurrence, Property, Versions
+from ..transports.http_answers import Respond
+from ..transports.timer import Every
+from .handles import Container
+
+type Selector = str | Callable[[Delivery], object]
+"""A route parameter, a field of the message (dotted if nested), or a function of the delivery."""
+
+
+class ConsumerOptions(TypedDict, total=False):
+    """Options of every decorator."""
+
+    container: Required[Container]
+    """Where documents and markers are committed."""
+    partition: Selector
+    """The partition key value. Required, except for timers, which default to their name."""
+    name: str
+    """Part of every deduplication key: after a change, old messages are processed again. Defaults to the source."""
+    function_name: str
+    """The name of the Azure function. Defaults to the handler's name."""
+    parse: Callable[[Delivery], Any]
+    """Replaces the parser derived from the handler's first annotation."""
+    identity: Callable[[Delivery], object]
+    """The value that the producer repeats on every copy. Defaults to the message id."""
+    meaning: Callable[[Delivery], Sequence[Property]]
+    """Values outside the body that count in the fingerprint."""
+    publishes: Sequence[Destination]
+    """The entities that the handler may publish to. Registers the relay and the sweep."""
+    effects: Sequence[Effect]
+    """The handler's external calls. Registers reconciliation."""
+    claims: Claims
+    """The lease on a message while its effects run."""
+    entity_id: Selector
+    """The id of a document that the handler creates. That document then carries the marker, which never expires."""
+    versions: Selector | Versions
+    """The message's version. Older versions end as `Stale`."""
+    retention: timedelta
+    """How long markers live. Defaults to the window derived from the topology, and cannot be shorter."""
+    max_body_bytes: int
+    """Larger bodies are rejected without parsing."""
+    holding: Holding
+    """How unexpected exceptions are retried."""
+    cache_size: int
+    """Completed markers cached per process; 0 turns the cache off."""
+
+
+class BrokerOptions(ConsumerOptions, total=False):
+    """Options shared by queues, subscriptions and event hubs."""
+
+    latest_state: bool
+    """Keep only the newest state, without markers. The handler is then `def handler(message) -> State`."""
+
+
+class QueueOptions(BrokerOptions, total=False):
+    """Options of `on_queue`."""
+
+    sessions: bool
+    """Whether the entity requires sessions. Defaults to its setting in the topology."""
+    after_rejection: AfterRejection
+    """Whether a rejected message blocks the rest of its session, which is the default."""
+
+
+class SubscriptionOptions(QueueOptions, total=False):
+    """Options of `on_subscription`."""
+
+    subject: str
+    """The subject that the subscription's rule matches when it is provisioned. Defaults to all messages."""
+
+
+class EventHubOptions(BrokerOptions, total=False):
+    """Options of `on_event_hub`."""
+
+    consumer_group: str
+    """Defaults to `$Default`."""
+    keyless: bool
+    """Identify events without an id by their position. This detects re-reads, but not a producer's retries."""
+
+
+class RouteOptions(ConsumerOptions, total=False):
+    """Options shared by HTTP routes and webhooks."""
+
+    auth_level: func.AuthLevel
+    """Defaults to the app's level."""
+
+
+class HttpOptions(RouteOptions, total=False):
+    """Options of `on_http`."""
+
+    methods: Sequence[str]
+    """Defaults to POST."""
+    status: int
+    """The status of a successful response, whose body is the handler's result. Defaults to 200."""
+    respond: Respond
+    """Builds the response from the result. `status` then only documents it in OpenAPI."""
+
+
+class WebhookOptions(RouteOptions, total=False):
+    """Options of `on_webhook`."""
+
+    allowed_origins: Collection[str]
+    """The origins accepted in the CloudEvents handshake. Defaults to Event Grid."""
+
+
+class TimerOptions(ConsumerOptions, total=False):
+    """Options of `on_timer`, which requires `name`."""
+
+    every: Every
+    """Maps a manual or start-up run to the latest scheduled time. Without it, such runs fail."""
+    due: Callable[[datetime], AsyncGenerator[Occurrence]]
+    """Yields the occurrences that are due and not done, oldest first. Each run then catches up on them."""

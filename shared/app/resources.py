@@ -1,0 +1,40 @@
+"""Derives a resource's GET and PUT behaviour from a pydantic model."""
+
+from collections.abc import Callable
+
+from pydantic import BaseModel
+
+from ..idempotency import Body, Json, Malformed, Rejection
+from ..idempotency.proof.document_ids import document_id
+from ..idempotency.serialization import to_json
+from .handles import Container
+from .parsing import body_parser
+
+
+def is_document_id(name: str) -> bool:
+    """Whether a business document can have this id."""
+    try:
+        return bool(document_id(name))
+    except (ValueError, Rejection):
+        return False
+
+
+def projection(model: type[BaseModel]) -> Callable[[Body], Json]:
+    """Return a function that keeps only the model's fields of a document."""
+    names = [field.serialization_alias or name for name, field in model.model_fields.items() if not field.exclude]
+    names += [field.alias or name for name, field in model.model_computed_fields.items()]
+    return lambda document: {name: document[name] for name in names if name in document}
+
+
+def document_reader(model: type[BaseModel], container: Container) -> Callable[[str, bytes], Body]:
+    """Return a function that turns a PUT body into the document with the given id."""
+
+    def read(name: str, body: bytes) -> Body:
+        document = dict(to_json(body_parser(model)(body)))
+        for key in ("id", container.partition_property):
+            if document.get(key) not in (None, name):
+                raise Malformed(f"{key}: Input should equal the id in the URL")
+            document[key] = name
+        return document
+
+    return read

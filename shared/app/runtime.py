@@ -1,0 +1,175 @@
+"""The composition root: connects an app's declarations to stores, brokers and telemetry."""
+
+import asyncio
+import logging
+import random
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+from functools import cache, partial
+from typing import Any
+
+from ..idempotency import Clock, Destination, Hook, IdempotentConsumer, SystemClock, TransientFailure, reconcile
+from ..parking.table import TableParkingLot
+from ..relay.outlet import Outlet
+from ..relay.relay import OutboxRelay
+from ..relay.sender import Sender
+from ..stores.late import LateStore, SearchedStore
+from ..telemetry import Telemetry
+from ..transports.http_resource import HttpResource
+from ..transports.parking import ParkingLot
+from .clients import AzureClients
+from .consumers import Consumer, ConsumerFactory, Declared
+from .context import Scope
+from .declarations import ConsumerDeclaration
+from .discovery import declarations_of
+from .errors import DeclarationError, SettingsError
+from .handles import Container, Dependency
+
+_logger = logging.getLogger("idempotency.app")
+_HEALTH_TIMEOUT = 10.0
+"""Seconds. A probe should get its 503 before it gives up."""
+_process_telemetry = cache(Telemetry.of_process)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Adapters:
+    """Replacements for a runtime's parts, mainly for tests. The defaults use Azure and the system clock."""
+
+    store: Callable[[Container], SearchedStore] | None = None
+    sender: Callable[[Destination], Sender] | None = None
+    parking: ParkingLot | None = None
+    telemetry: Telemetry | None = None
+    hook: Hook | None = None
+    """Receives events instead of `telemetry`."""
+    clock: Clock = field(default_factory=SystemClock)
+    random: Callable[[], float] = random.random
+    dependencies: Mapping[Dependency[Any], object] = field(default_factory=dict)
+    customize: Callable[[ConsumerDeclaration, Consumer], Consumer] | None = None
+    """Receives each consumer and returns the one to use."""
+
+
+class Runtime:
+    """A running app on one event loop. It reads no setting and opens no connection until one is needed."""
+
+    def __init__(
+        self, app: object, environment: Mapping[str, str], adapters: Adapters | None = None, *, check_all: bool = False
+    ) -> None:
+        """`app` is anything that `declarations_of` accepts.
+
+        With `check_all`, the first connection validates every setting, so a worker reports a bad deployment at once.
+        """
+        self.declarations = declarations = declarations_of(app)
+        self.topology = declarations.topology
+        self.environment = environment
+        self._adapters = adapters = adapters or Adapters()
+        self._telemetry = adapters.telemetry or _process_telemetry()
+        self._hook = adapters.hook or self._telemetry.hook
+        self._opened = AsyncExitStack()
+        self.clients = AzureClients(declarations, environment, check_all=check_all)
+        self.on_close(self.clients.close)
+        self.parking = self._table_parking() if adapters.parking is None else adapters.parking
+        self.stores: Mapping[str, SearchedStore] = {
+            name: (adapters.store or self._cosmos_store)(each) for name, each in declarations.containers.items()
+        }
+        self._factory = ConsumerFactory(
+            topology=self.topology,
+            scope=Scope(self.stores, environment, self.on_close, dict(adapters.dependencies)),
+            parking=self.parking,
+            telemetry=self._telemetry,
+            hook=self._hook,
+            clock=adapters.clock,
+            random=adapters.random,
+        )
+        self.relays = {name: self._relay(declarations.containers[name]) for name in declarations.relay_functions}
+        self.consumers = {name: self._consumer(each) for name, each in declarations.consumers.items()}
+        self.resources = {
+            name: HttpResource(each.route, self.stores[each.container.name], each.is_name, each.show, each.read)
+            for name, each in declarations.resources.items()
+        }
+
+    def container_of(self, declared: Declared) -> str:
+        """Return the name of a consumer's container."""
+        return self.declarations.consumers[declared.consumer.name].container.name
+
+    async def sweep(self) -> None:
+        """Send the outbox messages that the change feed missed. A failing container does not stop the others."""
+        await _run_all(relay.sweep() for relay in self.relays.values())
+
+    async def reconcile(self) -> None:
+        """Resolve in-doubt calls. A failing container does not stop the others."""
+        claiming: dict[str, list[IdempotentConsumer[Any]]] = {}
+        for each in self.consumers.values():
+            if isinstance(each.consumer, IdempotentConsumer) and each.consumer.effects:
+                claiming.setdefault(self.container_of(each), []).append(each.consumer)
+        await _run_all(reconcile(self.stores[name], consumers) for name, consumers in claiming.items())
+
+    async def ailment(self) -> str | None:
+        """Check the settings and every store. Return None if healthy; else log the cause and return its class name."""
+        try:
+            if self._adapters.store is None:
+                self.clients.check_settings()
+            async with asyncio.timeout(_HEALTH_TIMEOUT):
+                await asyncio.gather(*(store.read("health", "health") for store in self.stores.values()))
+        except Exception as failure:  # noqa: BLE001 - any failure means unhealthy
+            reason = type(failure.__cause__ or failure).__name__
+            _logger.error("Health check failed (%s). %s", reason, _safe_cause(failure))
+            return reason
+        return None
+
+    def on_close(self, callback: Callable[[], Awaitable[object]]) -> None:
+        """Run `callback` in `close`, before the callbacks registered earlier."""
+        self._opened.push_async_callback(callback)
+
+    async def close(self) -> None:
+        """Close everything that was opened."""
+        await self._opened.aclose()
+
+    def _cosmos_store(self, container: Container) -> SearchedStore:
+        return LateStore(partial(self.clients.open_store, container, self._hook), container.partition_property)
+
+    def _table_parking(self) -> ParkingLot:
+        parking = TableParkingLot(self.clients.storage)
+        self.on_close(parking.close)
+        return parking
+
+    def _consumer(self, declaration: ConsumerDeclaration) -> Declared:
+        try:
+            consumer = self._factory.consumer(declaration)
+            if self._adapters.customize:
+                consumer = self._adapters.customize(declaration, consumer)
+            return self._factory.transport(declaration, consumer)
+        except (ValueError, TypeError) as error:
+            raise DeclarationError(f"{declaration.function_name}: {error}") from error
+
+    def _relay(self, container: Container) -> OutboxRelay:
+        consumers = [each for each in self.declarations.consumers.values() if each.container == container]
+        destinations = {to.name: self._factory.destination(to) for each in consumers for to in each.publishes}
+        sender = self._adapters.sender or self.clients.brokers.sender
+        relay = OutboxRelay(
+            container=container.name,
+            partition_property=container.partition_property,
+            store=self.stores[container.name],
+            outlets={name: Outlet(each, sender(each)) for name, each in destinations.items()},
+            clock=self._adapters.clock,
+            random=self._adapters.random,
+            hook=self._hook,
+            observe=self._telemetry.page,
+        )
+        self.on_close(relay.close)
+        return relay
+
+
+def _safe_cause(failure: Exception) -> str:
+    """Only the library's own messages are logged: an SDK's may quote a secret."""
+    if isinstance(failure, TransientFailure | SettingsError):
+        return str(failure)
+    if isinstance(failure, TimeoutError):
+        return f"A store did not respond within {_HEALTH_TIMEOUT:g} s. Check its connection setting and network access."
+    return "Reading from a store raised an unexpected exception."
+
+
+async def _run_all(work: Iterable[Awaitable[object]]) -> None:
+    for result in await asyncio.gather(*work, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result

@@ -1,0 +1,200 @@
+"""Connection settings, named as Azure Functions names them (Microsoft Learn, "Connections")."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Annotated, ClassVar, Literal, Self
+from urllib.parse import urlsplit
+
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, SecretStr, ValidationError
+from pydantic.alias_generators import to_camel
+from pydantic_core import PydanticCustomError
+
+from .connection_strings import is_base64, is_clean, is_url, parts_of
+from .errors import SettingsError
+
+
+class Service(StrEnum):
+    """An Azure service that an app can use."""
+
+    COSMOS = "cosmos"
+    STORAGE = "storage"
+    SERVICE_BUS = "service_bus"
+    EVENT_HUBS = "event_hubs"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Connections:
+    """The name of each service's connection: a setting with a connection string, or the prefix of keyless settings."""
+
+    cosmos: str = "CosmosConnection"
+    storage: str = "AzureWebJobsStorage"
+    service_bus: str = "ServiceBusConnection"
+    event_hubs: str = "EventHubConnection"
+
+    def __getitem__(self, service: Service) -> str:
+        return str(getattr(self, service))
+
+
+def _expect(valid: object, expected: str) -> None:
+    if not valid:
+        raise PydanticCustomError("setting", "Expected {expected}", {"expected": expected})
+
+
+def _is_origin(url: str) -> bool:
+    return is_url(url) and urlsplit(url).path in {"", "/"}
+
+
+def _parts(secret: SecretStr) -> dict[str, str]:
+    return {name.casefold(): value for name, value in (parts_of(secret.get_secret_value()) or {}).items()}
+
+
+def _cosmos_endpoint(text: str) -> str:
+    _expect(_is_origin(text), "a URL like https://<account>.documents.azure.com:443/")
+    return text
+
+
+def _cosmos_string(secret: SecretStr) -> SecretStr:
+    parts = parts_of(secret.get_secret_value()) or {}
+    valid = parts.keys() == {"AccountEndpoint", "AccountKey"} and is_base64(parts["AccountKey"])
+    _expect(valid, "AccountEndpoint=<URL>;AccountKey=<key in base64>;")
+    _cosmos_endpoint(parts["AccountEndpoint"])
+    return secret
+
+
+def _storage_string(secret: SecretStr) -> SecretStr:
+    parts = _parts(secret)
+    with_key = parts.get("accountname") and is_base64(parts.get("accountkey", ""))
+    _expect(with_key or parts == {"usedevelopmentstorage": "true"}, "AccountName=<name>;AccountKey=<key in base64>;")
+    scheme, suffix = parts.get("defaultendpointsprotocol", "https"), parts.get("endpointsuffix", "core.windows.net")
+    endpoints = [value for name, value in parts.items() if name.endswith("endpoint")]
+    endpoints.append(f"{scheme}://{parts.get('accountname', 'emulator')}.blob.{suffix}")
+    _expect(all(map(is_url, endpoints)), "endpoints that are URLs without user and query")
+    return secret
+
+
+def _service_uri(text: str) -> str:
+    _expect(is_url(text), "a URL like https://<account>.<service>.core.windows.net")
+    return text
+
+
+def _namespace_string(secret: SecretStr) -> SecretStr:
+    # A shared access signature is the only value that contains a space.
+    parts = _parts(SecretStr(secret.get_secret_value().replace("=SharedAccessSignature ", "=")))
+    scheme, _, host = parts.get("endpoint", "").partition("://")
+    credentials = {name.removeprefix("sharedaccess") for name in parts if name.startswith("sharedaccess")}
+    valid = scheme == "sb" and _is_origin(f"https://{host}") and credentials in ({"keyname", "key"}, {"signature"})
+    _expect(valid, "Endpoint=sb://<host>/;SharedAccessKeyName=<name>;SharedAccessKey=<key>")
+    return secret
+
+
+def _namespace_host(text: str) -> str:
+    valid = "." in text and "/" not in text and is_url(f"https://{text}")
+    _expect(valid, "a host name like <namespace>.servicebus.windows.net")
+    return text
+
+
+def _client_id(text: str) -> str:
+    _expect(is_clean(text), "a client id without white space")
+    return text
+
+
+def _named(connection: str) -> ConfigDict:
+    suffixes = {"connection_string": "", "endpoint": "__accountEndpoint", "host": "__fullyQualifiedNamespace"}
+    return ConfigDict(alias_generator=lambda field: connection + suffixes.get(field, f"__{to_camel(field)}"))
+
+
+class ConnectionSettings(BaseModel):
+    """A connection string, or an address and an identity."""
+
+    model_config = ConfigDict(frozen=True)
+    service: ClassVar[Service]
+    keyless: ClassVar[tuple[tuple[str, ...], ...]]
+    """The alternative sets of suffixes that replace a connection string."""
+    address: ClassVar[str]
+    """Describes the first of them in errors."""
+
+    connection_string: SecretStr | None = None
+    credential: Annotated[Literal["managedidentity"], BeforeValidator(str.lower)] | None = None
+    client_id: Annotated[str, AfterValidator(_client_id)] | None = None
+    """Selects a user-assigned identity. Without it, the default Azure credential is used."""
+
+    @classmethod
+    def read(cls, environment: Mapping[str, str], connection: str | None = None) -> Self:
+        """Read a connection's settings. As in the host, names ignore case. Raises `SettingsError` with every fault."""
+        default = Connections()[cls.service]
+        name = connection or default
+        present = {key.casefold(): value for key, value in environment.items() if value.strip()}
+        suffixes = [str(field.alias).removeprefix(default) for field in cls.model_fields.values()]
+        given = {suffix: value for suffix in suffixes if (value := present.get((name + suffix).casefold()))}
+        faults = cls._contradictions(name, given)
+        try:
+            settings = cls.model_validate({default + suffix: value for suffix, value in given.items()})
+        except ValidationError as error:
+            faults += [f"{name}{str(each['loc'][0]).removeprefix(default)}: {each['msg']}." for each in error.errors()]
+        if faults:
+            raise SettingsError(" ".join(faults))
+        return settings
+
+    @classmethod
+    def _contradictions(cls, name: str, given: Mapping[str, str]) -> list[str]:
+        keyless = [suffixes for suffixes in cls.keyless if set(suffixes) <= given.keys()]
+        faults = []
+        if "" not in given and not keyless:
+            places = ", or ".join(" and ".join(name + suffix for suffix in suffixes) for suffixes in cls.keyless)
+            faults.append(f"{name}: Expected a connection string, or {cls.address} in {places}.")
+        if "" in given and keyless:
+            faults.append(f"{name}, {name}{keyless[0][0]}: Expected one of them, not both.")
+        if "__clientId" in given and "__credential" not in given:
+            faults.append(f"{name}__credential: Expected managedidentity beside {name}__clientId.")
+        return faults
+
+
+class CosmosSettings(ConnectionSettings):
+    """The connection to Cosmos DB."""
+
+    model_config = _named(Connections().cosmos)
+    service = Service.COSMOS
+    keyless = (("__accountEndpoint",),)
+    address = "a URL"
+
+    connection_string: Annotated[SecretStr, AfterValidator(_cosmos_string)] | None = None
+    endpoint: Annotated[str, AfterValidator(_cosmos_endpoint)] | None = None
+
+
+class StorageSettings(ConnectionSettings):
+    """The connection to the storage account that holds parked events."""
+
+    model_config = _named(Connections().storage)
+    service = Service.STORAGE
+    keyless = (("__accountName",), ("__blobServiceUri", "__tableServiceUri"))
+    address = "an account's name"
+
+    connection_string: Annotated[SecretStr, AfterValidator(_storage_string)] | None = None
+    account_name: Annotated[str, Field(pattern=r"^[a-z0-9]{3,24}$")] | None = None
+    blob_service_uri: Annotated[str, AfterValidator(_service_uri)] | None = None
+    table_service_uri: Annotated[str, AfterValidator(_service_uri)] | None = None
+
+
+class NamespaceSettings(ConnectionSettings):
+    """The connection to a Service Bus or Event Hubs namespace."""
+
+    keyless = (("__fullyQualifiedNamespace",),)
+    address = "a namespace's host name"
+
+    connection_string: Annotated[SecretStr, AfterValidator(_namespace_string)] | None = None
+    host: Annotated[str, AfterValidator(_namespace_host)] | None = None
+
+
+class ServiceBusSettings(NamespaceSettings):
+    """The connection for queues and topics."""
+
+    model_config = _named(Connections().service_bus)
+    service = Service.SERVICE_BUS
+
+
+class EventHubsSettings(NamespaceSettings):
+    """The connection for event hubs."""
+
+    model_config = _named(Connections().event_hubs)
+    service = Service.EVENT_HUBS

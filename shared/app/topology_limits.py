@@ -1,0 +1,202 @@
+"""What a topology may say: durations and names as the services take them, within the services' own limits.
+
+Sources: Microsoft Learn, "Service Bus quotas", "Message expiration", "Duplicate detection", and the .NET SDK's
+`AdministrationClientConstants` (queues); "Azure Event Hubs quotas and limits", Standard tier (event hubs); "Naming
+rules and restrictions for Azure resources" (names of both); "Azure Cosmos DB service quotas" and "Partitioning in Azure
+Cosmos DB" (databases and containers).
+"""
+
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from datetime import timedelta
+from typing import Annotated, Any
+
+from pydantic import AfterValidator, BeforeValidator, Field, PlainSerializer
+from pydantic_core import PydanticCustomError
+
+from .json_reader import read_json
+
+_DURATION = re.compile(
+    r"P(?=[0-9]|T[0-9])(?:([0-9]{1,8})D)?"
+    r"(?:T(?=[0-9])(?:([0-9]{1,9})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,9}(?:\.[0-9]{1,7})?)S)?)?"
+)
+"""ISO 8601 as Azure Resource Manager writes it. Months and years have no fixed length; none is a duration here."""
+_RESERVED = frozenset({"id", "ttl", "type", "marker"})
+"""Members that the database or our markers give a meaning of their own; so have all that begin with an underscore."""
+_MOST_CONSUMER_GROUPS = 20
+_DEFAULT = "$Default"
+"""What the broker names the first rule of a subscription, and the first consumer group of a hub."""
+
+
+def _duration(value: object) -> timedelta:
+    """A number might be seconds or days; a text says which."""
+    match = _DURATION.fullmatch(value) if isinstance(value, str) else None
+    if match is None:
+        raise PydanticCustomError("duration", "Input should be an ISO 8601 duration like PT1M or P7D")
+    days, hours, minutes, seconds = (float(part or 0) for part in match.groups())
+    return timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
+
+
+def _within(least: timedelta, most: timedelta, told: str) -> AfterValidator:
+    def check(duration: timedelta) -> timedelta:
+        if not least <= duration <= most:
+            raise PydanticCustomError("limits", f"Input should be {told}")
+        return duration
+
+    return AfterValidator(check)
+
+
+def _iso(duration: timedelta) -> str:
+    """Pydantic would write 365 days as a year, which Azure Resource Manager and `_duration` reject."""
+    minutes, seconds = divmod(duration.seconds + duration.microseconds / 1e6, 60)
+    parts = zip((*divmod(minutes, 60), seconds), "HMS", strict=True)
+    time = "".join(f"{count:f}".rstrip("0").rstrip(".") + unit for count, unit in parts if count)
+    return "P" + (f"{duration.days}D" if duration.days or not time else "") + (f"T{time}" if time else "")
+
+
+_LONGEST = timedelta(seconds=2**31 - 1)
+"""The longest time to live of a Cosmos DB item, about 68 years."""
+
+
+def _coverable(time_to_live: timedelta) -> timedelta:
+    if time_to_live > _LONGEST:
+        raise PydanticCustomError(
+            "retention",
+            "This time to live is too long for markers to cover (the Azure default is unlimited). "
+            "Set a finite one, such as P7D, here and on the entity",
+        )
+    return time_to_live
+
+
+type Duration = Annotated[timedelta, BeforeValidator(_duration), PlainSerializer(_iso)]
+type LockDuration = Annotated[
+    Duration, _within(timedelta(seconds=5), timedelta(minutes=5), "5 seconds to 5 minutes: PT5S to PT5M")
+]
+type TimeToLive = Annotated[Duration, AfterValidator(_coverable), _within(timedelta(seconds=1), _LONGEST, "1 second or more: PT1S")]
+type DetectionWindow = Annotated[
+    Duration, _within(timedelta(seconds=20), timedelta(days=7), "20 seconds to 7 days: PT20S to P7D")
+]
+type EventRetention = Annotated[
+    Duration, _within(timedelta(hours=1), timedelta(days=7), "1 hour to 7 days, as in the Standard tier: PT1H to P7D")
+]
+# strict: here, since what two kinds of entities share is not checked by the configuration of either.
+type MaxDeliveryCount = Annotated[int, Field(strict=True, ge=1, le=2000)]
+type PartitionCount = Annotated[int, Field(strict=True, ge=1, le=32)]
+
+
+def _name(pattern: str, told: str) -> AfterValidator:
+    usable = re.compile(pattern)
+
+    def check(name: str) -> str:
+        if not usable.fullmatch(name):
+            raise PydanticCustomError("name", f"Input should be {told}")
+        return name
+
+    return AfterValidator(check)
+
+
+_ENDS = "begin and end with a letter or digit"
+
+type QueueName = Annotated[
+    str,
+    _name(
+        r"(?=.{1,260}\Z)[A-Za-z0-9]([A-Za-z0-9._/-]*[A-Za-z0-9])?",
+        f"1 to 260 letters, digits and . - _ /, that {_ENDS}",
+    ),
+]
+type SubscriptionName = Annotated[
+    str,
+    _name(r"(?=.{1,50}\Z)[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?", f"1 to 50 letters, digits and . - _, that {_ENDS}"),
+]
+type HubName = Annotated[
+    str,
+    _name(
+        r"(?=.{1,256}\Z)[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?", f"1 to 256 letters, digits and . - _, that {_ENDS}"
+    ),
+]
+type ConsumerGroup = Annotated[
+    str,
+    _name(
+        r"\$Default|(?=.{1,50}\Z)[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?",
+        f"$Default, or 1 to 50 letters, digits and . - _, that {_ENDS}",
+    ),
+]
+type RuleName = ConsumerGroup
+"""The same limits, and the same name for the first."""
+type DatabaseName = Annotated[
+    str,
+    _name(
+        r"(?=.{1,255}\Z)[^/\\#?\s\x00-\x1f\x7f]+( +[^/\\#?\s\x00-\x1f\x7f]+)*", "1 to 255 characters without / \\ # ?"
+    ),
+]
+
+
+def _partition_key_path(path: str) -> str:
+    """One level deep, for the store writes the member at a document's top; a name that needs no quotes in a path."""
+    if not re.fullmatch(r"/[A-Za-z][A-Za-z0-9_]{0,99}", path):
+        raise PydanticCustomError("path", "Input should be / and a member's name of letters, digits and underscores")
+    if path.removeprefix("/") in _RESERVED:
+        raise PydanticCustomError(
+            "path", f"Input should be none of {', '.join(sorted(_RESERVED))}: they have a meaning"
+        )
+    return path
+
+
+type PartitionKeyPath = Annotated[str, AfterValidator(_partition_key_path)]
+
+
+def _indexed_path(path: str) -> str:
+    """One member with one value, at the document's top or one level below."""
+    if not re.fullmatch(r"(/[A-Za-z][A-Za-z0-9_]{0,99}){1,2}/\?", path):
+        raise PydanticCustomError("path", "Input should be / and a member's name, once or twice, then /?")
+    return path
+
+
+type IndexedPath = Annotated[str, AfterValidator(_indexed_path)]
+
+
+def _told_apart[C: (Mapping[str, Any], tuple[str, ...])](names: C) -> C:
+    if len({name.casefold() for name in names}) != len(names):
+        raise PydanticCustomError("names", "Input should be names that differ in more than their case")
+    return names
+
+
+type ByName[K, V] = Annotated[Mapping[K, V], AfterValidator(_told_apart)]
+"""By names that the service tells apart: those of queues and hubs have no case."""
+type ConsumerGroups = Annotated[
+    tuple[ConsumerGroup, ...], Field(max_length=_MOST_CONSUMER_GROUPS), AfterValidator(_told_apart)
+]
+
+
+def _in_place_of_the_brokers[M: Mapping[str, Any]](rules: M) -> M:
+    """The broker makes a rule with every subscription, and keeps it beside others."""
+    if rules and _DEFAULT not in rules:
+        raise PydanticCustomError(
+            "rules", f"Input should have a rule named {_DEFAULT}: else the broker's own, which takes everything, stays"
+        )
+    return rules
+
+
+type Rules[R] = Annotated[ByName[RuleName, R], AfterValidator(_in_place_of_the_brokers)]
+
+
+def covered[T](retention: Callable[[T], object]) -> AfterValidator:
+    """What is said together has a retention window that a marker can have."""
+
+    def check(value: T) -> T:
+        try:
+            retention(value)
+        except (ValueError, OverflowError) as error:
+            raise PydanticCustomError(
+                "retention", "Its durations make no retention window: {error}", {"error": str(error)}
+            ) from None
+        return value
+
+    return AfterValidator(check)
+
+
+def without_repeats(text: bytes) -> bytes:
+    """A JSON text in which no name stands twice in one object. Raises `ValueError` for one in which any does."""
+    read_json(text, quote_names=True)
+    return text

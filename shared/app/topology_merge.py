@@ -1,0 +1,77 @@
+"""Adds declared entities to the topology that the user wrote."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from pydantic import ValidationError
+
+from ..idempotency import DestinationKind
+from .errors import DeclarationError
+from .topology import Topology
+
+_SECTIONS = {DestinationKind.QUEUE: "queues", DestinationKind.TOPIC: "topics", DestinationKind.EVENT_HUB: "eventHubs"}
+
+
+class TopologyMerge:
+    """Works on the file's JSON form, so declarations are validated exactly as the file is.
+
+    Each method raises `DeclarationError` if a declaration contradicts the file.
+    """
+
+    def __init__(self, configured: Topology, database: str | None) -> None:
+        self._content = configured.to_json()
+        self.added: list[str] = []
+        _set(self._content, "database", database, "the app")
+
+    def container(self, name: str, partition_key: str, indexed: Iterable[str]) -> None:
+        label = f"container {name!r}"
+        container = self._entry(self._content, "containers", name, label)
+        _set(container, "partitionKeyPath", partition_key, label)
+        for path in indexed:
+            self._include(container, "indexedPaths", path, f"index path {path} of {label}")
+
+    def entity(self, kind: DestinationKind, name: str, sessions: bool | None = None) -> dict[str, Any]:
+        entity = self._entry(self._content, _SECTIONS[kind], name, f"{kind} {name!r}")
+        if kind is DestinationKind.QUEUE:
+            _set(entity, "requiresSession", sessions, f"queue {name!r}")
+        return entity
+
+    def subscription(self, topic: str, name: str, sessions: bool | None, subject: str | None) -> None:
+        label = f"subscription {name!r} of topic {topic!r}"
+        subscription = self._entry(self.entity(DestinationKind.TOPIC, topic), "subscriptions", name, label)
+        _set(subscription, "requiresSession", sessions, label)
+        if subject is not None:
+            if subscription.get("rules") == {}:
+                del subscription["rules"]
+                self.added.append(f"the rule of {label}")
+            _set(subscription, "rules", {"$Default": {"correlationFilter": {"label": subject}}}, label)
+
+    def consumer_group(self, hub: str, name: str) -> None:
+        label = f"consumer group {name!r} of event hub {hub!r}"
+        self._include(self.entity(DestinationKind.EVENT_HUB, hub), "consumerGroups", name, label)
+
+    def result(self) -> Topology:
+        try:
+            return Topology.from_json(self._content)
+        except ValidationError as error:
+            faults = [f"{'.'.join(map(str, each['loc'])) or 'topology'}: {each['msg']}." for each in error.errors()]
+            raise DeclarationError(" ".join(faults).replace(".[key]", "")) from None
+
+    def _entry(self, parent: dict[str, Any], section: str, name: str, label: str) -> dict[str, Any]:
+        entries: dict[str, dict[str, Any]] = parent.setdefault(section, {})
+        if name not in entries:
+            self.added.append(label)
+        return entries.setdefault(name, {})
+
+    def _include(self, parent: dict[str, Any], section: str, value: str, label: str) -> None:
+        if value not in parent.setdefault(section, []):
+            parent[section].append(value)
+            self.added.append(label)
+
+
+def _set(entry: dict[str, Any], setting: str, declared: object, label: str) -> None:
+    if declared is not None and entry.setdefault(setting, declared) != declared:
+        raise DeclarationError(
+            f"The code declares {setting} {declared!r} for {label}, but the topology has {entry[setting]!r}. "
+            "Change the declaration or topology.json so that they agree."
+        )

@@ -1,0 +1,186 @@
+"""Turns a decorator's arguments into a declaration, or explains how to fix them."""
+
+import inspect
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from datetime import timedelta
+from difflib import get_close_matches
+from types import SimpleNamespace
+from typing import Any, get_type_hints
+
+from pydantic import PydanticUserError
+
+from ..idempotency import Delivery, Destination, Effect, Occurrence
+from . import options as accepted
+from .declarations import ROUTE_PARAMETER, SOURCE_KINDS, ConsumerDeclaration, Trigger
+from .errors import DeclarationError
+from .fields import field_types
+from .handles import Container
+from .parsing import body_parser
+
+_OPTIONS: Mapping[Trigger, type] = {
+    Trigger.QUEUE: accepted.QueueOptions,
+    Trigger.SUBSCRIPTION: accepted.SubscriptionOptions,
+    Trigger.EVENT_HUB: accepted.EventHubOptions,
+    Trigger.HTTP: accepted.HttpOptions,
+    Trigger.WEBHOOK: accepted.WebhookOptions,
+    Trigger.TIMER: accepted.TimerOptions,
+}
+_FUNCTION_NAME = re.compile(r"(?!host\Z)[a-z][a-z0-9_-]{0,127}", re.IGNORECASE | re.ASCII)
+"""The names that the Functions host accepts."""
+_LISTS = {"publishes": Destination, "effects": Effect, "methods": object, "allowed_origins": str}
+_SELECTORS = {
+    "partition": ("a string", (int, float, bool, bytes, list, dict)),
+    "entity_id": ("a string", (int, float, bool, bytes, list, dict)),
+    "versions": ("an integer", (str, float, bool, bytes, list, dict)),
+}
+"""Options that can name a field: the type they need, and field types for which every message would be rejected."""
+
+
+def declare(
+    trigger: Trigger, source: str | Destination, group: str, handler: Callable[..., Any], options: Mapping[str, Any]
+) -> ConsumerDeclaration:
+    """Validate one consumer. Raises `DeclarationError`."""
+    _check_options(trigger, options)
+    if isinstance(source, Destination):
+        _require(source.kind is SOURCE_KINDS.get(trigger), f"Use the decorator for the {source.kind} {source.name!r}.")
+        source = source.name
+    message_type, result_type = _handler_types(handler, options)
+    declaration = ConsumerDeclaration(
+        name=options.get("name", f"{source}/{group}" if group else source),
+        function_name=options.get("function_name", getattr(handler, "__name__", "")),
+        trigger=trigger,
+        source=source,
+        group=group,
+        container=options["container"],
+        handler=handler,
+        message_type=message_type,
+        result_type=result_type,
+        options=options,
+    )
+    _require(
+        _FUNCTION_NAME.fullmatch(declaration.function_name),
+        f"{declaration.function_name!r} is not a valid Azure function name. "
+        "Pass function_name= with a letter followed by letters, digits, - or _.",
+    )
+    _check_source(declaration)
+    _check_message(declaration)
+    return declaration
+
+
+def check_distinct(consumers: Iterable[ConsumerDeclaration]) -> None:
+    """Raise `DeclarationError` if two consumers share a function name or would compete for the same messages."""
+    functions: set[str] = set()
+    readers: dict[tuple[str, ...], ConsumerDeclaration] = {}
+    for each in consumers:
+        _require(
+            each.function_name.casefold() not in functions,
+            f"Two functions are named {each.function_name!r}. Rename one handler, or pass function_name=.",
+        )
+        functions.add(each.function_name.casefold())
+        source = ROUTE_PARAMETER.sub(lambda found: found[0].replace(found[1], "", 1), each.source).casefold()
+        for channel in () if each.trigger is Trigger.TIMER else each.methods or (each.trigger,):
+            first = readers.setdefault((channel, source, each.group.casefold()), each)
+            _require(
+                first is each,
+                f"{first.function_name} and {each.function_name} both read {each.source!r}, so a copy of a message "
+                "could be processed by each. Give each its own queue, subscription, consumer group or route.",
+            )
+
+
+def _require(condition: object, message: str) -> None:
+    if not condition:
+        raise DeclarationError(message)
+
+
+def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
+    known = _OPTIONS[trigger].__annotations__
+    for name in options.keys() - known.keys():
+        choices = get_close_matches(name, known) or sorted(known)
+        raise DeclarationError(f"Unknown option {name}=. Use one of: {', '.join(choices)}.")
+    _require(isinstance(options.get("container"), Container), "Pass container=app.container(name, partition_key=...).")
+    if trigger is Trigger.TIMER:
+        _require("name" in options, "Pass name=. It identifies the timer's runs even if the schedule changes.")
+    else:
+        _require("partition" in options, "Pass partition=: a field of the message, or a function of the Delivery.")
+    for name, kind in _LISTS.items():
+        value = options.get(name, ())
+        items = {"publishes": "app.topic(...)", "effects": "Effect(...)"}.get(name, '"..."')
+        is_list = isinstance(value, Collection) and not isinstance(value, str)
+        _require(is_list and all(isinstance(each, kind) for each in value), f"Pass a list: {name}=[{items}].")
+    for name in ("parse", "identity", "meaning", "respond", *_SELECTORS):
+        _require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
+    _require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
+    _require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")
+    for first, second in (("entity_id", "retention"), ("due", "every")):
+        _require(not {first, second} <= options.keys(), f"{second}= has no effect with {first}=. Remove one.")
+
+
+def _check_source(declaration: ConsumerDeclaration) -> None:
+    source = declaration.source
+    if declaration.trigger is Trigger.TIMER:
+        _require(
+            len(source.split()) in (5, 6) or re.fullmatch(r"%.+%|[0-9.]+:[0-9:.]+", source),
+            f"{source!r} is not a schedule. Use an NCRONTAB expression, such as '0 0 * * * *'.",
+        )
+    elif declaration.trigger in (Trigger.HTTP, Trigger.WEBHOOK):
+        _require(source and not source.startswith("/"), "Write the route without a leading slash, such as 'orders'.")
+        _require(
+            declaration.methods and set(declaration.methods) <= {"POST", "PUT", "PATCH", "DELETE", "GET", "OPTIONS"},
+            "Pass methods= with POST, PUT, PATCH or DELETE.",
+        )
+    else:
+        _require("%" not in source, "Binding expressions are not supported. Pass the entity's name.")
+
+
+def _handler_types(handler: Callable[..., Any], options: Mapping[str, Any]) -> tuple[Any, Any]:
+    latest_state = bool(options.get("latest_state"))
+    form = "def handler(message) -> State" if latest_state else "async def handler(message, work)"
+    _require(inspect.iscoroutinefunction(handler) != latest_state, f"Define the handler as `{form}`.")
+    signature = inspect.signature(handler)
+    try:
+        signature.bind(*range(1 if latest_state else 2))
+    except TypeError:
+        raise DeclarationError(f"The handler has the wrong parameters. Define it as `{form}`.") from None
+    message = next(iter(signature.parameters.values())).annotation
+    _require(
+        message is not signature.empty or "parse" in options,
+        "Annotate the first parameter with a pydantic model, a dataclass, dict, str or bytes (Occurrence for a timer).",
+    )
+    try:
+        result = _resolve(signature.return_annotation, handler)
+    except DeclarationError:  # only OpenAPI uses it
+        result = Any
+    return _resolve(message, handler), result
+
+
+def _resolve(annotation: Any, handler: Callable[..., Any]) -> Any:
+    """Resolves one annotation at a time: the others may name types that are imported only for type checking."""
+    if annotation is inspect.Signature.empty:
+        return Any
+    namespace = getattr(inspect.unwrap(getattr(handler, "func", handler)), "__globals__", {})
+    try:
+        return get_type_hints(SimpleNamespace(__annotations__={"it": annotation}), namespace, include_extras=True)["it"]
+    except NameError as error:
+        raise DeclarationError(f"Define or import {error.name} at module level, above the handler.") from None
+
+
+def _check_message(declaration: ConsumerDeclaration) -> None:
+    message_type, options = declaration.message_type, declaration.options
+    if "parse" not in options and message_type is not Delivery:
+        if declaration.trigger is Trigger.TIMER:
+            _require(message_type is Occurrence, "A timer has no body. Annotate the first parameter with Occurrence.")
+        try:
+            body_parser(message_type)
+        except (PydanticUserError, NameError) as error:
+            raise DeclarationError(
+                f"Cannot parse a body as {message_type!r}. Annotate the first parameter with a fully defined pydantic "
+                "model, a dataclass, dict, str or bytes, or pass parse=."
+            ) from error
+    for name, (needed, unusable) in _SELECTORS.items():
+        if isinstance(path := options.get(name), str) and path not in declaration.route_parameters:
+            _require(not path.startswith("/"), f"{name}= names a field of the message. Remove the leading slash.")
+            _require(
+                any(found not in unusable for found in field_types(message_type, path)),
+                f"{name}={path!r} must be {needed}. Change the field's type, or name a property that converts it.",
+            )
