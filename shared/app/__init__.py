@@ -13,4 +13,27 @@ from .runtime import Adapters, Runtime
 from .settings import Connections, Service
 from .topology import Topology
 
-__all__ = ["Adapters","Answer","Connections","ConsumerDeclaration","Container","DeclarationError","Declarations","Declared","Dependency","Entity","Every","IdempotentApp","IdempotentBlueprint","Runtime","Service","Setting","SettingsError","Topology","Trigger","created","declarations_of","openapi_document"]
+__all__ = [
+    "Adapters",
+    "Answer",
+    "Connections",
+    "ConsumerDeclaration",
+    "Container",
+    "DeclarationError",
+    "Declarations",
+    "Declared",
+    "Dependency",
+    "Entity",
+    "Every",
+    "IdempotentApp",
+    "IdempotentBlueprint",
+    "Runtime",
+    "Service",
+    "Setting",
+    "SettingsError",
+    "Topology",
+    "Trigger",
+    "created",
+    "declarations_of",
+    "openapi_document",
+]

@@ -48,7 +48,9 @@ class _Registry(ConsumerApi):
     @cached_property
     def runtime(self) -> Runtime:
         """The worker's runtime, configured from the process environment."""
-        self._closed = self._closed or "The app has already started. Declare consumers while function_app.py is imported."
+        self._closed = (
+            self._closed or "The app has already started. Declare consumers while function_app.py is imported."
+        )
         return Runtime(self.declarations, os.environ, check_all=True)
 
     def register_functions(self, function_container: DecoratorApi) -> None:

@@ -42,13 +42,17 @@ class AzureClients:
         self._opened = AsyncExitStack()
         self._connecting = asyncio.Lock()
         self._cosmos: CosmosClient | None = None
-        self.brokers = Brokers(partial(self._namespace, ServiceBusSettings), partial(self._namespace, EventHubsSettings))
+        self.brokers = Brokers(
+            partial(self._namespace, ServiceBusSettings), partial(self._namespace, EventHubsSettings)
+        )
         self._opened.push_async_callback(self.brokers.close)
 
     def check_settings(self) -> None:
         """Validate every setting that the app uses. Raises one `SettingsError` that lists all faults."""
         used = self._declarations.services
-        readers: list[Callable[[], object]] = [partial(self._read, kind) for kind in _CONNECTIONS if kind.service in used]
+        readers: list[Callable[[], object]] = [
+            partial(self._read, kind) for kind in _CONNECTIONS if kind.service in used
+        ]
         read_all(*readers, *(partial(each.read, self._environment) for each in self._declarations.settings.values()))
         self._unchecked = False
 

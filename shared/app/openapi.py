@@ -127,7 +127,9 @@ def _resource(resource: ResourceDeclaration, schemas: _Schemas) -> _Object:
         "content": schemas.content(resource.model, "serialization"),
     }
     responses = {"200": document, **_problems([Problem.NOT_FOUND])}
-    operations = {"get": {"summary": f"Get one {name}", "operationId": f"get_{name}", "responses": responses, **security}}
+    operations = {
+        "get": {"summary": f"Get one {name}", "operationId": f"get_{name}", "responses": responses, **security}
+    }
     if resource.read:
         problems = [Problem.MALFORMED, Problem.NOT_FOUND, Problem.CHANGED, Problem.TOO_LARGE, Problem.CONDITION_MISSING]
         operations["put"] = {

@@ -1,9 +1,9 @@
 """Connection settings, named as Azure Functions names them (Microsoft Learn, "Connections")."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Annotated, ClassVar, Literal, Self
+from typing import Annotated, Any, ClassVar, Literal, Self
 from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, SecretStr, ValidationError
@@ -34,6 +34,19 @@ class Connections:
 
     def __getitem__(self, service: Service) -> str:
         return str(getattr(self, service))
+
+
+def read_all(*readers: Callable[[], Any]) -> list[Any]:
+    """Call every reader. Raises one `SettingsError` with all their faults, so one deployment can fix them."""
+    results, faults = [], []
+    for read in readers:
+        try:
+            results.append(read())
+        except SettingsError as error:
+            faults.append(str(error))
+    if faults:
+        raise SettingsError(" ".join(faults))
+    return results
 
 
 def _expect(valid: object, expected: str) -> None:
@@ -135,6 +148,15 @@ class ConnectionSettings(BaseModel):
         if faults:
             raise SettingsError(" ".join(faults))
         return settings
+
+    def accepted_by(self, sdk: Callable[[str], object], connection: str) -> Self:
+        """Return these settings if the SDK's own parser accepts the connection string. Raises `SettingsError`."""
+        try:
+            if self.connection_string:
+                sdk(self.connection_string.get_secret_value())
+        except ValueError:
+            raise SettingsError(f"{connection}: Expected a connection string that the Azure SDK takes.") from None
+        return self
 
     @classmethod
     def _contradictions(cls, name: str, given: Mapping[str, str]) -> list[str]:

@@ -132,9 +132,7 @@ class Topic:
     def retention(self, subscription: str) -> RetentionWindow:
         """How long a marker must live to outlast every copy that this subscription gets. Raises `LookupError`."""
         if subscription not in self.subscriptions:
-            raise LookupError(
-                f"topology.json has no subscription {subscription!r}, only {sorted(self.subscriptions)}."
-            )
+            raise LookupError(f"topology.json has no subscription {subscription!r}, only {sorted(self.subscriptions)}.")
         reader = self.subscriptions[subscription]
         return RetentionWindow.covering(
             lock_duration=reader.lock_duration,

@@ -6,9 +6,8 @@ rules and restrictions for Azure resources" (names of both); "Azure Cosmos DB se
 Cosmos DB" (databases and containers).
 """
 
-import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from datetime import timedelta
 from typing import Annotated, Any
 
@@ -73,7 +72,9 @@ type Duration = Annotated[timedelta, BeforeValidator(_duration), PlainSerializer
 type LockDuration = Annotated[
     Duration, _within(timedelta(seconds=5), timedelta(minutes=5), "5 seconds to 5 minutes: PT5S to PT5M")
 ]
-type TimeToLive = Annotated[Duration, AfterValidator(_coverable), _within(timedelta(seconds=1), _LONGEST, "1 second or more: PT1S")]
+type TimeToLive = Annotated[
+    Duration, AfterValidator(_coverable), _within(timedelta(seconds=1), _LONGEST, "1 second or more: PT1S")
+]
 type DetectionWindow = Annotated[
     Duration, _within(timedelta(seconds=20), timedelta(days=7), "20 seconds to 7 days: PT20S to P7D")
 ]

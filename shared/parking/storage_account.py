@@ -35,6 +35,10 @@ class KeylessAccount:
     """Of the account."""
     client_id: str | None = None
     """Client id of a user-assigned managed identity; None for whatever identity there is."""
+    blob_uri: str | None = None
+    """Replaces the blob endpoint derived from the name."""
+    table_uri: str | None = None
+    """Replaces the table endpoint derived from the name."""
 
 
 type StorageAccount = KeyedAccount | KeylessAccount
@@ -77,10 +81,16 @@ def connect(account: StorageAccount, container: str = CONTAINER) -> Clients:
             credential: AsyncTokenCredential = identity
             return Clients(
                 TableClient(
-                    f"https://{name}.table.core.windows.net", TABLE, credential=credential, retry_total=_NO_RETRIES
+                    account.table_uri or f"https://{name}.table.core.windows.net",
+                    TABLE,
+                    credential=credential,
+                    retry_total=_NO_RETRIES,
                 ),
                 ContainerClient(
-                    f"https://{name}.blob.core.windows.net", container, credential, retry_total=_NO_RETRIES
+                    account.blob_uri or f"https://{name}.blob.core.windows.net",
+                    container,
+                    credential,
+                    retry_total=_NO_RETRIES,
                 ),
                 identity,
             )
