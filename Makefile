@@ -10,6 +10,7 @@ BIN := .venv/bin
 PYTHON_READY := .venv/.ready
 BENCH_READY := bench/.venv/.ready
 AZURITE_READY := local/azurite/node_modules/.ready
+KUSTO_READY := tests/kusto/node_modules/.ready
 SETTINGS := local/.run/settings.json
 
 # Both are set up side by side.
@@ -47,12 +48,13 @@ run: $(PYTHON_READY) $(AZURITE_READY)
 		--events $(EVENTS) --seed $(SEED)
 
 # Three processes on two cores, for most tests wait for other processes. In the order of their names: those that take longest begin.
-test: $(PYTHON_READY) $(AZURITE_READY)
+test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY)
 	$(call check,ruff check,$(BIN)/ruff check .)
 	$(call check,ruff format,$(BIN)/ruff format --check .)
 	$(call check,mypy,$(BIN)/mypy)
 	$(call check,lint-imports,$(BIN)/lint-imports)
 	$(call check,pytest,$(BIN)/python -m pytest -n 3 --dist loadfile --no-loadscope-reorder)
+	@command -v bicep >/dev/null || echo 'The templates were not compiled: there is no `bicep` on the PATH (https://aka.ms/bicep-install).'
 
 bench: $(BENCH_READY) $(AZURITE_READY)
 	@bench/.venv/bin/python -m bench
@@ -74,7 +76,7 @@ console: $(PYTHON_READY)
 	@$(BIN)/python -m ops --settings $(SETTINGS) console
 
 clean:
-	rm -rf .venv bench/.venv local/azurite/node_modules local/.run .mypy_cache .ruff_cache .import_linter_cache .hypothesis
+	rm -rf .venv bench/.venv local/azurite/node_modules tests/kusto/node_modules local/.run .mypy_cache .ruff_cache .import_linter_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # What is missing is said before anything is installed.
@@ -89,3 +91,6 @@ $(BENCH_READY): bench/requirements-peers.txt requirements.txt requirements-ops.t
 
 $(AZURITE_READY): local/azurite/package.json local/azurite/package-lock.json | prerequisites
 	@sh local/prepare.sh azurite $@
+
+$(KUSTO_READY): tests/kusto/package.json tests/kusto/package-lock.json | prerequisites
+	@sh local/prepare.sh kusto $@

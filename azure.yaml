@@ -1,12 +1,20 @@
 # yaml-language-server: $schema=https://raw.githubusercontent.com/Azure/azure-dev/main/schemas/v1.0/azure.yaml.json
-# `azd up` provisions infra/ and deploys the app: docs/deploying.md.
+# `azd up` provisions infra/ and deploys the app.
 name: idempotent-consumers
 metadata:
-  template: idempotent-consumers@0.1.0
+  template: idempotent-consumers@0.2.0
 requiredVersions:
   azd: ">= 1.23.5" # older ones pass over remoteBuild and build in Azure, in whatever versions
 hooks:
-  # Local settings with the names of what was deployed; no key is among them.
+  # Checks topology.json against the app, and sets the azd variables that are computed.
+  preprovision:
+    posix:
+      shell: sh
+      run: infra/hooks/preprovision.sh
+    windows:
+      shell: pwsh
+      run: infra/hooks/preprovision.ps1
+  # Writes .azure/<environment>/settings.json for the operator commands; it holds no key.
   postprovision:
     posix:
       shell: sh
@@ -42,6 +50,7 @@ pipeline:
     - ZONE_REDUNDANT
     - TARGET_BASED_SCALING
     - LOCK_DATABASE
-    - PAYMENTS_URL
+    - TRIAL
     - ALERT_EMAIL
     - MONTHLY_BUDGET
+    - BUDGET_START

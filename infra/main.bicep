@@ -1,4 +1,4 @@
-// Everything the app needs, in one resource group of its own. Entities come from shared/topology.json, the file that
+// Everything the app needs, in one resource group of its own. Entities come from topology.json, the file that
 // the app reads as well. No key, connection string with a key, or password appears in a setting or an output.
 targetScope = 'subscription'
 
@@ -82,8 +82,11 @@ param targetBasedScaling bool = true
 @description('True: nobody, an owner included, can delete the database before the lock is taken away.')
 param lockDatabase bool = false
 
-@description('Of the payment provider that orders are charged with. Empty: nothing is charged, and the messages for it wait.')
-param paymentsUrl string = ''
+@description('True: no always-ready instances and no log alerts, which are most of the idle cost. Not for production.')
+param trial bool = false
+
+@description('Values of the azd variables that deployment.appSettings in topology.json names, as base64 of a JSON object. Set by the preprovision hook.')
+param appVariables string = ''
 
 @description('Where alerts are mailed to. Empty: they show in the portal only.')
 param alertEmail string = ''
@@ -92,13 +95,29 @@ param alertEmail string = ''
 @description('What all of it may cost a month, in the currency of the subscription, before somebody is mailed. 0: no budget. Wants alertEmail.')
 param monthlyBudget int = 0
 
-@description('Leave it: the first day of the month in which a budget begins.')
+@description('First day of the month in which the budget was created. Azure rejects a change, so the preprovision hook looks it up.')
 param budgetStart string = utcNow('yyyy-MM-01')
 
+// any(): otherwise the compiler rejects a look at an optional section that this file does not have.
+var topology = any(loadJsonContent('../topology.json'))
 var abbreviations = loadJsonContent('abbreviations.json')
-var topology = loadJsonContent('../shared/topology.json')
 var token = toLower(uniqueString(subscription().id, environmentName, location))
 var tags = { 'azd-env-name': environmentName }
+
+var queues = items(topology.?queues ?? {})
+var topics = items(topology.?topics ?? {})
+var hubs = items(topology.?eventHubs ?? {})
+var containers = items(topology.?containers ?? {})
+var relays = topology.?deployment.?relays ?? []
+var httpConsumers = topology.?deployment.?httpConsumers ?? []
+
+// A service that the app does not use is not created, and neither are its roles, settings, endpoints and alerts.
+var uses = {
+  serviceBus: !empty(queues) || !empty(topics)
+  eventHubs: !empty(hubs)
+  cosmos: !empty(containers)
+  outbox: !empty(relays)
+}
 
 resource group 'Microsoft.Resources/resourceGroups@2025-04-01' = {
   name: '${abbreviations.resourceGroup}${environmentName}'
@@ -141,13 +160,13 @@ module storage 'modules/storage.bicep' = {
   }
 }
 
-module serviceBus 'modules/service-bus.bicep' = {
+module serviceBus 'modules/service-bus.bicep' = if (uses.serviceBus) {
   name: 'service-bus'
   scope: group
   params: {
     name: '${abbreviations.serviceBusNamespace}${token}'
-    queues: items(topology.queues)
-    topics: items(topology.topics)
+    queues: queues
+    topics: topics
     workspaceId: monitoring.outputs.workspaceId
     privateNetworking: privateNetworking
     location: location
@@ -155,12 +174,12 @@ module serviceBus 'modules/service-bus.bicep' = {
   }
 }
 
-module eventHubs 'modules/event-hubs.bicep' = {
+module eventHubs 'modules/event-hubs.bicep' = if (uses.eventHubs) {
   name: 'event-hubs'
   scope: group
   params: {
     name: '${abbreviations.eventHubsNamespace}${token}'
-    hubs: items(topology.eventHubs)
+    hubs: hubs
     workspaceId: monitoring.outputs.workspaceId
     privateNetworking: privateNetworking
     location: location
@@ -168,14 +187,15 @@ module eventHubs 'modules/event-hubs.bicep' = {
   }
 }
 
-module cosmos 'modules/cosmos.bicep' = {
+module cosmos 'modules/cosmos.bicep' = if (uses.cosmos) {
   name: 'cosmos'
   scope: group
   params: {
     name: '${abbreviations.cosmosAccount}${token}'
-    databaseName: topology.database
-    containers: items(topology.containers)
-    leaseContainer: topology.leaseContainer
+    databaseName: topology.?database ?? ''
+    containers: containers
+    leaseContainer: topology.?leaseContainer ?? 'leases'
+    withLeases: uses.outbox
     maxThroughput: cosmosMaxThroughput
     zoneRedundant: zoneRedundant
     lock: lockDatabase
@@ -192,10 +212,11 @@ module appAccess 'modules/app-access.bicep' = {
   params: {
     principalId: identity.outputs.principalId
     targetBasedScaling: targetBasedScaling
+    uses: uses
     storageName: storage.outputs.name
-    serviceBusName: serviceBus.outputs.name
-    eventHubsName: eventHubs.outputs.name
-    cosmosName: cosmos.outputs.name
+    serviceBusName: uses.serviceBus ? serviceBus!.outputs.name : 'unused'
+    eventHubsName: uses.eventHubs ? eventHubs!.outputs.name : 'unused'
+    cosmosName: uses.cosmos ? cosmos!.outputs.name : 'unused'
     componentName: monitoring.outputs.componentName
   }
 }
@@ -205,10 +226,11 @@ module peopleAccess 'modules/people-access.bicep' = if (!empty(principalId) && p
   scope: group
   params: {
     principalId: principalId
+    uses: uses
     storageName: storage.outputs.name
-    serviceBusName: serviceBus.outputs.name
-    eventHubsName: eventHubs.outputs.name
-    cosmosName: cosmos.outputs.name
+    serviceBusName: uses.serviceBus ? serviceBus!.outputs.name : 'unused'
+    eventHubsName: uses.eventHubs ? eventHubs!.outputs.name : 'unused'
+    cosmosName: uses.cosmos ? cosmos!.outputs.name : 'unused'
     componentName: monitoring.outputs.componentName
   }
   // One after the other: a Cosmos DB account refuses two changes at once with "another user operation in progress".
@@ -217,12 +239,12 @@ module peopleAccess 'modules/people-access.bicep' = if (!empty(principalId) && p
   ]
 }
 
-module pipelineAccess 'modules/pipeline-access.bicep' = if (!empty(principalId) && principalType == 'ServicePrincipal') {
+module pipelineAccess 'modules/pipeline-access.bicep' = if (!empty(principalId) && principalType == 'ServicePrincipal' && uses.serviceBus && !empty(topology.?deployment.?smokeTest)) {
   name: 'pipeline-access'
   scope: group
   params: {
     principalId: principalId
-    serviceBusName: serviceBus.outputs.name
+    serviceBusName: uses.serviceBus ? serviceBus!.outputs.name : 'unused'
   }
 }
 
@@ -237,10 +259,11 @@ module privateNetwork 'modules/private-network.bicep' = if (privateNetworking) {
     appSubnetId: appSubnetId
     endpointSubnetId: endpointSubnetId
     dnsZones: privateDnsZones
+    uses: uses
     storageId: storage.outputs.id
-    serviceBusId: serviceBus.outputs.id
-    eventHubsId: eventHubs.outputs.id
-    cosmosId: cosmos.outputs.id
+    serviceBusId: uses.serviceBus ? serviceBus!.outputs.id : ''
+    eventHubsId: uses.eventHubs ? eventHubs!.outputs.id : ''
+    cosmosId: uses.cosmos ? cosmos!.outputs.id : ''
     workspaceId: monitoring.outputs.workspaceId
     componentId: monitoring.outputs.componentId
     location: location
@@ -264,12 +287,14 @@ module functionApp 'modules/function-app.bicep' = {
     identityClientId: identity.outputs.clientId
     storageName: storage.outputs.name
     packageContainerUrl: storage.outputs.packageContainerUrl
-    serviceBusHost: serviceBus.outputs.host
-    eventHubsHost: eventHubs.outputs.host
-    cosmosEndpoint: cosmos.outputs.endpoint
+    serviceBusHost: uses.serviceBus ? serviceBus!.outputs.host : ''
+    eventHubsHost: uses.eventHubs ? eventHubs!.outputs.host : ''
+    cosmosEndpoint: uses.cosmos ? cosmos!.outputs.endpoint : ''
     componentConnectionString: monitoring.outputs.connectionString
-    containers: items(topology.containers)
-    paymentsUrl: paymentsUrl
+    connectionNames: topology.?deployment.?connections ?? {}
+    alwaysReady: trial ? [] : relays
+    appSettings: items(topology.?deployment.?appSettings ?? {})
+    appVariables: empty(appVariables) ? {} : base64ToJson(appVariables)
     subnetId: privateNetworking ? privateNetwork!.outputs.appSubnetId : ''
     location: location
     tags: tags
@@ -286,15 +311,27 @@ module alerts 'modules/alerts.bicep' = {
   params: {
     actionGroupName: '${abbreviations.actionGroup}${token}'
     email: alertEmail
+    uses: uses
+    cosmosId: uses.cosmos ? cosmos!.outputs.id : ''
+    serviceBusId: uses.serviceBus ? serviceBus!.outputs.id : ''
+    eventHubsId: uses.eventHubs ? eventHubs!.outputs.id : ''
+    queueNames: map(queues, queue => queue.key)
+    topicNames: map(topics, topic => topic.key)
+    hubs: hubs
+    tags: tags
+  }
+}
+
+module logAlerts 'modules/log-alerts.bicep' = if (!trial) {
+  name: 'log-alerts'
+  scope: group
+  params: {
+    actionGroupIds: alerts.outputs.actionGroupIds
     componentId: monitoring.outputs.componentId
     workspaceId: monitoring.outputs.workspaceId
-    cosmosId: cosmos.outputs.id
-    appId: functionApp.outputs.id
-    serviceBusId: serviceBus.outputs.id
-    eventHubsId: eventHubs.outputs.id
-    queueNames: map(items(topology.queues), queue => queue.key)
-    topicNames: map(items(topology.topics), topic => topic.key)
-    hubs: items(topology.eventHubs)
+    uses: uses
+    topology: topology
+    httpConsumers: httpConsumers
     location: location
     tags: tags
   }
@@ -305,6 +342,7 @@ module workbook 'modules/workbook.bicep' = {
   scope: group
   params: {
     componentId: monitoring.outputs.componentId
+    httpConsumers: httpConsumers
     location: location
     tags: tags
   }
@@ -326,10 +364,10 @@ output AZURE_RESOURCE_GROUP string = group.name
 output SERVICE_API_NAME string = functionApp.outputs.name
 output SERVICE_API_URI string = functionApp.outputs.uri
 output APPLICATION_INSIGHTS_NAME string = monitoring.outputs.componentName
-// The names the app reads its settings under: with these a person who is signed in reaches the same services, keyless.
+// Keyless connections under their default names; empty for a service that is not used.
 output AzureWebJobsStorage__accountName string = storage.outputs.name
-output ServiceBusConnection__fullyQualifiedNamespace string = serviceBus.outputs.host
-output EventHubConnection__fullyQualifiedNamespace string = eventHubs.outputs.host
-output CosmosConnection__accountEndpoint string = cosmos.outputs.endpoint
+output ServiceBusConnection__fullyQualifiedNamespace string = uses.serviceBus ? serviceBus!.outputs.host : ''
+output EventHubConnection__fullyQualifiedNamespace string = uses.eventHubs ? eventHubs!.outputs.host : ''
+output CosmosConnection__accountEndpoint string = uses.cosmos ? cosmos!.outputs.endpoint : ''
 // Where operators' commands tell what they change. Not a secret: see monitoring.bicep.
 output APPLICATIONINSIGHTS_CONNECTION_STRING string = monitoring.outputs.connectionString

@@ -1,30 +1,28 @@
-"""Shows that a deployment works: an order is sent twice, is processed, and nothing is dead-lettered for it.
+"""Smoke test for a deployment: send one message twice, and check that it is consumed and not dead-lettered.
 
     python infra/smoke.py
 
-Run after `azd deploy` by whoever is signed in to azd, with `azure-servicebus` and `azure-identity` installed. The order
-has an id of its own. Its second copy is dropped by the broker, which is what a copy within the detection window is to
-meet; what the queue holds is read from its own counts. Exit code 0 when all is well.
+Run it in the project folder after `azd deploy`, signed in to azd. The message is `deployment.smokeTest` in
+topology.json, where `{id}` stands for its new message id. It is processed for real: choose one without external calls.
 """
 
 import asyncio
 import json
-import subprocess
 import sys
 import time
-import urllib.request
 import uuid
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from pathlib import Path
 
 from azure.identity.aio import AzureDeveloperCliCredential
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient
 from azure.servicebus.exceptions import ServiceBusAuthenticationError, ServiceBusAuthorizationError
 
-QUEUE = "orders"
-_ARM = "https://management.azure.com"
+sys.path.insert(0, str(Path(__file__).parent / "hooks"))
+import azd
+
 _API_VERSION = "2024-01-01"
 _SECONDS = 300
 """For sending, and again for processing: a cold start takes tens of seconds, a new role some minutes to be known."""
@@ -42,7 +40,7 @@ class Counts:
 
 
 def verdict(before: Counts, now: Counts) -> str | None:
-    """What the counts say of an order sent in between: "ok", what is wrong, or None while that is open.
+    """What the counts say of a message sent in between: "ok", what is wrong, or None while that is open.
 
     Others may send as well: it is processed when no more wait than did before.
     """
@@ -51,38 +49,16 @@ def verdict(before: Counts, now: Counts) -> str | None:
     return "ok" if now.active <= before.active else None
 
 
-def order(order_id: str) -> tuple[str, bytes]:
-    """Message id and body of an order."""
-    line = {"sku": "smoke-test", "quantity": 1, "unitPrice": "0.01"}
-    body = {
-        "orderId": order_id,
-        "customerId": "smoke-test",
-        "currency": "EUR",
-        "lines": [line],
-        "placedAt": datetime.now(UTC).isoformat(),
-    }
-    return f"{order_id}/placed", json.dumps(body).encode()
+def body_of(test: dict, message_id: str) -> bytes:
+    """The body of `deployment.smokeTest` for this message id."""
+    return json.dumps(test["body"]).replace("{id}", message_id).encode()
 
 
-def counts_in(answer: dict) -> Counts:
-    """From Azure Resource Manager's answer about a queue."""
-    details = answer["properties"]["countDetails"]
+def read_counts(host: str, queue: str) -> Counts:
+    """Ask Resource Manager, which needs no right to read messages."""
+    path = f"Microsoft.ServiceBus/namespaces/{host.partition('.')[0]}/queues/{queue.replace('/', '~')}"
+    details = azd.resource(azd.value("AZURE_RESOURCE_GROUP"), f"{path}?api-version={_API_VERSION}")["countDetails"]
     return Counts(details["activeMessageCount"], details["deadLetterMessageCount"])
-
-
-def _azd(*words: str) -> str:
-    return subprocess.run(["azd", *words], check=True, capture_output=True, text=True).stdout.strip()  # noqa: S603, S607
-
-
-def _counts(resource_group: str, namespace: str) -> Counts:
-    token = json.loads(_azd("auth", "token", "--output", "json"))["token"]
-    path = (
-        f"/subscriptions/{_azd('env', 'get-value', 'AZURE_SUBSCRIPTION_ID')}/resourceGroups/{resource_group}"
-        f"/providers/Microsoft.ServiceBus/namespaces/{namespace}/queues/{QUEUE}?api-version={_API_VERSION}"
-    )
-    request = urllib.request.Request(_ARM + path, headers={"Authorization": f"Bearer {token}"})  # noqa: S310 - https
-    with urllib.request.urlopen(request, timeout=30) as answer:  # noqa: S310
-        return counts_in(json.load(answer))
 
 
 async def once_allowed(send: Callable[[], Awaitable[None]], *, seconds: float, pause: float) -> None:
@@ -97,30 +73,33 @@ async def once_allowed(send: Callable[[], Awaitable[None]], *, seconds: float, p
         await asyncio.sleep(pause)
 
 
-async def _send_twice(host: str, message_id: str, body: bytes) -> None:
+async def _send_twice(host: str, queue: str, message_id: str, body: bytes) -> None:
     async with (
         AzureDeveloperCliCredential() as credential,
         ServiceBusClient(host, credential) as client,
-        client.get_queue_sender(QUEUE) as sender,
+        client.get_queue_sender(queue) as sender,
     ):
         for _ in range(2):
-            await sender.send_messages(ServiceBusMessage(body, message_id=message_id))
+            await sender.send_messages(ServiceBusMessage(body, message_id=message_id, session_id=message_id))
 
 
 def main() -> None:
-    host = _azd("env", "get-value", "ServiceBusConnection__fullyQualifiedNamespace")
-    group, namespace = _azd("env", "get-value", "AZURE_RESOURCE_GROUP"), host.partition(".")[0]
-    before = _counts(group, namespace)
-    message_id, body = order(f"smoke-{uuid.uuid4().hex[:12]}")
-    asyncio.run(once_allowed(lambda: _send_twice(host, message_id, body), seconds=_SECONDS, pause=_PAUSE))
-    print(f"sent {message_id} twice", flush=True)  # noqa: T201
+    if not (test := azd.deployment().get("smokeTest")):
+        sys.exit('smoke test: add "smokeTest": {"queue": ..., "body": ...} to "deployment" in topology.json')
+    if not (host := azd.value("ServiceBusConnection__fullyQualifiedNamespace")):
+        sys.exit("smoke test: the selected azd environment has no Service Bus namespace; run `azd up` first")
+    queue, message_id = test["queue"], f"smoke-{uuid.uuid4().hex[:12]}"
+    body = body_of(test, message_id)
+    before = read_counts(host, queue)
+    asyncio.run(once_allowed(lambda: _send_twice(host, queue, message_id, body), seconds=_SECONDS, pause=_PAUSE))
+    print(f"sent {message_id} twice", flush=True)
     end = time.monotonic() + _SECONDS
     told = None
     while told is None and time.monotonic() < end:
         time.sleep(_PAUSE)
-        told = verdict(before, now := _counts(group, namespace))
-        print(f"waiting: {now.active} in the queue, {now.dead} dead-lettered", flush=True)  # noqa: T201
-    sys.exit(0 if told == "ok" else f"smoke test: {told or f'the order still waits after {_SECONDS} s'}")
+        told = verdict(before, now := read_counts(host, queue))
+        print(f"waiting: {now.active} in the queue, {now.dead} dead-lettered", flush=True)
+    sys.exit(0 if told == "ok" else f"smoke test: {told or f'the message is still queued after {_SECONDS} s'}")
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ on:
         default: dev
         required: true
   pull_request:
-    paths: [infra/**, azure.yaml, shared/topology.json]
+    paths: [infra/**, azure.yaml, topology.json]
 
 permissions:
   contents: read
@@ -44,9 +44,12 @@ jobs:
       ZONE_REDUNDANT: ${{ vars.ZONE_REDUNDANT || 'false' }}
       TARGET_BASED_SCALING: ${{ vars.TARGET_BASED_SCALING || 'true' }}
       LOCK_DATABASE: ${{ vars.LOCK_DATABASE || 'false' }}
-      PAYMENTS_URL: ${{ vars.PAYMENTS_URL }}
+      TRIAL: ${{ vars.TRIAL || 'false' }}
       ALERT_EMAIL: ${{ vars.ALERT_EMAIL }}
       MONTHLY_BUDGET: ${{ vars.MONTHLY_BUDGET || '0' }}
+      BUDGET_START: ${{ vars.BUDGET_START }}
+      # The variables that deployment.appSettings in topology.json names.
+      PAYMENTS_URL: ${{ vars.PAYMENTS_URL }}
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
       - uses: actions/setup-python@0b93645e9fea7318ecaed2b359559ac225c90a2b # v5.3.0
@@ -74,7 +77,7 @@ jobs:
           uri=$(azd env get-value SERVICE_API_URI)
           curl --fail --silent --show-error --retry 20 --retry-delay 15 --retry-all-errors "$uri/api/health"
       # Not into a private network: this machine is outside of it.
-      - name: An order sent twice is processed
+      - name: A message sent twice is processed
         if: github.event_name == 'workflow_dispatch' && env.PRIVATE_NETWORKING != 'true'
         run: |
           pip install --quiet azure-servicebus azure-identity aiohttp --constraint constraints.txt

@@ -22,6 +22,7 @@ jobs:
       - uses: actions/setup-node@39370e3970a6d050c480ffad4ff0ed4d3fdee5af # v4.1.0
         with:
           node-version: 20
+      - run: az bicep install --version v0.29.47 && echo "$HOME/.azure/bin" >> "$GITHUB_PATH"
       - run: bash .ci/run
 
   package:
@@ -41,7 +42,7 @@ jobs:
     timeout-minutes: 10
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
-      - run: az bicep install
+      - run: az bicep install --version v0.45.15 # as azd does; it knows every API version that we use
       # Rules of the linter are errors in infra/bicepconfig.json; whatever else is warned of fails here.
       - run: az bicep lint --file infra/main.bicep
       - run: |

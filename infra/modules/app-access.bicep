@@ -2,6 +2,8 @@
 param principalId string
 @description('True: owns the data of Service Bus, with which the plan reads how long queues are. False: receives and sends, no more.')
 param targetBasedScaling bool
+@description('Which services exist: see main.bicep.')
+param uses object
 param storageName string
 param serviceBusName string
 param eventHubsName string
@@ -25,7 +27,7 @@ var grants = {
   serviceBus: [
     {
       role: targetBasedScaling ? 'Azure Service Bus Data Owner' : 'Azure Service Bus Data Receiver'
-      because: 'Receives and settles messages. The owner also lets the plan read how long queues are: docs/deploying.md says what that buys.'
+      because: 'Receives and settles messages. The owner also lets the plan read queue lengths for target-based scaling.'
     }
     {
       role: 'Azure Service Bus Data Sender'
@@ -87,7 +89,7 @@ resource onStorage 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for g
   }
 }]
 
-resource onServiceBus 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for grant in grants.serviceBus: {
+resource onServiceBus 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for grant in uses.serviceBus ? grants.serviceBus : []: {
   scope: serviceBus
   name: guid(serviceBus.id, principalId, grant.role)
   properties: {
@@ -98,7 +100,7 @@ resource onServiceBus 'Microsoft.Authorization/roleAssignments@2022-04-01' = [fo
   }
 }]
 
-resource onEventHubs 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for grant in grants.eventHubs: {
+resource onEventHubs 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for grant in uses.eventHubs ? grants.eventHubs : []: {
   scope: eventHubs
   name: guid(eventHubs.id, principalId, grant.role)
   properties: {
@@ -121,7 +123,7 @@ resource onComponent 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for
 }]
 
 // Cosmos DB has roles of its own, which have no place for a description.
-resource onCosmos 'Microsoft.DocumentDB/databaseAccounts/sqlRoleAssignments@2024-11-15' = [for grant in grants.cosmos: {
+resource onCosmos 'Microsoft.DocumentDB/databaseAccounts/sqlRoleAssignments@2024-11-15' = [for grant in uses.cosmos ? grants.cosmos : []: {
   parent: cosmos
   name: guid(cosmos.id, principalId, grant.role)
   properties: {

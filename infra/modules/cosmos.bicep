@@ -1,10 +1,12 @@
 // The account, its database and its containers: markers and documents, side by side.
 param name string
 param databaseName string
-@description('Containers of shared/topology.json as key and value.')
+@description('Containers of topology.json as key and value.')
 param containers array
 @description('Where the Functions host keeps how far it has read the change feeds. Its identity may not make containers.')
 param leaseContainer string
+@description('False: the app has no outbox, so it reads no change feed.')
+param withLeases bool
 @description('0: serverless. Otherwise the upper end of the autoscale that all containers share.')
 param maxThroughput int
 @description('Spread over the zones of the region.')
@@ -16,6 +18,9 @@ param workspaceId string
 param privateNetworking bool
 param location string
 param tags object
+
+// A partition key is one path, or several for a hierarchical key: '/tenantId,/userId:number'.
+var keyPaths = toObject(containers, entry => entry.key, entry => split(replace(entry.value.partitionKeyPath, ':number', ''), ','))
 
 resource account 'Microsoft.DocumentDB/databaseAccounts@2025-04-15' = {
   name: name
@@ -33,8 +38,8 @@ resource account 'Microsoft.DocumentDB/databaseAccounts@2025-04-15' = {
         isZoneRedundant: zoneRedundant
       }
     ]
-    // Session: a conflict hands over a token with which the next read sees at least what refused the commit.
-    consistencyPolicy: { defaultConsistencyLevel: 'Session' }
+    // Strong: an instance must read what another instance committed. In one region only reads cost more (twice the RU).
+    consistencyPolicy: { defaultConsistencyLevel: 'Strong' }
     capabilities: maxThroughput == 0 ? [{ name: 'EnableServerless' }] : []
     disableLocalAuth: true
     disableKeyBasedMetadataWriteAccess: true
@@ -65,8 +70,8 @@ resource container 'Microsoft.DocumentDB/databaseAccounts/sqlDatabases/container
     resource: {
       id: entry.key
       partitionKey: {
-        paths: [entry.value.partitionKeyPath]
-        kind: 'Hash'
+        paths: keyPaths[entry.key]
+        kind: length(keyPaths[entry.key]) > 1 ? 'MultiHash' : 'Hash'
         version: 2
       }
       // On, without a default: markers bring their own time to live, documents stay.
@@ -76,14 +81,14 @@ resource container 'Microsoft.DocumentDB/databaseAccounts/sqlDatabases/container
       indexingPolicy: {
         indexingMode: 'consistent'
         automatic: true
-        includedPaths: [for path in concat(['${entry.value.partitionKeyPath}/?'], entry.value.indexedPaths): { path: path }]
+        includedPaths: [for path in filter(union(map(keyPaths[entry.key], key => '${key}/?'), entry.value.?indexedPaths ?? []), one => one != '/id/?'): { path: path }]
         excludedPaths: [{ path: '/*' }]
       }
     }
   }
 }]
 
-resource leases 'Microsoft.DocumentDB/databaseAccounts/sqlDatabases/containers@2025-04-15' = {
+resource leases 'Microsoft.DocumentDB/databaseAccounts/sqlDatabases/containers@2025-04-15' = if (withLeases) {
   parent: database
   name: leaseContainer
   properties: {

@@ -1,6 +1,6 @@
 // The namespace and its hubs. Standard: Basic keeps events for a day and has a single consumer group.
 param name string
-@description('Hubs of shared/topology.json as key and value.')
+@description('Hubs of topology.json as key and value.')
 param hubs array
 @description('Of Log Analytics: who touched events, and the metrics that alerts compare over time.')
 param workspaceId string
@@ -28,7 +28,7 @@ resource streams 'Microsoft.EventHub/namespaces@2024-01-01' = {
 }
 
 module hub 'event-hub.bicep' = [for entry in hubs: {
-  name: 'event-hub-${entry.key}'
+  name: 'event-hub-${uniqueString(entry.key)}'
   params: {
     namespaceName: streams.name
     name: entry.key

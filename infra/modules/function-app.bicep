@@ -11,10 +11,14 @@ param serviceBusHost string
 param eventHubsHost string
 param cosmosEndpoint string
 param componentConnectionString string
-@description('Containers of shared/topology.json as key and value.')
-param containers array
-@description('Of the payment provider; empty where there is none.')
-param paymentsUrl string
+@description('deployment.connections of topology.json: the setting names under which the app expects each service.')
+param connectionNames object
+@description('Functions that keep an instance at all times.')
+param alwaysReady array
+@description('deployment.appSettings of topology.json as key and value.')
+param appSettings array
+@description('Values that azd variables give those settings, by setting name.')
+param appVariables object
 @description('Of the network through which the app reaches its services; empty for the public network.')
 param subnetId string
 param location string
@@ -27,41 +31,44 @@ var instanceMemoryMB = 2048
 // at once on each it is the database that limits, not this: docs/host-settings.md.
 var maximumInstanceCount = 40
 
-// What is published leaves by a function on the change feed, one for each container with unsent messages in its index. It
-// always has an instance: a feed may not wake an app that sleeps, and a message would wait for the next sweep.
-var publishing = filter(containers, container => contains(container.value.indexedPaths, '/unsent/?'))
-var relays = map(publishing, container => 'relay_${container.key}_outbox')
+// The plan's default for Python is 1, which starts an instance for every concurrent request. Handlers are async, so an
+// instance takes as many requests as it takes queue messages.
+var httpConcurrency = 16
+
+// A change feed may not wake an app that has scaled to zero, and a published message would wait for the sweep.
 var relayInstances = 1
 
-// The app wants all of its settings to be right before it takes any message: without a provider, a name that no host has
-// (RFC 6761).
-var providerUrl = empty(paymentsUrl) ? 'https://payments.invalid' : paymentsUrl
+// The version that the package hook builds for.
+var pythonVersion = join(take(split(trim(loadTextContent('../../.python-version')), '.'), 2), '.')
 
-// Names of settings are those that the triggers name as their connection and that shared/settings.py reads.
-var settings = {
+var services = [
+  { names: union(['AzureWebJobsStorage'], connectionNames.?storage ?? []), property: 'accountName', address: storageName }
+  { names: connectionNames.?serviceBus ?? ['ServiceBusConnection'], property: 'fullyQualifiedNamespace', address: serviceBusHost }
+  { names: connectionNames.?eventHubs ?? ['EventHubConnection'], property: 'fullyQualifiedNamespace', address: eventHubsHost }
+  { names: connectionNames.?cosmos ?? ['CosmosConnection'], property: 'accountEndpoint', address: cosmosEndpoint }
+]
+var connections = flatten(map(filter(services, service => !empty(service.address)), service => map(service.names, connection => {
+  '${connection}__${service.property}': service.address
+  '${connection}__credential': 'managedidentity'
+  '${connection}__clientId': identityClientId
+})))
+
+var ownSettings = toObject(appSettings, setting => setting.key, setting => appVariables[?setting.key] ?? setting.value.?default ?? '')
+
+// A function whose setting has no value is disabled, so its messages wait instead of failing until they are dead-lettered.
+var unset = filter(appSettings, setting => !contains(appVariables, setting.key))
+var disabled = union(flatten(map(unset, setting => setting.value.?requiredBy ?? [])), [])
+var switches = toObject(disabled, one => 'AzureWebJobs.${one}.Disabled', one => 'true')
+
+var commonSettings = {
   AZURE_CLIENT_ID: identityClientId
-  AzureWebJobsStorage__accountName: storageName
-  AzureWebJobsStorage__credential: 'managedidentity'
-  AzureWebJobsStorage__clientId: identityClientId
-  ServiceBusConnection__fullyQualifiedNamespace: serviceBusHost
-  ServiceBusConnection__credential: 'managedidentity'
-  ServiceBusConnection__clientId: identityClientId
-  EventHubConnection__fullyQualifiedNamespace: eventHubsHost
-  EventHubConnection__credential: 'managedidentity'
-  EventHubConnection__clientId: identityClientId
-  CosmosConnection__accountEndpoint: cosmosEndpoint
-  CosmosConnection__credential: 'managedidentity'
-  CosmosConnection__clientId: identityClientId
-  PaymentsUrl: providerUrl
-  // Without a provider the function does not listen, and its messages wait in the subscription. Were it to try, each would
-  // use up its deliveries within the hour and be dead-lettered ("How to disable functions in Azure Functions").
-  'AzureWebJobs.charge_payment.Disabled': empty(paymentsUrl) ? 'true' : 'false'
   APPLICATIONINSIGHTS_CONNECTION_STRING: componentConnectionString
   APPLICATIONINSIGHTS_AUTHENTICATION_STRING: 'ClientId=${identityClientId};Authorization=AAD'
   PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY: 'true'
   // Our own spans show each request to the database; the SDK's would show it a second and third time.
   OTEL_PYTHON_DISABLED_INSTRUMENTATIONS: 'azure_sdk,requests,urllib,urllib3'
 }
+var settings = union(commonSettings, shallowMerge(connections), switches, ownSettings)
 
 resource plan 'Microsoft.Web/serverfarms@2025-03-01' = {
   name: planName
@@ -115,14 +122,15 @@ resource app 'Microsoft.Web/sites@2025-03-01' = {
       scaleAndConcurrency: {
         instanceMemoryMB: instanceMemoryMB
         maximumInstanceCount: maximumInstanceCount
-        alwaysReady: [for relay in relays: {
+        triggers: { http: { perInstanceConcurrency: httpConcurrency } }
+        alwaysReady: [for relay in alwaysReady: {
           name: 'function:${relay}'
           instanceCount: relayInstances
         }]
       }
       runtime: {
         name: 'python'
-        version: '3.13'
+        version: pythonVersion
       }
     }
   }
@@ -142,6 +150,5 @@ resource app 'Microsoft.Web/sites@2025-03-01' = {
   }
 }
 
-output id string = app.id
 output name string = app.name
 output uri string = 'https://${app.properties.defaultHostName}'

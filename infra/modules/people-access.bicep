@@ -1,6 +1,8 @@
 // What the person who runs azd may do with the data, and why. Without local authentication even an owner of the
 // subscription sees no message and no document. A pipeline gets none of this.
 param principalId string
+@description('Which services exist: see main.bicep.')
+param uses object
 param storageName string
 param serviceBusName string
 param eventHubsName string
@@ -21,7 +23,7 @@ var grants = {
     }
   ]
   // What a queue was made with, its lock or its detection window, is told to Azure Service Bus Data Owner alone, who may
-  // delete it, too. `python -m ops doctor` says where it would need that; docs/operations.md how to take it for a while.
+  // delete it, too. `idempotent-consumers doctor` says where it would need that; docs/operations.md how to take it for a while.
   serviceBus: [
     {
       role: 'Azure Service Bus Data Receiver'
@@ -45,11 +47,11 @@ var grants = {
   component: [
     {
       role: 'Monitoring Metrics Publisher'
-      because: 'Tells in the telemetry of the app what operators change, which is accepted from identities only.'
+      because: 'Logs operator actions to Application Insights.'
     }
     {
       role: 'Monitoring Reader'
-      because: 'Asks the telemetry of the app how many deliveries were duplicates.'
+      because: 'Queries Application Insights for duplicates.'
     }
   ]
   cosmos: [
@@ -91,7 +93,7 @@ resource onStorage 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for g
   }
 }]
 
-resource onServiceBus 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for grant in grants.serviceBus: {
+resource onServiceBus 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for grant in uses.serviceBus ? grants.serviceBus : []: {
   scope: serviceBus
   name: guid(serviceBus.id, principalId, grant.role)
   properties: {
@@ -102,7 +104,7 @@ resource onServiceBus 'Microsoft.Authorization/roleAssignments@2022-04-01' = [fo
   }
 }]
 
-resource onEventHubs 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for grant in grants.eventHubs: {
+resource onEventHubs 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for grant in uses.eventHubs ? grants.eventHubs : []: {
   scope: eventHubs
   name: guid(eventHubs.id, principalId, grant.role)
   properties: {
@@ -124,7 +126,7 @@ resource onComponent 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for
   }
 }]
 
-resource onCosmos 'Microsoft.DocumentDB/databaseAccounts/sqlRoleAssignments@2024-11-15' = [for grant in grants.cosmos: {
+resource onCosmos 'Microsoft.DocumentDB/databaseAccounts/sqlRoleAssignments@2024-11-15' = [for grant in uses.cosmos ? grants.cosmos : []: {
   parent: cosmos
   name: guid(cosmos.id, principalId, grant.role)
   properties: {

@@ -8,7 +8,7 @@ var grants = {
   serviceBus: [
     {
       role: 'Azure Service Bus Data Sender'
-      because: 'Sends the order that shows that a deployment works.'
+      because: 'Sends the smoke test message.'
     }
   ]
 }

@@ -11,6 +11,8 @@ param appSubnetId string
 param endpointSubnetId string
 @description('False: names of endpoints are registered elsewhere.')
 param dnsZones bool
+@description('Which services exist: see main.bicep.')
+param uses object
 param storageId string
 param serviceBusId string
 param eventHubsId string
@@ -36,16 +38,17 @@ var monitorZones = [
   'privatelink.ods.opinsights.azure.com'
   'privatelink.agentsvc.azure-automation.net'
 ]
-var zoneNames = concat([blobZone, tableZone, brokerZone, cosmosZone], monitorZones)
 
-var targets = [
-  { name: 'blob', id: storageId, group: 'blob', zones: [blobZone] }
-  { name: 'table', id: storageId, group: 'table', zones: [tableZone] }
-  { name: 'service-bus', id: serviceBusId, group: 'namespace', zones: [brokerZone] }
-  { name: 'event-hubs', id: eventHubsId, group: 'namespace', zones: [brokerZone] }
-  { name: 'cosmos', id: cosmosId, group: 'Sql', zones: [cosmosZone] }
-  { name: 'monitor', id: monitorScope.id, group: 'azuremonitor', zones: concat(monitorZones, [blobZone]) }
+var services = [
+  { name: 'blob', id: storageId, group: 'blob', zones: [blobZone], used: true }
+  { name: 'table', id: storageId, group: 'table', zones: [tableZone], used: true }
+  { name: 'service-bus', id: serviceBusId, group: 'namespace', zones: [brokerZone], used: uses.serviceBus }
+  { name: 'event-hubs', id: eventHubsId, group: 'namespace', zones: [brokerZone], used: uses.eventHubs }
+  { name: 'cosmos', id: cosmosId, group: 'Sql', zones: [cosmosZone], used: uses.cosmos }
+  { name: 'monitor', id: monitorScope.id, group: 'azuremonitor', zones: concat(monitorZones, [blobZone]), used: true }
 ]
+var targets = filter(services, service => service.used)
+var zoneNames = union(flatten(map(targets, target => target.zones)), [])
 
 resource network 'Microsoft.Network/virtualNetworks@2024-05-01' = if (makeNetwork) {
   name: networkName

@@ -1,7 +1,7 @@
 // The namespace, its queues and its topics. Standard: Basic has neither topics nor duplicate detection. Premium where the network is private, since
 // only Premium has private endpoints; a namespace cannot change between the two.
 param name string
-@description('Queues of shared/topology.json as key and value. Duplicate detection and sessions are decided when a queue is made: to change them a queue needs a new name.')
+@description('Queues of topology.json as key and value. Duplicate detection and sessions are decided when a queue is made: to change them a queue needs a new name.')
 param queues array
 @description('Topics of the same file as key and value; the same holds for them.')
 param topics array
@@ -28,7 +28,8 @@ resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' = {
 
 resource queue 'Microsoft.ServiceBus/namespaces/queues@2024-01-01' = [for entry in queues: {
   parent: bus
-  name: entry.key
+  // Resource Manager writes a slash in an entity name as a tilde.
+  name: replace(entry.key, '/', '~')
   properties: {
     requiresDuplicateDetection: true
     duplicateDetectionHistoryTimeWindow: entry.value.duplicateDetectionHistoryTimeWindow
@@ -46,10 +47,10 @@ module topic 'topic.bicep' = [for entry in topics: {
   name: 'topic-${uniqueString(entry.key)}'
   params: {
     namespaceName: bus.name
-    name: entry.key
+    name: replace(entry.key, '/', '~')
     defaultMessageTimeToLive: entry.value.defaultMessageTimeToLive
     duplicateDetectionHistoryTimeWindow: entry.value.duplicateDetectionHistoryTimeWindow
-    subscriptions: items(entry.value.subscriptions)
+    subscriptions: items(entry.value.?subscriptions ?? {})
   }
 }]
 

@@ -4,7 +4,8 @@ param topicName string
 param name string
 param lockDuration string
 param maxDeliveryCount int
-@description('Rules of the subscription in shared/topology.json as key and value.')
+param requiresSession bool
+@description('Rules of the subscription in topology.json as key and value.')
 param rules array
 
 resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' existing = {
@@ -22,6 +23,7 @@ resource subscription 'Microsoft.ServiceBus/namespaces/topics/subscriptions@2024
   properties: {
     lockDuration: lockDuration
     maxDeliveryCount: maxDeliveryCount
+    requiresSession: requiresSession
     // As of a queue: a message that nobody took in time is a loss unless a person hears of it.
     deadLetteringOnMessageExpiration: true
   }

@@ -3,7 +3,7 @@ param namespaceName string
 param name string
 param defaultMessageTimeToLive string
 param duplicateDetectionHistoryTimeWindow string
-@description('Subscriptions of the topic in shared/topology.json as key and value.')
+@description('Subscriptions of the topic in topology.json as key and value.')
 param subscriptions array
 
 resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' existing = {
@@ -15,6 +15,8 @@ resource topic 'Microsoft.ServiceBus/namespaces/topics@2024-01-01' = {
   name: name
   properties: {
     requiresDuplicateDetection: true
+    // Otherwise the Standard tier may forward to subscriptions in another order than the outbox sent.
+    supportOrdering: true
     duplicateDetectionHistoryTimeWindow: duplicateDetectionHistoryTimeWindow
     defaultMessageTimeToLive: defaultMessageTimeToLive
   }
@@ -28,6 +30,7 @@ module subscription 'subscription.bicep' = [for entry in subscriptions: {
     name: entry.key
     lockDuration: entry.value.lockDuration
     maxDeliveryCount: entry.value.maxDeliveryCount
-    rules: items(entry.value.rules)
+    requiresSession: entry.value.?requiresSession ?? false
+    rules: items(entry.value.?rules ?? {})
   }
 }]

@@ -1,6 +1,8 @@
 // The story of the app in one page. Texts and order are in workbook.json; a step of type 3 (a query) has the query of
 // the file that is called as the step is.
 param componentId string
+@description('Consumers whose rejections are HTTP responses and need no operator.')
+param httpConsumers array
 param location string
 param tags object
 
@@ -23,7 +25,7 @@ var queries = {
 }
 var content = {
   version: template.version
-  items: map(template.items, item => item.type == queryStep ? union(item, { content: union(item.content, { query: queries[item.name] }) }) : item)
+  items: map(template.items, item => item.type == queryStep ? union(item, { content: union(item.content, { query: replace(queries[item.name], 'httpConsumers = dynamic([])', 'httpConsumers = dynamic(${string(httpConsumers)})') }) }) : item)
   fallbackResourceIds: [componentId]
 }
 

@@ -4,7 +4,6 @@ Objects, arrays, texts, numbers and booleans become Python's; everything that wo
 `Expression` with its text. A loop in place of a value becomes a `Loop`.
 """
 
-import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -75,8 +74,6 @@ class BicepFile:
 
     path: Path
     """Where it is."""
-    syntax_errors: tuple[str, ...]
-    """Places that are no Bicep; empty for a good file."""
     scope: str
     """`resourceGroup` unless the file says otherwise."""
     parameters: Mapping[str, bool]
@@ -93,10 +90,6 @@ class BicepFile:
     """By name."""
     loaded: tuple[Path, ...]
     """Files that are read at compile time."""
-    used: frozenset[str]
-    """Every name that an expression refers to."""
-    local: frozenset[str]
-    """Names that loops and lambdas bring."""
 
     def made(self, type: str) -> list[Resource]:
         """Resources of a type that the file makes."""
@@ -109,7 +102,7 @@ class BicepFile:
 
 
 def read(path: Path) -> BicepFile:
-    """Read a file. Syntax errors are reported in the result, not raised."""
+    """Read a file."""
     root = _PARSER.parse(path.read_bytes()).root_node
     parameters, decorators, variables, outputs = {}, {}, {}, {}
     modules: list[Module] = []
@@ -132,7 +125,6 @@ def read(path: Path) -> BicepFile:
     scopes = [_plain(node.named_children[0]) for node in root.named_children if node.type == "target_scope_assignment"]
     return BicepFile(
         path=path,
-        syntax_errors=tuple(_errors(root)),
         scope=scopes[0] if scopes else "resourceGroup",
         parameters=parameters,
         decorators=decorators,
@@ -141,8 +133,6 @@ def read(path: Path) -> BicepFile:
         modules=tuple(modules),
         outputs=outputs,
         loaded=tuple(_loaded(root, path)),
-        used=frozenset(_used(root)),
-        local=frozenset(_local(root)),
     )
 
 
@@ -215,48 +205,11 @@ def _wrapped(node: Node) -> tuple[str | None, str | None, Node]:
             return None, None, node
 
 
-def _errors(node: Node) -> Iterator[str]:
-    if node.type == "ERROR" or node.is_missing:
-        yield f"line {node.start_point.row + 1}: {_text(node)[:60]!r}"
-    for child in node.children:
-        yield from _errors(child)
-
-
 def _loaded(node: Node, path: Path) -> Iterator[Path]:
     if node.type == "call_expression" and _text(node.named_children[0]).startswith("load"):
         yield path.parent / _plain(node.named_children[1].named_children[0])
     for child in node.named_children:
         yield from _loaded(child, path)
-
-
-_NAME_COMES_FIRST = frozenset({
-    "parameter_declaration", "variable_declaration", "output_declaration", "resource_declaration", "module_declaration",
-    "call_expression", "lambda_expression", "for_statement",
-})  # fmt: skip
-
-
-def _used(node: Node) -> Iterator[str]:
-    """Names in the places of values: no keys, no declared names, no functions."""
-    parts = node.named_children
-    match node.type:
-        case "identifier":
-            yield _text(node)
-        case "decorators" | "type":
-            return
-        case "resource_expression":  # of a::b, b is found within a
-            yield _text(parts[0])
-        case "object_property" if len(parts) > 1 and parts[0].type == "identifier":
-            yield from _used(parts[-1])
-        case _:
-            for part in parts[1:] if node.type in _NAME_COMES_FIRST else parts:
-                yield from _used(part)
-
-
-def _local(node: Node) -> Iterator[str]:
-    if node.type in {"lambda_expression", "for_statement"}:
-        yield from re.findall(r"\w+", _text(node.named_children[0]))
-    for child in node.named_children:
-        yield from _local(child)
 
 
 def _plain(node: Node) -> str:

@@ -44,9 +44,9 @@ def test_grants_are_these_and_each_has_a_reason(name, expected):
 def test_every_group_of_grants_is_assigned_where_it_is_named(name, expected):
     """`grants.storage` on the storage account, and so on, to the principal of the module."""
     assignments = [one for one in FILES[name].resources if not one.existing]
-    assert {one.over for one in assignments} == {f"grants.{target}" for target in expected}
+    assert sorted(re.search(r"grants\.(\w+)", one.over)[1] for one in assignments) == sorted(expected)
     for one in assignments:
-        target = one.over.removeprefix("grants.")
+        target = re.search(r"grants\.(\w+)", one.over)[1]
         assert text(one.body.get("scope") or one.body["parent"]) == target
         assert text(at(one.body, "properties.principalId")) == "principalId"
         assert "roles[grant.role]" in text(at(one.body, "properties.roleDefinitionId"))
@@ -80,10 +80,10 @@ def test_the_app_gets_its_roles_before_it_starts():
 
 
 def test_only_a_person_gets_to_the_data():
-    """An empty principal is no principal, and a pipeline sends one order and reads nothing."""
+    """An empty principal is no principal, and a pipeline sends one message and reads nothing."""
     conditions = {module.symbol: module.condition for module in FILES["main"].modules}
     assert conditions["peopleAccess"] == "(!empty(principalId) && principalType == 'User')"
-    assert conditions["pipelineAccess"] == "(!empty(principalId) && principalType == 'ServicePrincipal')"
+    assert conditions["pipelineAccess"].startswith("(!empty(principalId) && principalType == 'ServicePrincipal' && ")
     kinds = {"app-access": "ServicePrincipal", "people-access": "User", "pipeline-access": "ServicePrincipal"}
     for name, kind in kinds.items():
         for one in FILES[name].made("Microsoft.Authorization/roleAssignments"):

@@ -11,7 +11,6 @@ import function_app
 from shared.topology import Topology
 from shared.transports import service_bus
 
-from .bicep import Expression, Loop
 from .tree import ROOT, at, files, text, topology
 
 FILES = files()
@@ -52,9 +51,6 @@ def retries():
     }
 
 
-SUBSCRIPTION = "Microsoft.ServiceBus/namespaces/topics/subscriptions"
-
-
 def container(symbol):
     """Of the two declarations in the database."""
     made = FILES["cosmos"].made("Microsoft.DocumentDB/databaseAccounts/sqlDatabases/containers")
@@ -90,50 +86,6 @@ def test_a_trigger_takes_sessions_where_its_queue_has_them():
     with_sessions = {trigger["queueName"]: trigger.get("isSessionsEnabled", False) for trigger in of_queues()}
     assert with_sessions == {name: TOPOLOGY.queue(name).requires_session for name in topology()["queues"]}
     assert HOST["serviceBus"]["maxConcurrentCallsPerSession"] == 1
-
-
-def test_topics_detect_duplicates_and_their_subscriptions_keep_what_expires():
-    """For each topic of the file, and each of its subscriptions."""
-    (topic,) = FILES["service-bus"].modules
-    assert text(topic.body["params"]["name"]) == "entry.key"
-    assert at(FILES["topic"].the("Microsoft.ServiceBus/namespaces/topics").body, "properties") == {
-        "requiresDuplicateDetection": True,
-        "duplicateDetectionHistoryTimeWindow": Expression("duplicateDetectionHistoryTimeWindow"),
-        "defaultMessageTimeToLive": Expression("defaultMessageTimeToLive"),
-    }
-    assert at(FILES["subscription"].the(SUBSCRIPTION).body, "properties") == {
-        "lockDuration": Expression("lockDuration"),
-        "maxDeliveryCount": Expression("maxDeliveryCount"),
-        "deadLetteringOnMessageExpiration": True,
-    }
-
-
-@pytest.mark.parametrize(("topic", "name"), SUBSCRIPTIONS)
-def test_every_limit_of_a_topic_and_its_subscriptions_is_the_brokers_or_ours(topic, name):
-    """As of a queue: module by module from the file."""
-    for file, limits in {
-        "service-bus": topology()["topics"][topic],
-        "topic": topology()["topics"][topic]["subscriptions"][name],
-    }.items():
-        (module,) = FILES[file].modules
-        given = {key: text(value) for key, value in module.body["params"].items()}
-        lists = {key: f"items(entry.value.{key})" for key, value in limits.items() if isinstance(value, dict)}
-        expected = {key: lists.get(key, f"entry.value.{key}") for key in set(limits) - OURS}
-        assert {key: value for key, value in given.items() if "entry.value" in value} == expected
-
-
-def test_rules_are_deployed_by_the_names_and_filters_of_the_file():
-    """One of them is named as the rule that Azure makes, which would take everything (`Topology` demands it)."""
-    rule = FILES["subscription"].the(f"{SUBSCRIPTION}/rules")
-    assert rule.over == "rules"
-    assert {key: text(value) for key, value in rule.body.items() if key != "properties"} == {
-        "parent": "subscription",
-        "name": "entry.key",
-    }
-    assert {key: text(value) for key, value in rule.body["properties"].items()} == {
-        "filterType": "CorrelationFilter",
-        "correlationFilter": "entry.value.correlationFilter",
-    }
 
 
 @pytest.mark.parametrize("queue", topology()["queues"])
@@ -184,20 +136,6 @@ def test_containers_let_markers_expire_and_documents_stay():
     of_documents = container("container")
     assert of_documents.over == "containers"
     assert at(of_documents.body, "properties.resource.defaultTtl") == -1
-    assert [text(path) for path in at(of_documents.body, "properties.resource.partitionKey.paths")] == [
-        "entry.value.partitionKeyPath"
-    ]
-
-
-def test_containers_index_what_is_queried_and_no_more():
-    """Ids are always indexed; of the rest the partition key is, and what the file names."""
-    policy = at(container("container").body, "properties.resource.indexingPolicy")
-    assert policy["indexingMode"] == "consistent"
-    assert policy["excludedPaths"] == [{"path": "/*"}]
-    included = policy["includedPaths"]
-    assert included == Loop(
-        "concat(['${entry.value.partitionKeyPath}/?'], entry.value.indexedPaths)", {"path": Expression("path")}
-    )
 
 
 def test_leases_have_a_container_as_the_trigger_wants_it():
@@ -227,15 +165,7 @@ def test_every_container_with_unsent_messages_has_a_relay_that_is_always_there()
         f"relay_{name}_outbox": name for name in indexed
     }
     assert len({trigger["leaseContainerPrefix"] for trigger in relays.values()}) == len(relays)
-    variables = FILES["function-app"].variables
-    assert text(variables["publishing"]) == (
-        "filter(containers, container => contains(container.value.indexedPaths, '/unsent/?'))"
-    )
-    assert text(variables["relays"]) == "map(publishing, container => 'relay_${container.key}_outbox')"
-    scaling = at(FILES["function-app"].the("Microsoft.Web/sites").body, "properties.functionAppConfig")
-    assert at(scaling, "scaleAndConcurrency.alwaysReady") == Loop(
-        "relays", {"name": Expression("'function:${relay}'"), "instanceCount": Expression("relayInstances")}
-    )
+    assert sorted(relays) == topology()["deployment"]["relays"]
 
 
 def test_one_region_takes_writes():
@@ -243,7 +173,7 @@ def test_one_region_takes_writes():
     account = FILES["cosmos"].the("Microsoft.DocumentDB/databaseAccounts").body["properties"]
     assert account["enableMultipleWriteLocations"] is False
     assert len(account["locations"]) == 1
-    assert at(account, "consistencyPolicy.defaultConsistencyLevel") == "Session"
+    assert at(account, "consistencyPolicy.defaultConsistencyLevel") == "Strong"
 
 
 def test_serverless_and_autoscale_exclude_each_other():

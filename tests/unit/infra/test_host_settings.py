@@ -57,6 +57,7 @@ def test_numbers_beside_host_json_are_those_of_the_code():
     assert said.pop("instances") == f"{app['maximumInstanceCount']} for each function"
     assert said.pop("instances of a relay that are always there") == str(app["relayInstances"])
     assert said.pop("memory of an instance") == f"{app['instanceMemoryMB']} MB"
+    assert said.pop("HTTP requests at once on an instance") == str(app["httpConcurrency"])
     assert said == {}
 
 

@@ -25,12 +25,13 @@ from .tree import ROOT
 
 FUNCIGNORE = (ROOT / ".funcignore").read_text().splitlines()
 TOOLS = {"azd": azd_ignores(FUNCIGNORE), "Core Tools": core_tools_ignores(FUNCIGNORE)}
-DEPLOYED = {"function_app.py", "host.json", "requirements.txt", "shared"}
+DEPLOYED = {"function_app.py", "host.json", "idempotent_consumers.py", "requirements.txt", "shared", "topology.json"}
 MADE = {".python_packages", "__pycache__"}
 """What infra/hooks/package.* add."""
 LEFTOVERS = [
     "local/.run/traces.jsonl", ".venv/.ready", "local.settings.json", ".azure/dev/.env", ".git/config",
     ".github/workflows/test.yml", "tests/unit/test_keys.py", ".hypothesis/x", ".mypy_cache/x", "dist/x.whl",
+    ".idempotent-consumers/settings.json",
     "bench/README.md", ".vscode/tasks.json", ".devcontainer/devcontainer.json", "docs/decisions/0001.md",
 ]  # fmt: skip
 
@@ -124,21 +125,8 @@ def test_versions_of_the_package_are_those_that_were_tested():
         assert pinned[name.replace("_", "-")] == distribution(name).version, name
 
 
-@pytest.mark.parametrize("script", ["package.sh", "package.ps1"])
-def test_the_package_is_built_for_the_plan(script):
-    """For its Python and platform, from wheels alone, with the versions of constraints.txt; and azd builds no other."""
-    source = (ROOT / "infra" / "hooks" / script).read_text()
-    for part in (
-        "--only-binary=:all:", "--python-version", ".python-version", "--implementation cp", str(LIBRARIES),
-        "--platform manylinux2014_x86_64", "--requirement requirements.txt", "--constraint constraints.txt",
-        "compileall -q --invalidation-mode unchecked-hash", "compileall -q -f --invalidation-mode checked-hash",
-    ):  # fmt: skip
-        assert part in source
+def test_azd_builds_no_other_package():
     project = yaml.safe_load((ROOT / "azure.yaml").read_text())
     (service,) = project["services"].values()
     assert service["remoteBuild"] is False
     assert project["requiredVersions"]["azd"] == ">= 1.23.5", "the first that knows remoteBuild of a function app"
-    assert {one["run"] for one in service["hooks"]["prepackage"].values()} == {
-        "infra/hooks/package.sh",
-        "infra/hooks/package.ps1",
-    }

@@ -100,7 +100,7 @@ def test_one_parameter_shuts_every_public_door(file, kind, path):
 
 def test_the_private_network_has_an_endpoint_for_every_service_it_shuts():
     """Each service, storage with both of the kinds that are used, and telemetry."""
-    (targets,) = [FILES["private-network"].variables["targets"]]
+    (targets,) = [FILES["private-network"].variables["services"]]
     assert {(text(one["id"]), one["group"]) for one in targets} == {
         ("storageId", "blob"),
         ("storageId", "table"),

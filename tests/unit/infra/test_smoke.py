@@ -3,9 +3,7 @@
 import pytest
 from azure.servicebus.exceptions import ServiceBusAuthorizationError
 
-from infra.smoke import Counts, counts_in, once_allowed, order, verdict
-from shared.retail.orders import PlaceOrder
-from tests.examples import delivery
+from infra.smoke import Counts, body_of, once_allowed, read_counts, verdict
 
 
 @pytest.mark.parametrize(
@@ -38,13 +36,14 @@ async def test_a_role_that_is_not_known_yet_is_waited_for():
         await once_allowed(send, seconds=0, pause=0)
 
 
-def test_the_order_is_one_that_the_app_reads():
-    """A smoke test that is dead-lettered for its own form shows nothing."""
-    message_id, body = order("smoke-1")
-    assert PlaceOrder.from_delivery(delivery(body, message_id=message_id)).order_id == "smoke-1"
+def test_the_body_gets_the_message_id():
+    assert body_of({"body": {"account": "{id}"}}, "smoke-1") == b'{"account": "smoke-1"}'
 
 
-def test_counts_are_read_where_the_service_puts_them():
+def test_counts_are_read_where_the_service_puts_them(resource_manager, monkeypatch):
     """Azure Resource Manager, "Queues - Get"."""
-    answer = {"properties": {"countDetails": {"activeMessageCount": 3, "deadLetterMessageCount": 1}}}
-    assert counts_in(answer) == Counts(3, 1)
+    monkeypatch.setenv("AZURE_SUBSCRIPTION_ID", "s")
+    monkeypatch.setenv("AZURE_RESOURCE_GROUP", "g")
+    path = "/subscriptions/s/resourceGroups/g/providers/Microsoft.ServiceBus/namespaces/bus/queues/deposits"
+    resource_manager[path] = {"countDetails": {"activeMessageCount": 3, "deadLetterMessageCount": 1}}
+    assert read_counts("bus.example", "deposits") == Counts(3, 1)

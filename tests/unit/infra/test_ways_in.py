@@ -4,7 +4,6 @@ import ast
 import json
 import os
 import re
-import subprocess
 
 import pytest
 import yaml
@@ -59,7 +58,7 @@ def test_deployment_signs_in_without_a_secret_and_sets_every_parameter():
     (job,) = workflow["jobs"].values()
     assert job["environment"] == "${{ inputs.stage || 'dev' }}"
     given = (INFRA / "main.parameters.json").read_text()
-    azds_own = {"AZURE_PRINCIPAL_ID", "AZURE_PRINCIPAL_TYPE"}  # whoever it signed in as
+    azds_own = {"AZURE_PRINCIPAL_ID", "AZURE_PRINCIPAL_TYPE", "APP_VARIABLES"}  # from signing in, and from the hook
     chosen = set(re.findall(r"\$\{(\w+)", given)) - azds_own
     assert chosen <= set(job["env"])
     project = yaml.safe_load((ROOT / "azure.yaml").read_text())
@@ -106,19 +105,6 @@ def test_actions_are_pinned_by_commit(name):
     assert [one for one in used if not re.fullmatch(r"[\w-]+/[\w-]+@[0-9a-f]{40} # v[\d.]+", one)] == []
 
 
-@pytest.mark.parametrize("suffix", ["sh", "ps1"])
-def test_local_settings_are_written_from_what_is_put_out(suffix):
-    """Every keyless connection that the app reads, and nothing that is there already is overwritten."""
-    source = (INFRA / "hooks" / f"local-settings.{suffix}").read_text()
-    places = {name for name in FILES["main"].outputs if "__" in name}
-    assert set(re.findall(r"\w+__\w+", source)) == places
-    assert "APPLICATIONINSIGHTS_CONNECTION_STRING" in source
-    assert "stays as it is" in source
-    assert "AzureWebJobs.charge_payment.Disabled" in source
-    hooks = yaml.safe_load((ROOT / "azure.yaml").read_text())["hooks"]["postprovision"]
-    assert f"infra/hooks/local-settings.{suffix}" in {one["run"] for one in hooks.values()}
-
-
 def test_azd_can_run_the_hooks():
     """It starts a script by its path alone (`bash.go`)."""
     scripts = sorted((INFRA / "hooks").glob("*.sh"))
@@ -126,47 +112,12 @@ def test_azd_can_run_the_hooks():
     assert [script.name for script in scripts if not os.access(script, os.X_OK)] == []
 
 
-AZD = """#!/bin/sh
-grep -q "^$3=" "$OUTPUTS" || { echo "ERROR: key not found in environment values: '$3'" >&2; exit 1; }
-sed -n "s/^$3=//p" "$OUTPUTS"
-"""
-
-
-def written_by_the_hook(folder, outputs):
-    """What stands in local.settings.json after the hook ran in a folder; None when there is none."""
-    script = folder / "infra" / "hooks" / "local-settings.sh"
-    script.parent.mkdir(parents=True, exist_ok=True)
-    script.write_text((INFRA / "hooks" / "local-settings.sh").read_text())
-    (folder / "azd").write_text(AZD)
-    (folder / "azd").chmod(0o755)
-    (folder / "outputs").write_text("".join(f"{name}={value}\n" for name, value in outputs.items()))
-    surroundings = {"PATH": f"{folder}:{os.environ['PATH']}", "OUTPUTS": str(folder / "outputs")}
-    subprocess.run(["sh", str(script)], env=surroundings, check=True, capture_output=True)  # noqa: S603, S607
-    settings = folder / "local.settings.json"
-    return json.loads(settings.read_text()) if settings.exists() else None
-
-
-def test_the_hook_writes_local_settings_once_something_was_provisioned(tmp_path):
-    """A preview runs it too and leaves nothing; what it wrote first stays."""
-    put_out = [name for name in FILES["main"].outputs if "__" in name or name.endswith("_CONNECTION_STRING")]
-    places = {name: f"{name} of it" for name in put_out}
-    assert written_by_the_hook(tmp_path, {"AZURE_ENV_NAME": "dev"}) is None
-    first = written_by_the_hook(tmp_path, places | {"AZURE_ENV_NAME": "dev"})
-    nobody_charged = {"PaymentsUrl": "https://payments.invalid", "AzureWebJobs.charge_payment.Disabled": "true"}
-    assert first == {
-        "IsEncrypted": False,
-        "Values": {"FUNCTIONS_WORKER_RUNTIME": "python"} | nobody_charged | places,
-    }
-    assert written_by_the_hook(tmp_path, dict.fromkeys(places, "other") | {"AZURE_ENV_NAME": "prod"}) == first
-
-
 def test_what_the_smoke_test_reads_is_put_out():
-    """Names of outputs, and of the queue."""
+    """Names of outputs."""
     tree = ast.parse((INFRA / "smoke.py").read_text())
     texts = {node.value for node in ast.walk(tree) if isinstance(node, ast.Constant) and isinstance(node.value, str)}
     known = {name for name in texts if re.fullmatch(r"[A-Z][A-Za-z]+__\w+|AZURE_\w+", name)}
     assert known - {"AZURE_SUBSCRIPTION_ID"} <= set(FILES["main"].outputs)
-    assert "orders" in json.loads((ROOT / "shared" / "topology.json").read_text())["queues"]
 
 
 def test_the_test_workflow_runs_what_people_run():
@@ -184,11 +135,12 @@ def test_rules_of_the_linter_are_errors_and_refuse_nothing_that_is_meant():
     """azd compiles with them: an error is a deployment that does not start."""
     source = re.sub(r"^//.*", "", (INFRA / "bicepconfig.json").read_text(), flags=re.MULTILINE)
     rules = json.loads(source)["analyzers"]["core"]["rules"]
+    assert rules.pop("use-resource-id-functions") == {"level": "off"}
     assert {rule["level"] for rule in rules.values()} == {"error"}
     # Modules are given names of accounts that are outputs of others: what `WhatIfShortCircuitingRule` looks for.
     (access,) = [module for module in FILES["main"].modules if module.symbol == "appAccess"]
     assert ".outputs." in text(access.body["params"]["cosmosName"])
-    assert not rules.keys() & {"what-if-short-circuiting", "use-resource-id-functions"}
+    assert "what-if-short-circuiting" not in rules
 
 
 def test_a_developers_machine_has_what_the_project_wants():

@@ -21,7 +21,7 @@ def files() -> Mapping[str, BicepFile]:
 @cache
 def topology() -> Any:
     """The entities that app and deployment share."""
-    return json.loads((ROOT / "shared" / "topology.json").read_text())
+    return json.loads((ROOT / "topology.json").read_text())
 
 
 def at(value: Any, path: str) -> Value:

@@ -38,7 +38,7 @@ def test_every_alert_has_a_row_and_no_other() -> None:
     rows = set(
         re.findall(r"^\| `([\w-]+)(?:<\w+>)?` \|", PAGE.partition("## When an alert comes")[2], flags=re.MULTILINE)
     )
-    bicep = (INFRA / "modules/alerts.bicep").read_text()
+    bicep = "".join(path.read_text() for path in INFRA.glob("modules/*alerts.bicep"))
     in_lists = re.findall(r"^    name: '([\w-]+)'\n    description:", bicep, flags=re.MULTILINE)
     alone = re.findall(r"^  name: '([\w-]+)", bicep, flags=re.MULTILINE)
     assert rows == {*in_lists, *alone}

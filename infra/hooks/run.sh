@@ -1,0 +1,20 @@
+#!/usr/bin/env sh
+# `run.sh NAME` runs infra/hooks/NAME.py in the project folder, with the Python version that .python-version names.
+set -eu
+cd "$(dirname "$0")/../.."
+version=$(head -n 1 .python-version | tr -cd '0-9.' | cut -d. -f1,2)
+
+# A command with the right name may be a version manager's shim that fails.
+fits() { [ "$("$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null </dev/null)" = "$version" ]; }
+
+if [ -n "${PYTHON:-}" ]; then
+  fits "$PYTHON" && exec "$PYTHON" "infra/hooks/$1.py"
+  echo "PYTHON=$PYTHON is not a working Python $version, which .python-version asks for." >&2
+  exit 1
+fi
+for python in "${VIRTUAL_ENV:-.venv}/bin/python" .venv/bin/python "python$version" python3 python \
+  "${HOME:-}/.pyenv/versions/$version".*/bin/python; do
+  fits "$python" && exec "$python" "infra/hooks/$1.py"
+done
+echo "Python $version, which .python-version asks for, was not found. Install it, or set PYTHON=/path/to/python$version." >&2
+exit 1

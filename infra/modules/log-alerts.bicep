@@ -1,0 +1,278 @@
+// Log search alerts, on Application Insights or, where they need broker metrics or log entries, on the workspace.
+// Each query returns a number 'value' for each 'subject'. A rule with 'when' is created only if that is true.
+param actionGroupIds array
+param componentId string
+param workspaceId string
+@description('Which services exist: see main.bicep.')
+param uses object
+param topology object
+@description('Consumers whose rejections are HTTP responses and need no operator.')
+param httpConsumers array
+param location string
+param tags object
+
+var hubs = items(topology.?eventHubs ?? {})
+var publishOnlyHubs = map(filter(hubs, hub => empty(hub.value.consumerGroups)), hub => hub.key)
+var readsHubs = length(hubs) > length(publishOnlyHubs)
+var receivers = items(topology.?deployment.?serviceBusConsumers ?? {})
+var deliveryLimits = toObject(receivers, one => one.key, one => contains(one.value, 'queue') ? topology.queues[one.value.queue].maxDeliveryCount : topology.topics[one.value.topic].subscriptions[one.value.subscription].maxDeliveryCount)
+
+// The query files name nothing of an app. They declare these as empty, and get the app's values here.
+var placeholders = {
+  'httpConsumers = dynamic([])': 'httpConsumers = dynamic(${string(httpConsumers)})'
+  'publishOnlyHubs = dynamic([])': 'publishOnlyHubs = dynamic(${string(publishOnlyHubs)})'
+  'deliveryLimits = dynamic({})': 'deliveryLimits = dynamic(${string(deliveryLimits)})'
+}
+
+// Azure Monitor's severities: 1 error, 2 warning, 3 informational.
+var error = 1
+var warning = 2
+
+// 'periods': in how many windows in a row it must be so. One where a single occurrence needs a person; three where a
+// blip is normal and only what stays is a fault: such a query keeps 'timestamp', by which the rule tells windows apart.
+var logAlerts = [
+  {
+    name: 'fingerprint-mismatches'
+    description: 'A message id was reused with different content. The message was rejected and nothing was written. Run "idempotent-consumers explain <id>" and fix the producer.'
+    query: loadTextContent('../queries/alerts/fingerprint-mismatches.kql')
+    severity: error
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    // Settled again as soon as a window has none: the next one is told anew, whatever lies in the dead-letter queue.
+    name: 'rejected-messages'
+    description: 'Messages were rejected and are dead-lettered or parked. Run "idempotent-consumers status" for the reasons.'
+    query: loadTextContent('../queries/alerts/rejected-messages.kql')
+    severity: warning
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    name: 'parked-events'
+    description: 'Events could not be processed and were parked. Run "idempotent-consumers parked list", fix the cause and resubmit them.'
+    query: loadTextContent('../queries/alerts/parked-events.kql')
+    severity: error
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    name: 'line-stopped'
+    description: 'A session is blocked by a rejected message; later messages are dead-lettered. Run "idempotent-consumers sessions list", fix the cause and resubmit them in order.'
+    query: loadTextContent('../queries/alerts/line-stopped.kql')
+    severity: error
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    name: 'outbox-parked'
+    description: 'A destination permanently rejected an outbox message, which stays in the database. Run "idempotent-consumers status" for the reason.'
+    when: uses.outbox
+    query: loadTextContent('../queries/alerts/outbox-parked.kql')
+    severity: error
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    // Percent. After an outage the sweep sends some of what has waited; three quarters of an hour are no outage's end.
+    name: 'outbox-swept'
+    description: 'Most outbox messages are sent minutes late by the sweep. Check that the change feed function is running and its lease container exists.'
+    when: uses.outbox
+    query: loadTextContent('../queries/alerts/outbox-swept.kql')
+    severity: warning
+    window: 'PT15M'
+    threshold: 50
+    periods: 3
+  }
+  {
+    // Told anew by each run of the reconciliation, so the alert stays until it is resolved in the marker.
+    name: 'uncertain-effects'
+    description: 'An external call needs an operator and will not be retried. Run "idempotent-consumers effects list", check the external system and resolve the call.'
+    when: uses.cosmos
+    query: loadTextContent('../queries/alerts/uncertain-effects.kql')
+    severity: error
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    // Seconds. After a crash a message is back within minutes, and an outage uses up its ten deliveries in 35.
+    name: 'claims-left'
+    description: 'A message with external calls was started an hour ago and has not completed. Run "idempotent-consumers effects list" and resubmit it; completed calls are not repeated.'
+    when: uses.cosmos
+    query: loadTextContent('../queries/alerts/claims-left.kql')
+    severity: error
+    window: 'PT15M'
+    threshold: 3600
+    periods: 1
+  }
+  {
+    name: 'failing-code'
+    description: 'A handler raises an exception for every message. Roll back or deploy a fix. Messages are retried meanwhile, on Service Bus until MaxDeliveryCount.'
+    query: loadTextContent('../queries/alerts/failing-code.kql')
+    severity: error
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    // Percent. Redelivery after a crash or a deployment is a percent or two for minutes. A quarter over an hour means a
+    // producer that sends twice, or locks that expire while their messages are worked on.
+    name: 'duplicate-share'
+    description: 'More than 25% of deliveries in the last hour were duplicates. They are harmless but cost money. See "Duplicates by cause" in the workbook.'
+    query: loadTextContent('../queries/alerts/duplicate-share.kql')
+    severity: warning
+    window: 'PT1H'
+    threshold: 25
+    periods: 1
+  }
+  {
+    // Seconds, of queues and streams alike. A message or a batch takes seconds; a restart or a deployment a few minutes.
+    name: 'event-lag'
+    description: 'Messages wait longer than 15 minutes because of retries, a stalled partition or too few instances. Run "idempotent-consumers status".'
+    when: uses.serviceBus || readsHubs
+    query: loadTextContent('../queries/alerts/event-lag.kql')
+    severity: warning
+    window: 'PT15M'
+    threshold: 900
+    periods: 1
+  }
+  {
+    // Percent. Up to 5 % of requests answered with 429 are healthy use of what is paid for ("Diagnose and troubleshoot
+    // Azure Cosmos DB request rate too large").
+    name: 'store-throttling'
+    description: 'More than 5% of requests to a container are throttled (429). Raise the throughput or look for a hot partition.'
+    query: loadTextContent('../queries/alerts/store-throttling.kql')
+    severity: warning
+    window: 'PT5M'
+    threshold: 5
+    periods: 3
+  }
+  {
+    // Percent. Single commits fail and are tried again; one in twenty for a quarter of an hour is an outage.
+    name: 'failing-commits'
+    description: 'More than 5% of commits to a container fail, excluding conflicts and throttling. Messages are retried. Run "idempotent-consumers doctor".'
+    query: loadTextContent('../queries/alerts/failing-commits.kql')
+    severity: error
+    window: 'PT5M'
+    threshold: 5
+    periods: 3
+  }
+  {
+    // Flex Consumption has no Http5xx metric. Requests are sampled, so under load a single failure may be missed.
+    name: 'app-answers-5xx'
+    description: 'The app returned HTTP 5xx responses. See Failures in Application Insights, and run "idempotent-consumers doctor".'
+    query: loadTextContent('../queries/alerts/app-answers-5xx.kql')
+    severity: warning
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+]
+
+// As above, of the workspace.
+var workspaceAlerts = [
+  {
+    name: 'new-dead-letters'
+    description: 'A message reached MaxDeliveryCount and Service Bus dead-lettered it. Run "idempotent-consumers dead-letters list".'
+    when: !empty(deliveryLimits)
+    query: loadTextContent('../queries/workspace-alerts/new-dead-letters.kql')
+    severity: error
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    name: 'queues-stand-still'
+    description: 'Messages arrived but none was received for 30 minutes. Check that the app is running and can connect to Service Bus.'
+    when: !empty(deliveryLimits)
+    query: loadTextContent('../queries/workspace-alerts/queues-stand-still.kql')
+    severity: error
+    window: 'PT30M'
+    threshold: 0
+    periods: 1
+  }
+  {
+    name: 'streams-stand-still'
+    description: 'Events arrived but none was read for an hour. Check that the app is running and can connect to Event Hubs.'
+    when: readsHubs
+    query: loadTextContent('../queries/workspace-alerts/streams-stand-still.kql')
+    severity: error
+    window: 'PT1H'
+    threshold: 0
+    periods: 1
+  }
+  {
+    // Percent. What comes is read within seconds. One partition of four that stands still for most of two hours leaves
+    // a quarter unread, if keys are spread evenly.
+    name: 'streams-fall-behind'
+    description: 'More than 10% of the events of the last two hours are unread. Check for too few instances or a stalled partition, such as one with an event that the Functions host cannot bind.'
+    when: readsHubs
+    query: loadTextContent('../queries/workspace-alerts/streams-fall-behind.kql')
+    severity: error
+    window: 'PT2H'
+    threshold: 10
+    periods: 1
+  }
+  {
+    // Seconds. A sweep comes every minute and looks for what is older than five; what it tells is there minutes later.
+    // A day is how long its silence is remembered.
+    name: 'outbox-falls-behind'
+    description: 'An outbox message is unsent after 15 minutes, or the sweep has stopped. Check that the app is running, then the RelayRetrying and OutboxParked log entries.'
+    when: uses.outbox
+    query: loadTextContent('../queries/workspace-alerts/outbox-falls-behind.kql')
+    severity: error
+    window: 'P1D'
+    threshold: 900
+    periods: 1
+  }
+]
+
+var rules = concat(map(logAlerts, alert => union(alert, { scope: componentId })), map(workspaceAlerts, alert => union(alert, { scope: workspaceId })))
+
+resource logAlert 'Microsoft.Insights/scheduledQueryRules@2023-12-01' = [for alert in filter(rules, rule => rule.?when ?? true): {
+  name: alert.name
+  location: location
+  tags: tags
+  kind: 'LogAlert'
+  properties: {
+    displayName: alert.name
+    description: alert.description
+    severity: alert.severity
+    enabled: true
+    scopes: [alert.scope]
+    // A new workspace has no tables yet, and validation would fail the first deployment.
+    skipQueryValidation: true
+    evaluationFrequency: 'PT5M'
+    windowSize: alert.window
+    criteria: {
+      allOf: [
+        {
+          query: reduce(items(placeholders), any(alert.query), (query, one) => replace(string(query), one.key, one.value))
+          metricMeasureColumn: 'value'
+          timeAggregation: 'Maximum'
+          operator: 'GreaterThan'
+          threshold: alert.threshold
+          dimensions: [
+            {
+              name: 'subject'
+              operator: 'Include'
+              values: ['*']
+            }
+          ]
+          failingPeriods: {
+            numberOfEvaluationPeriods: alert.periods
+            minFailingPeriodsToAlert: alert.periods
+          }
+        }
+      ]
+    }
+    autoMitigate: true
+    actions: { actionGroups: actionGroupIds }
+  }
+}]

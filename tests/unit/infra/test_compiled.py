@@ -1,0 +1,201 @@
+"""The templates, compiled by the Bicep CLI: what they create for different apps and azd variables."""
+
+import base64
+import json
+import re
+
+import pytest
+
+from .arm import Deployment
+from .compiler import compile_bicep
+from .kusto import analyze
+from .tree import INFRA, ROOT
+
+RECEIVING = {"lockDuration": "PT1M", "maxDeliveryCount": 3}
+SENDING = {"defaultMessageTimeToLive": "P7D", "duplicateDetectionHistoryTimeWindow": "PT10M"}
+HUB = {"partitionCount": 2, "messageRetention": "P1D", "consumerGroups": ["$Default"]}
+DATABASE = {"database": "bank", "containers": {"accounts": {"partitionKeyPath": "/accountId", "indexedPaths": []}}}
+QUEUES = {"queues": {"eu/deposits": RECEIVING | SENDING}}
+HUBS = {"eventHubs": {"rates": HUB, "audit": HUB | {"consumerGroups": []}}}
+SUBSCRIPTIONS = {"mail": RECEIVING | {"maxDeliveryCount": 7, "requiresSession": True}}
+BANK = {
+    **DATABASE,
+    **QUEUES,
+    **HUBS,
+    "topics": {"events": SENDING | {"subscriptions": SUBSCRIPTIONS}},
+    "deployment": {
+        "connections": {"serviceBus": ["Bus"], "storage": ["Parking"]},
+        "relays": ["relay_accounts_outbox"],
+        "httpConsumers": ["accounts/{id}"],
+        "serviceBusConsumers": {
+            "deposit": {"queue": "eu/deposits"},
+            "mail": {"topic": "events", "subscription": "mail"},
+        },
+        "appSettings": {"MailUrl": {"variable": "MAIL_URL", "default": "https://mail.invalid", "requiredBy": ["mail"]}},
+        "smokeTest": {"queue": "eu/deposits", "body": {}},
+    },
+}
+
+
+@pytest.fixture(scope="module")
+def deploy():
+    template = compile_bicep(INFRA / "main.bicep")
+
+    def expand(topology=BANK, **parameters):
+        for_app = template | {"variables": template["variables"] | {"topology": topology}}
+        return Deployment(for_app, environmentName="dev", location="westeurope", **parameters)
+
+    return expand
+
+
+def settings_of(deployment):
+    (site,) = deployment.of("Web/sites").values()
+    return {one["name"]: one["value"] for one in site["siteConfig"]["appSettings"]}
+
+
+def config_of(deployment):
+    (site,) = deployment.of("Web/sites").values()
+    return site["functionAppConfig"]
+
+
+def test_a_warning_fails_the_build(tmp_path):
+    (tmp_path / "main.bicep").write_text("param unused string\n")
+    with pytest.raises(AssertionError, match="no-unused-params"):
+        compile_bicep(tmp_path / "main.bicep")
+
+
+@pytest.mark.parametrize("principal", ["User", "ServicePrincipal"])
+@pytest.mark.parametrize(
+    ("topology", "used"),
+    [
+        ({}, ""),
+        (DATABASE, "documentdb"),
+        (QUEUES, "servicebus"),
+        (HUBS, "eventhub"),
+        (BANK, "documentdb servicebus eventhub"),
+    ],
+)
+def test_nothing_refers_to_a_service_that_the_app_does_not_use(deploy, topology, used, principal):
+    """No account, role, alert, endpoint or setting."""
+    deployment = deploy(topology=topology, privateNetworking=True, principalId="p", principalType=principal)
+    mentioned = re.findall(r"microsoft\.(documentdb|servicebus|eventhub)", json.dumps(deployment.resources).lower())
+    assert set(mentioned) == set(used.split())
+    assert len(deployment.of("/privateEndpoints")) == len(["blob", "table", "monitor", *used.split()])
+    assert all(settings_of(deployment).values())
+
+
+@pytest.mark.parametrize(("topology", "outbox"), [(BANK, True), (DATABASE | QUEUES, False)])
+def test_leases_an_always_ready_relay_and_its_alerts_come_with_an_outbox(deploy, topology, outbox):
+    deployment = deploy(topology=topology)
+    assert ("leases" in deployment.of("sqlDatabases/containers")) == outbox
+    assert ("outbox-falls-behind" in deployment.of("scheduledQueryRules")) == outbox
+    relay = {"name": "function:relay_accounts_outbox", "instanceCount": 1}
+    assert config_of(deployment)["scaleAndConcurrency"]["alwaysReady"] == [relay] * outbox
+
+
+def test_a_trial_lacks_always_ready_instances_and_log_alerts_and_nothing_else(deploy):
+    full, trial = deploy(), deploy(trial=True)
+    assert config_of(trial)["scaleAndConcurrency"]["alwaysReady"] == []
+    kept = [one["name"] for one in full.resources if not one["type"].endswith("scheduledQueryRules")]
+    assert [one["name"] for one in trial.resources] == kept
+
+
+def test_no_alert_needs_a_metric_of_the_plan_or_data_in_the_workspace(deploy):
+    """Flex Consumption has no HTTP metrics. Either mistake fails the first deployment."""
+    deployment = deploy()
+    assert "Microsoft.Web" not in json.dumps(deployment.of("metricAlerts"))
+    assert "app-answers-5xx" in deployment.of("scheduledQueryRules")
+    assert {rule["skipQueryValidation"] for rule in deployment.of("scheduledQueryRules").values()} == {True}
+
+
+def test_every_alert_notifies_the_action_group(deploy):
+    deployment = deploy(alertEmail="ops@example.org")
+    (group,) = deployment.of("actionGroups")
+    rules = deployment.of("metricAlerts") | deployment.of("scheduledQueryRules")
+    assert {group in str(rule["actions"]) for rule in rules.values()} == {True}
+
+
+def test_deployed_queries_carry_the_apps_names_and_bind_in_their_scope(deploy):
+    deployment = deploy()
+    (workbook,) = deployment.of("workbooks").values()
+    tiles = [tile for tile in json.loads(workbook["serializedData"])["items"] if tile["type"] == 3]
+    queries = {f"tile {tile['name']}": ("component", tile["content"]["query"]) for tile in tiles}
+    for name, rule in deployment.of("scheduledQueryRules").items():
+        (condition,) = rule["criteria"]["allOf"]
+        assert (condition["metricMeasureColumn"], condition["dimensions"][0]["name"]) == ("value", "subject")
+        queries[name] = "workspace" if "/workspaces/" in rule["scopes"][0] else "component", condition["query"]
+    for names, value in {
+        ("rejected-messages", "fingerprint-mismatches", "tile needs-a-person"): '["accounts/{id}"]',
+        ("streams-stand-still", "streams-fall-behind"): '["audit"]',
+        ("new-dead-letters",): '{"deposit":3,"mail":7}',
+    }.items():
+        assert all(f"dynamic({value})" in queries[name][1] for name in names)
+    assert {name: found["errors"] for name, found in analyze(queries).items() if found["errors"]} == {}
+
+
+def test_the_plan_runs_the_packaged_python_and_takes_concurrent_requests(deploy):
+    config = config_of(deploy())
+    assert config["runtime"] == {"name": "python", "version": (ROOT / ".python-version").read_text().strip()}
+    assert config["scaleAndConcurrency"]["triggers"] == {"http": {"perInstanceConcurrency": 16}}
+
+
+def test_entities_get_the_files_settings_and_topics_keep_order(deploy):
+    deployment = deploy()
+    detects, keeps = {"requiresDuplicateDetection": True}, {"deadLetteringOnMessageExpiration": True}
+    assert deployment.of("/queues") == {
+        "eu~deposits": RECEIVING | SENDING | detects | keeps | {"requiresSession": False}
+    }
+    assert deployment.of("/topics") == {"events": SENDING | detects | {"supportOrdering": True}}
+    assert deployment.of("topics/subscriptions") == {"mail": SUBSCRIPTIONS["mail"] | keeps}
+    assert deployment.of("/rules") == {}
+
+
+def test_a_subscription_gets_its_rules(deploy):
+    rule = {"correlationFilter": {"label": "Deposited"}}
+    topic = SENDING | {"subscriptions": {"mail": RECEIVING | {"rules": {"$Default": rule}}}}
+    rules = deploy(topology={"topics": {"events": topic}}).of("/rules")
+    assert rules == {"$Default": rule | {"filterType": "CorrelationFilter"}}
+
+
+@pytest.mark.parametrize(("key", "indexed"), [("/a", ["/a/?", "/day/?"]), ("/day", ["/day/?"]), ("/id", ["/day/?"])])
+def test_a_container_indexes_its_key_and_the_listed_paths_once(deploy, key, indexed):
+    """Cosmos DB rejects a repeated path, and `id`, which it always indexes."""
+    topology = DATABASE | {"containers": {"c": {"partitionKeyPath": key, "indexedPaths": ["/day/?"]}}}
+    policy = deploy(topology=topology).of("sqlDatabases/containers")["c"]["resource"]["indexingPolicy"]
+    assert [one["path"] for one in policy["includedPaths"]] == indexed
+    assert (policy["indexingMode"], policy["excludedPaths"]) == ("consistent", [{"path": "/*"}])
+
+
+@pytest.mark.parametrize(
+    ("key", "paths", "kind"), [("/a/b", ["/a/b"], "Hash"), ("/a,/n:number", ["/a", "/n"], "MultiHash")]
+)
+def test_a_container_gets_its_partition_key(deploy, key, paths, kind):
+    created = deploy(topology=DATABASE | {"containers": {"c": {"partitionKeyPath": key}}}).of("sqlDatabases/containers")
+    assert created["c"]["resource"]["partitionKey"] == {"paths": paths, "kind": kind, "version": 2}
+
+
+def test_connections_are_keyless_and_have_the_apps_names(deploy):
+    settings = settings_of(deploy())
+    addresses = {
+        "AzureWebJobsStorage": "accountName",
+        "Parking": "accountName",
+        "Bus": "fullyQualifiedNamespace",
+        "EventHubConnection": "fullyQualifiedNamespace",
+        "CosmosConnection": "accountEndpoint",
+    }
+    expected = {f"{name}__{part}" for name, at in addresses.items() for part in (at, "credential", "clientId")}
+    assert {name for name in settings if "__" in name or name in addresses} == expected
+    assert {settings[f"{name}__credential"] for name in addresses} == {"managedidentity"}
+    assert {settings[f"{name}__clientId"] for name in addresses} == {settings["AZURE_CLIENT_ID"]}
+
+
+def test_a_function_is_disabled_until_its_setting_has_a_value(deploy):
+    unset = settings_of(deploy())
+    assert (unset["MailUrl"], unset["AzureWebJobs.mail.Disabled"]) == ("https://mail.invalid", "true")
+    given = settings_of(deploy(appVariables=base64.b64encode(b'{"MailUrl": "https://m"}').decode()))
+    assert (given["MailUrl"], given.get("AzureWebJobs.mail.Disabled")) == ("https://m", None)
+
+
+def test_a_budget_keeps_the_start_that_it_is_given(deploy):
+    budgets = deploy(monthlyBudget=50, alertEmail="ops@example.org", budgetStart="2026-03-01").of("budgets")
+    assert budgets["monthly"]["timePeriod"] == {"startDate": "2026-03-01"}

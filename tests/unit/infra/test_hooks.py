@@ -1,0 +1,134 @@
+"""The azd hooks, run in a project folder."""
+
+import base64
+import json
+import shutil
+import subprocess
+import sys
+import zipfile
+from datetime import date
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+import yaml
+
+from .tree import ROOT, files
+
+BUDGET = "/subscriptions/s/resourceGroups/rg-dev/providers/Microsoft.Consumption/budgets/monthly"
+MAIL = {"MailUrl": {"variable": "MAIL_URL", "default": "https://mail.invalid", "requiredBy": ["mail"]}}
+VERSION = (ROOT / ".python-version").read_text().strip()
+
+
+def set_variables(**values):
+    for name, value in values.items():
+        Path("variables", name).write_text(value)
+
+
+def hook(name, **environment):
+    """Run with only `bin/` on the PATH, where `python3` is too old."""
+    if not Path("bin/python3").exists():
+        for tool in ("sh", "cat", "cut", "dirname", "head", "tr"):
+            Path("bin", tool).symlink_to(shutil.which(tool))
+        Path("bin/python3").write_text("#!/bin/sh\necho 3.11\n")
+        Path("bin/python3").chmod(0o755)
+    environment = {"PATH": str(Path("bin").resolve()), "PYTHON": sys.executable} | environment
+    return subprocess.run([f"infra/hooks/{name}.sh"], env=environment, capture_output=True, text=True)  # noqa: S603
+
+
+def test_azd_runs_each_hook_on_both_platforms():
+    config = yaml.safe_load((ROOT / "azure.yaml").read_text())
+    hooks = config["hooks"] | config["services"]["api"]["hooks"]
+    for event, name in {
+        "preprovision": "preprovision",
+        "postprovision": "local-settings",
+        "prepackage": "package",
+    }.items():
+        for platform, suffix in {"posix": "sh", "windows": "ps1"}.items():
+            assert hooks[event][platform]["run"] == f"infra/hooks/{name}.{suffix}"
+            assert name.replace("-", "_") in (ROOT / hooks[event][platform]["run"]).read_text()
+
+
+@pytest.mark.parametrize("written", [f"{VERSION}\n", f"\ufeff{VERSION}.1\r\n"])
+def test_the_right_python_is_found_behind_an_old_python3(project, written):
+    Path(".python-version").write_text(written)
+    Path(f"bin/python{VERSION}").symlink_to(sys.executable)
+    assert "Nothing is provisioned" in hook("local-settings", PYTHON="").stdout
+    assert not Path(".azure").exists()
+
+
+@pytest.mark.parametrize("python", ["", "python3"])
+def test_a_wrong_python_is_one_line_that_names_the_variable(project, python):
+    ended = hook("package", PYTHON=python)
+    (line,) = ended.stderr.splitlines()
+    assert ended.returncode == 1
+    assert "PYTHON=" in line
+    assert VERSION in line
+
+
+def test_each_environment_gets_its_own_settings_and_local_runs_get_none(project):
+    deployment = {"connections": {"serviceBus": ["Bus"]}, "appSettings": MAIL}
+    Path("topology.json").write_text(json.dumps({"deployment": deployment}))
+    for name, address in [("prod", "outdated"), ("prod", "prod"), ("dev", "dev")]:
+        set_variables(**dict.fromkeys(files()["main"].outputs, address))
+        set_variables(AZURE_ENV_NAME=name, EventHubConnection__fullyQualifiedNamespace="", MAIL_URL="https://real")
+        assert hook("local-settings").returncode == 0
+    for name in ("prod", "dev"):
+        assert json.loads(Path(".azure", name, "settings.json").read_text())["Values"] == {
+            "FUNCTIONS_WORKER_RUNTIME": "python",
+            "AzureWebJobsStorage__accountName": name,
+            "Bus__fullyQualifiedNamespace": name,
+            "CosmosConnection__accountEndpoint": name,
+            "APPLICATIONINSIGHTS_CONNECTION_STRING": name,
+            "MailUrl": "https://mail.invalid",
+            "AzureWebJobs.mail.Disabled": "true",
+        }
+    assert not Path("local.settings.json").exists()
+
+
+@pytest.mark.parametrize("value", ["", 'https://m/"$(x)\\é'])
+def test_an_azd_variable_reaches_the_template_unchanged(resource_manager, value):
+    Path("topology.json").write_text(json.dumps({"deployment": {"appSettings": MAIL}}))
+    set_variables(MAIL_URL=value)
+    import_module("preprovision").set_variables(date(2027, 1, 9))
+    passed = json.loads(base64.b64decode(Path("variables/APP_VARIABLES").read_text()))
+    assert passed == ({"MailUrl": value} if value else {})
+
+
+@pytest.mark.parametrize(
+    ("response", "stored", "start"),
+    [
+        pytest.param(404, "", "2027-01-01", id="new"),
+        pytest.param(
+            {"timePeriod": {"startDate": "2026-11-01T00:00:00Z"}}, "", "2026-11-01", id="later, in a pipeline"
+        ),
+        pytest.param(404, "2026-11-01", "2027-01-01", id="after azd down"),
+        pytest.param(503, "2026-11-01", "2026-11-01", id="lookup fails"),
+    ],
+)
+def test_a_budget_keeps_its_start(resource_manager, response, stored, start):
+    resource_manager[BUDGET] = response
+    set_variables(AZURE_SUBSCRIPTION_ID="s", AZURE_ENV_NAME="dev", MONTHLY_BUDGET="50", BUDGET_START=stored)
+    import_module("preprovision").set_variables(date(2027, 1, 9))
+    assert Path("variables/BUDGET_START").read_text() == start
+
+
+def wheel(version, platform):
+    with zipfile.ZipFile(f"demo-{version}-py3-none-{platform}.whl", "w") as archive:
+        archive.writestr("demo.py", f"version = {version}")
+        archive.writestr(f"demo-{version}.dist-info/METADATA", f"Metadata-Version: 2.1\nName: demo\nVersion: {version}")
+        archive.writestr(f"demo-{version}.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
+        archive.writestr(f"demo-{version}.dist-info/RECORD", "")
+
+
+def test_the_package_has_constrained_wheels_for_the_plan_compiled_by_hash(project):
+    for version, platform in {1: "manylinux_2_28_x86_64", 2: "manylinux_2_34_x86_64", 3: "any"}.items():
+        wheel(version, platform)
+    Path("requirements.txt").write_text("--no-index\n--find-links .\ndemo\n")
+    Path("constraints.txt").write_text("demo<3\n")
+    Path("function_app.py").write_text("import demo\n")
+    ended = hook("package")
+    assert ended.returncode == 0, ended.stderr
+    assert Path(".python_packages/lib/site-packages/demo.py").read_text() == "version = 1"
+    flags = {path.name.partition(".")[0]: path.read_bytes()[4] for path in project.rglob("*.pyc")}
+    assert (flags["demo"], flags["function_app"]) == (0b01, 0b11), "PEP 552: unchecked and checked hash"

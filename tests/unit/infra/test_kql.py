@@ -1,0 +1,42 @@
+"""Every query file parses and binds with Microsoft's language service."""
+
+import pytest
+
+from .kusto import analyze
+from .tree import ROOT
+
+FILES = {
+    str(path.relative_to(ROOT)): path for top in ("infra", "shared") for path in sorted((ROOT / top).rglob("*.kql"))
+}
+PARAMETERS = {"came-again": "let since = datetime(2026-01-01); let keys = dynamic(['a']); "}
+"""What the caller puts before a query."""
+MISTAKES = {
+    "KS006": "traces | summarize latest = max(timestamp) | order by latest desc",
+    "KS142": "customMetrics | project valueSun",
+    "KS204": "AppTraces | count",
+}
+
+
+@pytest.fixture(scope="module")
+def analyzed():
+    queries = {code: ("component", text) for code, text in MISTAKES.items()}
+    for name, path in FILES.items():
+        scope = "workspace" if path.parent.name == "workspace-alerts" else "component"
+        queries[name] = scope, PARAMETERS.get(path.stem, "") + path.read_text()
+    return analyze(queries)
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_a_query_parses_and_binds(analyzed, name):
+    assert analyzed[name]["errors"] == []
+
+
+@pytest.mark.parametrize("name", [name for name in FILES if "alerts/" in name])
+def test_an_alert_query_returns_a_number_for_each_subject(analyzed, name):
+    assert analyzed[name]["columns"]["subject"] == "string"
+    assert analyzed[name]["columns"]["value"] in {"real", "long"}
+
+
+@pytest.mark.parametrize("code", MISTAKES)
+def test_a_keyword_a_wrong_column_and_a_table_of_the_other_scope_are_found(analyzed, code):
+    assert code in " ".join(analyzed[code]["errors"])
