@@ -14,7 +14,7 @@ from shared.transports import service_bus
 from .tree import ROOT, at, files, text, topology
 
 FILES = files()
-TOPOLOGY = Topology.read(ROOT / "shared" / "topology.json")
+TOPOLOGY = Topology.read(ROOT / "topology.json")
 HOST = json.loads((ROOT / "host.json").read_text())["extensions"]
 CLOCK = TypeAdapter(timedelta)
 

@@ -39,7 +39,7 @@ def test_every_setting_of_the_extensions_is_explained():
 def test_numbers_beside_host_json_are_those_of_the_code():
     """Each row names the file; here it is asked."""
     said = {name: value for name, value, _, _ in rows("Beside host.json")}
-    topology = Topology.read(ROOT / "shared" / "topology.json")
+    topology = Topology.read(ROOT / "topology.json")
     subscriptions = [each for topic in topology.topics.values() for each in topic.subscriptions.values()]
     queues = [*topology.queues.values(), *subscriptions]
     assert {queue.lock_duration for queue in queues} == {timedelta(minutes=int(said.pop("lock").split()[0]))}

@@ -15,7 +15,7 @@ from .tree import INFRA, ROOT, at, files, text
 
 FILES = files()
 QUERIES = {path.stem + f" ({path.parent.name})": path for path in sorted((INFRA / "queries").rglob("*.kql"))}
-TOPOLOGY = Topology.read(ROOT / "shared" / "topology.json")
+TOPOLOGY = Topology.read(ROOT / "topology.json")
 HUBS = TOPOLOGY.event_hubs
 ALERTS = FILES["log-alerts"].variables["logAlerts"]
 WORKSPACE_ALERTS = FILES["log-alerts"].variables["workspaceAlerts"]
