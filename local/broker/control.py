@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Any, Protocol
 
 from aiohttp import web
@@ -14,6 +15,7 @@ ENDPOINTS = {
     "GET /ready": "answers once the broker does, with its port",
     "GET /statistics": "what happened so far, by kind and name of the entities",
     "POST /clock": '{"advance": seconds}: locks, windows and times to live run ahead; time never goes back',
+    "POST /topology": "a topology document: its new entities are added, existing ones keep their settings",
     "POST /connections/drop": "no body: every connection is cut",
     "POST /connections/refuse": '{"refuse": true}: every connection is cut, and new ones too, until false is sent',
 }
@@ -37,6 +39,9 @@ class Controlled(Protocol):
     def statistics(self) -> Mapping[str, Any]:
         """What happened so far, by kind and name of the entities."""
 
+    def extend(self, topology: Mapping[str, Any]) -> list[str]:
+        """Add the topology's new entities. Returns the existing ones whose settings differ; they are not changed."""
+
     def drop_connections(self) -> int:
         """Cut every AMQP connection. Returns how many there were."""
 
@@ -54,6 +59,7 @@ def control_app(service: Controlled) -> web.Application:
             web.get("/statistics", _answer(service.statistics)),
             web.post("/connections/drop", _answer(lambda: {"dropped": service.drop_connections()})),
             web.post("/connections/refuse", _Refusing(service).refuse),
+            web.post("/topology", partial(_extend, service)),
             web.post("/clock", _Clock(service).advance),
         ]
     )
@@ -65,6 +71,15 @@ def _answer(result: Callable[[], object]) -> Callable[[web.Request], Awaitable[w
         return web.json_response(result())
 
     return handle
+
+
+async def _extend(service: Controlled, request: web.Request) -> web.Response:
+    try:
+        if not isinstance(topology := await request.json(), dict):
+            raise ValueError("send a topology document")
+        return web.json_response({"outdated": service.extend(topology)})
+    except ValueError as error:
+        return web.json_response({"error": str(error)}, status=400)
 
 
 async def _member(request: web.Request, name: str) -> Any:

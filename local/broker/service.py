@@ -26,6 +26,9 @@ class Broker(Container, Protocol):
     def tick(self) -> None:
         """Do what the clock has made due."""
 
+    def extend(self, topology: Mapping[str, Any]) -> list[str]:
+        """Add the topology's new entities. Returns the existing ones whose settings differ; they are not changed."""
+
     def statistics(self) -> Mapping[str, Any]:
         """What happened so far, by kind and name of the entities."""
 
@@ -106,6 +109,10 @@ class Service(ABC):
     def statistics(self) -> Mapping[str, Any]:
         """What happened so far, by kind and name of the entities."""
         return self._broker.statistics()
+
+    def extend(self, topology: Mapping[str, Any]) -> list[str]:
+        """Add the topology's new entities. Returns the existing ones whose settings differ; they are not changed."""
+        return self._broker.extend(topology)
 
     def drop_connections(self) -> int:
         """Cut every AMQP connection. Returns how many there were."""

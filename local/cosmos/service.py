@@ -118,8 +118,13 @@ class Cosmos:
         if leases := topology.get("leaseContainer"):
             containers = {**containers, leases: {"partitionKeyPath": "/id"}}
         for name, settings in containers.items():
-            if catalog.container(database, name) is None:
-                catalog.create_container(database, _container(name, settings), throughput=None)
+            wanted, existing = _container(name, settings), catalog.container(database, name)
+            if existing is None:
+                catalog.create_container(database, wanted, throughput=None)
+            elif existing.definition["partitionKey"]["paths"] != wanted["partitionKey"]["paths"]:
+                raise ValueError(f"container {name} has another partition key: rename it, or start with empty data")
+            elif wanted["indexingPolicy"]:
+                catalog.replace_container(existing, {**existing.definition, "indexingPolicy": wanted["indexingPolicy"]})
 
 
 def _container(name: str, settings: Document) -> Document:

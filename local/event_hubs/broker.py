@@ -12,7 +12,7 @@ from .hub import EventHub
 from .management import Management
 from .receivers import SELECTOR_FILTER, Readers
 from .senders import Sender
-from .topology import HubSettings
+from .topology import HubSettings, parse_topology
 
 MANAGEMENT_NODE = "$management"
 PUBLISHERS = "/publishers/"
@@ -24,12 +24,11 @@ class Broker:
     """A namespace with its event hubs."""
 
     def __init__(self, hubs: Mapping[str, HubSettings], clock: Clock) -> None:
-        self._hubs = {settings.name.lower(): EventHub(settings, clock) for settings in hubs.values()}
-        self._readers = {
-            (path, partition_id): Readers(partition, clock)
-            for path, hub in self._hubs.items()
-            for partition_id, partition in hub.partitions.items()
-        }
+        self._clock = clock
+        self._hubs: dict[str, EventHub] = {}
+        self._readers: dict[tuple[str, str], Readers] = {}
+        for settings in hubs.values():
+            self._add(settings)
         self._management = Management(lambda name: self._find(name.lower()))
         self._requests = RequestNodes()
         # A token is for the namespace, or for a hub and all that is beneath.
@@ -48,6 +47,20 @@ class Broker:
     def statistics(self) -> dict[str, Any]:
         """What happened so far, by event hub."""
         return {"hubs": {hub.settings.name: hub.statistics() for hub in self._hubs.values()}}
+
+    def extend(self, topology: Mapping[str, Any]) -> list[str]:
+        """Add the topology's new entities. Returns the existing ones whose settings differ; they are not changed."""
+        hubs = parse_topology(topology)
+        return [name for name, settings in hubs.items() if self._add(settings).settings != settings]
+
+    def _add(self, settings: HubSettings) -> EventHub:
+        path = settings.name.lower()
+        if path not in self._hubs:
+            self._hubs[path] = EventHub(settings, self._clock)
+            for partition_id, partition in self._hubs[path].partitions.items():
+                self._readers[path, partition_id] = Readers(partition, self._clock)
+        self._hubs[path].use_groups_of(settings)
+        return self._hubs[path]
 
     def _attach(self, link: IncomingLink | OutgoingLink) -> None:
         if link.is_coordinator:

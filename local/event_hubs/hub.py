@@ -2,7 +2,7 @@
 
 import itertools
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ..amqp import Message
@@ -31,9 +31,14 @@ class EventHub:
         self.partitions = {
             str(index): Partition(settings.retention, clock) for index in range(settings.partition_count)
         }
-        self._groups = {group.lower() for group in settings.consumer_groups}
+        self.use_groups_of(settings)
         self._turns = itertools.cycle(self.partitions)
         self._sent = 0
+
+    def use_groups_of(self, settings: HubSettings) -> None:
+        """Replace the consumer groups."""
+        self.settings = replace(self.settings, consumer_groups=settings.consumer_groups)
+        self._groups = {group.lower() for group in settings.consumer_groups}
 
     def publish(self, publication: Publication, partition_id: str | None) -> list[Event]:
         """Take events in: into the partition named, or that of their key, or else each partition in turn.

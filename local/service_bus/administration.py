@@ -3,7 +3,7 @@
 Source: the models and the error handling of Microsoft's SDK (azure-servicebus, `management`), which reads the answers.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import timedelta
 from urllib.parse import unquote
 from xml.etree import ElementTree as Xml
@@ -20,22 +20,25 @@ DEFAULT_WINDOW = timedelta(minutes=10)  # told, too, where nothing is detected
 type Members = Mapping[str, str | int | bool]
 
 
-def administration(topology: Topology) -> web.Application:
-    """Answers `GET /<queue or topic>` and `GET /<topic>/subscriptions/<subscription>`."""
+def _entries(topology: Topology) -> dict[str, Xml.Element]:
     entries = {name: _entry("QueueDescription", name, _queue(queue)) for name, queue in topology.queues.items()}
     for name, topic in topology.topics.items():
         entries[name] = _entry("TopicDescription", name, _entrance(topic.entrance))
         for reader, subscription in topic.subscriptions.items():
             members = _receiving(subscription.queue)
             entries[f"{name}/subscriptions/{reader}"] = _entry("SubscriptionDescription", reader, members)
-    by_path = {path.lower(): entry for path, entry in entries.items()}
+    return {path.lower(): entry for path, entry in entries.items()}
+
+
+def administration(topology: Callable[[], Topology]) -> web.Application:
+    """Answers `GET /<queue or topic>` and `GET /<topic>/subscriptions/<subscription>`."""
 
     async def answer(request: web.Request) -> web.Response:
         if not request.headers.get("Authorization"):
             return _answer(_error(401, "Manage,EntityRead claims required for this operation."), 401)
         if request.method != "GET" or request.path.startswith("/$"):
             return _answer(_error(501, "The local broker only tells of single entities."), 501)
-        return _answer(by_path.get(unquote(request.path).strip("/").lower(), _nothing()))
+        return _answer(_entries(topology()).get(unquote(request.path).strip("/").lower(), _nothing()))
 
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", answer)

@@ -1,5 +1,6 @@
 """The Service Bus broker: which links lead where. Implements the engine's Container."""
 
+from collections.abc import Mapping
 from typing import Any
 
 from ..amqp import AmqpError, Condition, IncomingLink, OutgoingLink
@@ -12,7 +13,7 @@ from .receivers import Dispatcher
 from .senders import Entity, Sender
 from .session_receivers import SESSION_FILTER, SessionDispatcher
 from .topic import Topic
-from .topology import Topology
+from .topology import Topology, parse_topology
 
 MANAGEMENT_SUFFIX = "/$management"
 
@@ -21,23 +22,28 @@ class Broker:
     """A namespace with its queues and topics. Paths of entities are in lower case here."""
 
     def __init__(self, topology: Topology, clock: Clock) -> None:
-        self.topology = topology
         self._clock = clock
-        self._queues = {name: Queue(settings, clock) for name, settings in topology.queues.items()}
-        self._topics = {name: Topic(settings, clock) for name, settings in topology.topics.items()}
+        self._queues: dict[str, Queue] = {}
+        self._topics: dict[str, Topic] = {}
         self._destinations: dict[str, Entity] = {}  # what clients send to
         self._dispatchers: dict[str, Dispatcher | SessionDispatcher] = {}  # what clients receive from
         self._nodes: dict[str, Node] = {}  # of which something can be asked
         self._requests = RequestNodes()
         self._tokens = TokenCheck(lambda path: not path or path.removesuffix(MANAGEMENT_SUFFIX) in self._nodes)
-        for name, queue in self._queues.items():
-            self._destinations[name.lower()] = queue
-            self._add(queue, None)
-        for name, topic in self._topics.items():
-            self._destinations[name.lower()] = topic
-            self._nodes[name.lower()] = Node(scheduling_operations(topic))
-            for subscription in topic.subscriptions.values():
-                self._add(subscription.queue, subscription.rules)
+        self._create(topology)
+
+    @property
+    def topology(self) -> Topology:
+        """The entities and the settings that they were created with."""
+        queues = {name: queue.settings for name, queue in self._queues.items()}
+        return Topology(queues, {name: topic.settings for name, topic in self._topics.items()})
+
+    def extend(self, topology: Mapping[str, Any]) -> list[str]:
+        """Add the topology's new entities. Returns the existing ones whose settings differ; they are not changed."""
+        wanted = parse_topology(topology)
+        self._create(wanted)
+        existing = {**self.topology.queues, **self.topology.topics}
+        return [name for name, each in {**wanted.queues, **wanted.topics}.items() if existing.get(name) != each]
 
     def on_attach(self, link: IncomingLink | OutgoingLink) -> None:
         """Let a client send, receive or manage, or tell it why not."""
@@ -57,6 +63,21 @@ class Broker:
             "queues": {name: queue.statistics() for name, queue in self._queues.items()},
             "topics": {name: topic.statistics() for name, topic in self._topics.items()},
         }
+
+    def _create(self, topology: Topology) -> None:
+        for name, queue in topology.queues.items():
+            if name.lower() not in self._destinations:
+                self._destinations[name.lower()] = self._queues[name] = Queue(queue, self._clock)
+                self._add(self._queues[name], None)
+        for name, topic in topology.topics.items():
+            if name.lower() not in self._destinations:
+                self._destinations[name.lower()] = self._topics[name] = Topic(topic, self._clock)
+                self._nodes[name.lower()] = Node(scheduling_operations(self._topics[name]))
+            if name in self._topics:
+                self._topics[name].subscribe(topic.subscriptions)
+                for subscription in self._topics[name].subscriptions.values():
+                    if subscription.queue.settings.name.lower() not in self._nodes:
+                        self._add(subscription.queue, subscription.rules)
 
     def _add(self, queue: Queue, rules: Rules | None) -> None:
         """Let clients receive from a queue, or from a subscription with its rules, and from the dead letters of it."""

@@ -20,4 +20,5 @@ class ServiceBus(Service):
 
     def administration(self) -> web.Application:
         assert isinstance(self._broker, Broker)  # noqa: S101 - made above
-        return administration(self._broker.topology)
+        broker = self._broker
+        return administration(lambda: broker.topology)

@@ -4,7 +4,8 @@ Source: Microsoft, "Service Bus queues, topics, and subscriptions", "Topic filte
 """
 
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from ..broker import Clock
@@ -30,11 +31,18 @@ class Topic:
 
     def __init__(self, settings: TopicSettings, clock: Clock) -> None:
         self.settings = settings
-        self.subscriptions = {
-            name: Subscription(each, clock, self.catch_up) for name, each in settings.subscriptions.items()
-        }
+        self.subscriptions: dict[str, Subscription] = {}
+        self._clock = clock
+        self.subscribe(settings.subscriptions)
         self._counts = Counts()
         self._entrance = Entrance(settings.entrance, clock, self._counts, itertools.count(1), self._distribute)
+
+    def subscribe(self, subscriptions: Mapping[str, SubscriptionSettings]) -> None:
+        """Add those of the subscriptions that do not exist yet."""
+        self.settings = replace(self.settings, subscriptions={**subscriptions, **self.settings.subscriptions})
+        for name, each in subscriptions.items():
+            if name not in self.subscriptions:
+                self.subscriptions[name] = Subscription(each, self._clock, self.catch_up)
 
     def send(self, submissions: Sequence[Submission]) -> list[int]:
         """Take messages in, all of them. Returns their sequence numbers; a duplicate gets one, and is dropped."""

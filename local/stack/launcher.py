@@ -50,10 +50,20 @@ class Launcher:
             _require_free(port, name)
         part = await Part.start(Command(name, arguments, announcement, ROOT, environment or {}), self.logs)
         self.exits.push_async_callback(part.stop)
+        try:
+            ports_told = (await part.announced()).groups()
+        except BaseException:
+            await part.stop()
+            raise
         self.parts.append(part)
-        ports_told = (await part.announced()).groups()
         self.told(name)
         return [int(port) for port in ports_told]
+
+    async def stop(self, name: str) -> None:
+        """Stop the part with this name, if it runs, before the others."""
+        for part in [each for each in self.parts if each.name == name]:
+            self.parts.remove(part)
+            await part.stop()
 
     def channel(self, part: str, port: int) -> Channel:
         """Control calls to a part on this port."""

@@ -55,7 +55,7 @@ async def test_who_looks_learns_what_it_takes(path: str) -> None:
             assert response.status == 200
             told = await response.json()
         assert told.keys() == {
-            *("GET /ready", "GET /statistics", "POST /clock"),
+            *("GET /ready", "GET /statistics", "POST /clock", "POST /topology"),
             *("POST /connections/drop", "POST /connections/refuse"),
         }
         for call in told:

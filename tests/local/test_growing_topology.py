@@ -1,0 +1,31 @@
+"""Entities are added to running stand-ins without losing what the existing ones hold."""
+
+from azure.servicebus import ServiceBusMessage
+from azure.servicebus.aio import ServiceBusClient
+
+from local.event_hubs import EventHubs
+from local.service_bus import ServiceBus
+
+
+async def test_new_queues_and_subscriptions_work_and_waiting_messages_stay():
+    grown = {"queues": {"loans": {}}, "topics": {"events": {"subscriptions": {"old": {}, "new": {}}}}}
+    async with (
+        ServiceBus.serving({"topics": {"events": {"subscriptions": {"old": {}}}}}) as broker,
+        ServiceBusClient.from_connection_string(broker.connection_string) as client,
+        client.get_topic_sender("events") as sender,
+    ):
+        await sender.send_messages(ServiceBusMessage("before"))
+        assert broker.extend(grown) == []
+        await sender.send_messages(ServiceBusMessage("after"))
+        async with client.get_subscription_receiver("events", "new") as receiver:
+            assert [str(each) for each in await receiver.peek_messages(9)] == ["after"]
+        assert broker.statistics()["topics"]["events"]["subscriptions"]["old"]["active"] == 2
+        assert broker.extend({"queues": {"loans": {"requiresSession": True}}}) == ["loans"]
+
+
+async def test_hubs_and_consumer_groups_are_added_and_a_changed_partition_count_is_reported():
+    hub = {"partitionCount": 2, "messageRetention": "P1D"}
+    async with EventHubs.serving({"eventHubs": {"readings": hub}}) as broker:
+        assert broker.extend({"eventHubs": {"readings": hub | {"consumerGroups": ["audit"]}, "alarms": hub}}) == []
+        assert list(broker.statistics()["hubs"]) == ["readings", "alarms"]
+        assert broker.extend({"eventHubs": {"alarms": hub | {"partitionCount": 4}}}) == ["alarms"]
