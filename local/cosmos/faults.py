@@ -44,8 +44,11 @@ class Fault:
     delay_ms: float = 0  # wait so long
     drop: bool = False  # cut the connection instead of answering
     hold: bool = False  # wait until released
+    every: int = 1  # strike each nth match: 429 throttles a later page of a query, 410/1002 is a split during one
 
     def __post_init__(self) -> None:
+        if self.every < 1:
+            raise ValueError("every is at least 1")
         if self.status is None and not (self.drop or self.hold or self.delay_ms):
             raise ValueError("a fault needs an effect: status, drop, delay_ms or hold")
         if self.status is not None and (self.drop or not _FIRST_STATUS <= self.status <= _LAST_STATUS):
@@ -87,23 +90,26 @@ class Faults:
     """The rules in force, oldest first; each request meets one at most."""
 
     def __init__(self) -> None:
-        self._left: list[tuple[Fault, int | None]] = []
+        self._left: list[tuple[Fault, int | None, int]] = []  # with the strikes left and the matches let through
 
     def add(self, fault: Fault) -> None:
-        self._left.append((fault, fault.times))
+        self._left.append((fault, fault.times, 0))
 
     def clear(self) -> None:
         self._left.clear()
 
     def take(self, request: RequestSummary) -> Fault | None:
         """The first rule that matches; it is used up by one."""
-        for position, (fault, left) in enumerate(self._left):
+        for position, (fault, left, passed) in enumerate(self._left):
             if fault.matches(request):
+                self._left[position] = fault, left, (passed + 1) % fault.every
+                if passed + 1 < fault.every:
+                    continue
                 if left is not None:
-                    self._left[position : position + 1] = [(fault, left - 1)] if left > 1 else []
+                    self._left[position : position + 1] = [(fault, left - 1, 0)] if left > 1 else []
                 return fault
         return None
 
     def pending(self) -> list[dict[str, Any]]:
         """As JSON, with the number of requests each rule will still strike as `times`, null for all."""
-        return [{**asdict(fault), "times": left} for fault, left in self._left]
+        return [{**asdict(fault), "times": left} for fault, left, _ in self._left]

@@ -54,6 +54,12 @@ class Store:
         self.offers = Offers(connection, clock, etags)
         self._operations = Operations(self.items, clock, etags)
 
+    def snapshot(self) -> sqlite3.Connection:
+        """A copy of all data, in memory. The caller closes it."""
+        copy = sqlite3.connect(":memory:", isolation_level=None)
+        self._connection.backup(copy)
+        return copy
+
     def position(self, container: Container, range_id: str) -> Position:
         return Position(range_id, self.catalog.lsn(container, range_id))
 

@@ -12,7 +12,9 @@ from azure.cosmos.aio import ContainerProxy, CosmosClient
 from azure.cosmos.documents import DatabaseAccount
 from azure.identity.aio import DefaultAzureCredential, ManagedIdentityCredential
 
+from ..idempotency.partition_key import PartitionKey, field_at
 from .cosmos_errors import read_failure, status_of
+from .errors import ContainerUnusable as ContainerUnusable
 
 _CONNECT_SECONDS = 3
 """Inside one Azure region a connection takes milliseconds; one that takes this long is tried anew."""
@@ -22,16 +24,14 @@ _START_SECONDS = 15.0
 """For each step of the start: the SDK asks for the account several times before it gives up."""
 _KEEPS_DOCUMENTS = -1
 """The `defaultTtl` that lets an item's own time to live count and keeps all others for ever."""
+_SAMPLE = 20
+"""Documents read at start-up to learn the type of the partition key, which the container does not record."""
 _NEVER = -1
 """Retries on 429. The SDK takes 0 for "not given" and would retry nine times in 30 s, hidden from us and our lock."""
 _GO_BACKWARDS = frozenset({"ConsistentPrefix", "Eventual"})
 """Where a read may show less than the one before it (Microsoft Learn, "Consistency levels in Azure Cosmos DB"): a
 refusal would stand although the marker is there."""
 _TURN_TTL_ON = "Run `az cosmosdb sql container update --ttl -1`."
-
-
-class ContainerUnusable(Exception):
-    """A container cannot keep the promise. The text says what is wrong and what to run or change."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +112,31 @@ async def check_container(container: ContainerProxy, partition_key_path: str) ->
         raise ContainerUnusable(f"{name}: " + " ".join(faults))
 
 
+async def check_contents(container: ContainerProxy, partition_key_path: str, *, library_documents: bool) -> None:
+    """Refuse a container whose unique keys or existing documents do not fit the app. Raises as `check_container` does.
+
+    `library_documents`: whether markers, outbox or version documents are stored beside the business documents.
+    """
+    async with _told_apart(container.container_link):
+        properties = await container.read()
+        page = await anext(container.read_all_items(max_item_count=_SAMPLE).by_page(), None)
+        sample = [] if page is None else [item async for item in page]
+    faults = []
+    for unique in (properties.get("uniqueKeyPolicy") or {}).get("uniqueKeys", []):
+        if library_documents and "/id" not in unique["paths"]:
+            faults.append(
+                f"Its unique key {', '.join(unique['paths'])} allows one document without those fields in a partition,"
+                " and markers do not have them. Use a container without unique keys, or the entity as the marker."
+            )
+    for level in PartitionKey.parse(partition_key_path).levels:
+        types = {type(field_at(item, level.names)) for item in sample} & {str, int, float}
+        if types and all((kind is str) == level.numeric for kind in types):
+            stored, suffix = ("strings", "") if level.numeric else ("numbers", ":number")
+            faults.append(f'Its documents store {stored} at {level.path}. Declare that path as "{level.path}{suffix}".')
+    if faults:
+        raise ContainerUnusable(f"{container.container_link}: " + " ".join(faults))
+
+
 def _identity(account: Account) -> ManagedIdentityCredential | DefaultAzureCredential:
     if account.client_id:
         return ManagedIdentityCredential(client_id=account.client_id)
@@ -145,11 +170,11 @@ async def _told_apart(what: str) -> AsyncIterator[None]:
 def faults_of(properties: Mapping[str, Any], account: DatabaseAccount, partition_key_path: str) -> list[str]:
     faults = []
     paths = properties["partitionKey"]["paths"]
-    if paths != [partition_key_path]:
+    if paths != PartitionKey.parse(partition_key_path).paths:
         faults.append(
-            f"It is partitioned by {', '.join(paths)}, and the topology says {partition_key_path}. That cannot be"
-            " changed later: create it anew with `az cosmosdb sql container create"
-            f" --partition-key-path {partition_key_path} --ttl -1`."
+            f"It is partitioned by {', '.join(paths)}, but the app declares {partition_key_path}. Declare"
+            f' partition_key="{",".join(paths)}", or create another container with `az cosmosdb sql container create'
+            f" --partition-key-path {partition_key_path.replace(':number', '')} --ttl -1`."
         )
     match properties.get("defaultTtl"):
         case None:

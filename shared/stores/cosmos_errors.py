@@ -12,8 +12,10 @@ from azure.core.exceptions import ClientAuthenticationError, HttpResponseError
 from azure.cosmos.exceptions import CosmosBatchOperationError, CosmosResourceNotFoundError
 
 from ..idempotency import CommitConflict, Conflict, Doubtful, PreconditionFailed, TooLarge, TransientFailure
+from ..idempotency.partition_key import PartitionKey
+from .cosmos_session import SESSION_TOKEN
+from .errors import PartitionFull
 
-_SESSION_TOKEN = "x-ms-session-token"  # noqa: S105 - a header's name
 _RETRY_AFTER = "x-ms-retry-after-ms"
 _RETRY_AFTER_OF_OPERATION = "retryAfterMilliseconds"
 _MILLISECONDS = 1000.0
@@ -41,7 +43,7 @@ def read_failure(error: Exception) -> TransientFailure | None:
     """What a failed read means; None where a programmer must look at the error itself."""
     if _is_final(status_of(error)):
         return None
-    return TransientFailure(f"A read failed: {_told(error)}", retry_after=_retry_after(error))
+    return TransientFailure(f"A Cosmos DB read failed: {_told(error)}", retry_after=_retry_after(error))
 
 
 def commit_failure(error: Exception, *, sent: bool) -> CommitConflict | TooLarge | TransientFailure | None:
@@ -53,12 +55,27 @@ def commit_failure(error: Exception, *, sent: bool) -> CommitConflict | TooLarge
         return _operation_failure(error)
     status = status_of(error)
     if status == _TOO_LARGE:
-        return TooLarge("The database measured the commit, and its 2 MB do not hold it.")
+        return TooLarge("The commit exceeds the 2 MB limit of Cosmos DB. Write fewer or smaller documents.")
     if _is_final(status):
         return None
     if sent and status not in _NOT_EXECUTED:
-        return Doubtful(f"A commit may have happened or not: {_told(error)}", retry_after=_retry_after(error))
-    return TransientFailure(f"A commit was not executed: {_told(error)}", retry_after=_retry_after(error))
+        return Doubtful(f"The result of a Cosmos DB commit is unknown: {_told(error)}", retry_after=_retry_after(error))
+    return TransientFailure(f"A Cosmos DB commit was not executed: {_told(error)}", retry_after=_retry_after(error))
+
+
+def partition_failure(error: Exception, container: str, key: PartitionKey, partition: str) -> Exception | None:
+    """The failure of a commit that was refused because of its partition; otherwise None."""
+    match status_of(error), _sub_status(error):
+        case 403, 1014:
+            return PartitionFull(
+                f"Logical partition {partition[:100]!r} of container {container} is full (20 GB, status 403/1014)."
+                " Archive and delete some of its documents, or move to a container with a finer partition key."
+            )
+        case 400, 1001:
+            return ValueError(
+                f"Container {container} is not partitioned by {key} (status 400/1001). Correct `partition_property`."
+            )
+    return None
 
 
 def status_of(error: Exception) -> int:
@@ -76,13 +93,13 @@ def _operation_failure(error: CosmosBatchOperationError) -> CommitConflict | Too
     index: int = error.error_index
     match status_of(error):
         case 409:
-            bookmark = error.headers.get(_SESSION_TOKEN)
+            bookmark = error.headers.get(SESSION_TOKEN)
             return Conflict(f"Operation {index} met a document that is there.", index=index, bookmark=bookmark)
         case 412 | 404:
-            bookmark = error.headers.get(_SESSION_TOKEN)
+            bookmark = error.headers.get(SESSION_TOKEN)
             return PreconditionFailed(f"Operation {index} met another version.", index=index, bookmark=bookmark)
         case 413:
-            return TooLarge(f"The database measured operation {index}, and its 2 MB do not hold it.")
+            return TooLarge(f"Operation {index} exceeds the 2 MB limit of Cosmos DB. Write a smaller document.")
         case status if _is_final(status):
             return None
     return TransientFailure(f"Operation {index} of a commit failed: {_told(error)}", retry_after=_retry_after(error))
@@ -96,6 +113,8 @@ def _is_final(status: int) -> bool:
 
 
 def _sub_status(error: Exception) -> int:
+    if isinstance(error, CosmosBatchOperationError):
+        return int(error.operation_responses[error.error_index].get("subStatusCode", 0))
     return getattr(error, "sub_status", None) or 0
 
 
@@ -113,4 +132,6 @@ def _retry_after(error: Exception) -> float | None:
 def _told(error: Exception) -> str:
     """For a person. A message of the database may quote a document, so its codes must do."""
     status = status_of(error)
-    return f"status {status}/{_sub_status(error)}." if status else f"no answer ({type(error).__name__})."
+    if status:
+        return f"status {status}/{_sub_status(error)}."
+    return f"no response ({type(error).__name__}). Check the connection setting and network access."

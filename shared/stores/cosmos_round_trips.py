@@ -1,9 +1,11 @@
 """Every request that one store call makes, as the SDK's pipeline sees it pass: nothing it repeats stays hidden."""
 
 from dataclasses import replace
+from http import HTTPStatus
 from typing import Any, TypedDict
 
 from ..idempotency import Clock, Hook, StoreCall
+from .cosmos_session import Session
 
 _REQUEST_CHARGE = "x-ms-request-charge"
 _NO_ANSWER = 0
@@ -23,7 +25,10 @@ class RoundTrips:
     answer as it passes.
     """
 
-    def __init__(self, operation: str, container: str, clock: Clock) -> None:
+    def __init__(self, operation: str, container: str, clock: Clock, session: Session | None = None) -> None:
+        self._session = session
+        self.continuation: str | None = None
+        """Where a query goes on, according to the last response."""
         self._operation = operation
         self._container = container
         self._clock = clock
@@ -40,6 +45,15 @@ class RoundTrips:
     @property
     def hooks(self) -> PipelineHooks:
         return {"raw_request_hook": self._on_request, "raw_response_hook": self._on_response}
+
+    @property
+    def fanned_out(self) -> bool:
+        """Whether the gateway declined a query (400), which the SDK then runs against each range itself."""
+        return self.met(HTTPStatus.BAD_REQUEST)
+
+    def met(self, status: int) -> bool:
+        """Whether any response had this status."""
+        return any(call.status == status for call in self._ended)
 
     def report(self, hook: Hook, decided: int | None = None) -> None:
         """Tell what happened, once. `decided`: the code of the operation that failed, which says more than a 207."""
@@ -60,6 +74,9 @@ class RoundTrips:
 
     def _on_response(self, response: Any) -> None:
         answer = response.http_response
+        self.continuation = answer.headers.get("x-ms-continuation")
+        if self._session:
+            self._session.observe(answer.status_code, answer.headers)
         self._end(answer.status_code, float(answer.headers.get(_REQUEST_CHARGE, 0.0)))
 
     def _end(self, status: int = _NO_ANSWER, charge: float = 0.0) -> None:

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..idempotency import Delete, Document, Malformed, Operation, Place, TooLarge, Upsert
+from ..idempotency.partition_key import MAX_EXACT_INTEGER, PartitionKey
+from ..idempotency.store import TTL
 
 _MEBIBYTE = 1024 * 1024
 _MAX_PARTITION_BYTES = 2048
@@ -20,8 +22,6 @@ _FORBIDDEN_IN_IDS = "/\\#?"
 """Characters that create but cannot be read back (the same page)."""
 _MAX_TTL = 2**31 - 1
 """Longest time to live in seconds (Microsoft Learn, "Time to Live (TTL) in Azure Cosmos DB")."""
-_MAX_EXACT_INTEGER = 2**53
-"""Beyond it Cosmos DB changes integers: it keeps numbers as IEEE 754 doubles (Microsoft Learn, "JSON in Cosmos DB")."""
 _MOST_IDS = 100
 """As many as a commit can write; a page of a query returns as many."""
 MOST_WAITING = 100
@@ -35,8 +35,9 @@ _PUNCTUATION = 6
 _ENVELOPE_BYTES = 512
 """What an operation adds to the request beside its id and its document, generously: kind, etag, punctuation."""
 
-_TTL = "ttl"
-_STORE_MEMBERS = frozenset({"_rid", "_self", "_etag", "_ts", "_attachments", "_lsn", _TTL})
+_NEVER_EXPIRES = -1
+"""The same as no `ttl`, because the container's default must be -1."""
+_STORE_MEMBERS = frozenset({"_rid", "_self", "_etag", "_ts", "_attachments", "_lsn", TTL})
 """Members of a stored document that belong to the store."""
 
 
@@ -84,16 +85,18 @@ class Intake:
         body = dict(operation.body)
         if body.setdefault("id", operation.id) != operation.id:
             raise ValueError(f"Document {operation.id!r} carries another id in its body.")
-        if body.setdefault(self.partition_property, partition) != partition:
-            raise ValueError(f"Document {operation.id!r} carries another {self.partition_property} than its partition.")
+        body = PartitionKey.parse(self.partition_property).fill(body, partition)
+        own_ttl = body.pop(TTL, None)
         if not _STORE_MEMBERS.isdisjoint(body):
             reserved = sorted(_STORE_MEMBERS.intersection(body))
             raise ValueError(f"Document {operation.id!r} carries members that belong to the store: {reserved}.")
         ttl = None if isinstance(operation, Upsert) else operation.ttl
+        if ttl is None and own_ttl != _NEVER_EXPIRES:
+            ttl = own_ttl
         if ttl is not None:
             if type(ttl) is not int or not 1 <= ttl <= _MAX_TTL:
                 raise ValueError(f"A time to live is 1 to {_MAX_TTL} whole seconds, not {ttl!r}.")
-            body[_TTL] = ttl
+            body[TTL] = ttl
         return body
 
     def _measure(self, operations: Sequence[Operation], bodies: Sequence[dict[str, Any] | None]) -> None:
@@ -119,12 +122,13 @@ def as_json(body: Mapping[str, Any]) -> str:
 
 def document_of(item: Mapping[str, Any], etag: str) -> Document:
     """A stored document without the store's own members."""
-    return Document(item["id"], {name: value for name, value in item.items() if name not in _STORE_MEMBERS}, etag)
+    body = {name: value for name, value in item.items() if name not in _STORE_MEMBERS}
+    return Document(item["id"], body, etag, item.get(TTL))
 
 
 def has_expired(item: Mapping[str, Any], written_at: int, now: float) -> bool:
     """Whether a document's own time to live has passed. `written_at` and `now` are seconds since 1970, UTC."""
-    ttl = item.get(_TTL)
+    ttl = item.get(TTL)
     return ttl is not None and ttl >= 0 and written_at + ttl <= now
 
 
@@ -191,7 +195,7 @@ def _characters(value: object, place: str = "") -> int:
         case None:
             pass
         case int():
-            if abs(value) > _MAX_EXACT_INTEGER:
+            if abs(value) > MAX_EXACT_INTEGER:
                 raise ValueError(
                     f"The integer at {place} is beyond 2^53 and would come back changed: write it as text."
                 )

@@ -5,11 +5,25 @@ invocation at once: the broker would deliver each message ten times within secon
 """
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Protocol
 
-from ..idempotency import ClaimStore, Document, IndexedStore, Operation, OutboxStore, Place, TransientFailure
+from ..idempotency import (
+    ClaimStore,
+    Document,
+    IndexedStore,
+    Operation,
+    OutboxStore,
+    Place,
+    TransientFailure,
+    store_features,
+)
+from ..idempotency.store import Where
+from .errors import ContainerUnusable
+
+_log = logging.getLogger(__name__)
 
 
 class SearchedStore(OutboxStore, ClaimStore, IndexedStore, Protocol):
@@ -19,14 +33,17 @@ class SearchedStore(OutboxStore, ClaimStore, IndexedStore, Protocol):
 class LateStore:
     """A `SearchedStore` in front of one that may not be open yet. Belongs to one event loop."""
 
-    def __init__(self, open_store: Callable[[], Coroutine[Any, Any, SearchedStore]], partition_property: str) -> None:
-        """`partition_property`: that of the store, which has to be known before it is open.
+    def __init__(
+        self, open_store: Callable[[], Coroutine[Any, Any, SearchedStore]], partition_property: str = ""
+    ) -> None:
+        """`partition_property`: that of the store. Required for numeric and hierarchical keys.
 
         `open_store` raises `TransientFailure` when it cannot; the next call tries again. Whatever else it raises is
         taken for transient as well: it is no fault of the messages, which wait until somebody has mended it. Its class
         is told and its text is not, for an SDK's may quote what it was given.
         """
         self._open_store = open_store
+        self._logged = ""
         self.partition_property = partition_property
         self._opening: asyncio.Task[SearchedStore] | None = None
         self._store: SearchedStore | None = None
@@ -41,12 +58,22 @@ class LateStore:
     ) -> Mapping[str, Document]:
         """As `Store.read_many`."""
         store = await self._opened()
-        return await store.read_many(partition, ids, bookmark=bookmark)
+        return await store_features.read_many(store, partition, ids, bookmark=bookmark)
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         """As `Store.read_across`."""
         store = await self._opened()
-        return await store.read_across(places)
+        return await store_features.read_across(store, places)
+
+    async def find(
+        self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
+    ) -> Sequence[Document]:
+        """As `FilteringStore.find`."""
+        return await store_features.find(await self._opened(), partition, where, limit=limit, bookmark=bookmark)
+
+    async def latest_bookmark(self, partition: str) -> str | None:
+        """As `ReplicatedStore.latest_bookmark`."""
+        return await store_features.latest_bookmark(await self._opened(), partition)
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         """As `Store.commit`."""
@@ -85,6 +112,7 @@ class LateStore:
             if self._opening is None or _failed(self._opening):
                 self._opening = asyncio.create_task(self._open())
             self._store = await asyncio.shield(self._opening)
+            self.partition_property = self.partition_property or getattr(self._store, "partition_property", "")
         return self._store
 
     async def _open(self) -> SearchedStore:
@@ -92,6 +120,11 @@ class LateStore:
             return await self._open_store()
         except TransientFailure:
             raise
+        except ContainerUnusable as error:
+            if str(error) != self._logged:
+                self._logged = str(error)
+                _log.error("The container cannot be used: %s", error)
+            raise TransientFailure(f"The store could not be opened: {error}") from error
         except Exception as error:
             raise TransientFailure(f"The store could not be opened: {type(error).__name__}.") from error
 

@@ -26,6 +26,9 @@ from ..idempotency import (
     Upsert,
     silent,
 )
+from ..idempotency.partition_key import PartitionKey
+from ..idempotency.store import Where
+from ..idempotency.work.filters import matches
 from .items import (
     MOST_WAITING,
     Intake,
@@ -60,7 +63,7 @@ class MemoryStore:
     """A `Store` that forgets everything when the process ends. For one event loop; a commit never awaits half-way."""
 
     partition_property: str
-    """The member that names a document's partition, such as `orderId`. The store writes it into every document."""
+    """The partition key, such as `orderId`; see `PartitionKey.parse`. The store adds it to every document."""
     clock: Clock = field(default_factory=SystemClock)
     """Judges expiry."""
     hook: Hook = silent
@@ -75,7 +78,7 @@ class MemoryStore:
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:  # noqa: ARG002 - there is one copy: a read always sees everything
         check_partition(partition)
         check_id(id)
-        version = self._living(self._partitions.get(partition, {}), id)
+        version = self._living(self._documents(partition), id)
         self._report("read", _OK if version else _NOT_FOUND)
         return document_of(json.loads(version.text), version.etag) if version else None
 
@@ -87,25 +90,40 @@ class MemoryStore:
         bookmark: str | None = None,  # noqa: ARG002 - as in `read`
     ) -> Mapping[str, Document]:
         check_ids(partition, ids)
-        documents = self._partitions.get(partition, {})
+        documents = self._documents(partition)
         living = {id: version for id in ids if (version := self._living(documents, id))}
         self._report("read_many", _OK)
         return {id: document_of(json.loads(version.text), version.etag) for id, version in living.items()}
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         check_places(places)
-        found = {(partition, id): self._living(self._partitions.get(partition, {}), id) for partition, id in places}
+        found = {(partition, id): self._living(self._documents(partition), id) for partition, id in places}
         self._report("read_many", _OK)
         return {
             place: document_of(json.loads(version.text), version.etag) for place, version in found.items() if version
         }
 
+    async def find(
+        self,
+        partition: str,
+        where: Where,
+        *,
+        limit: int,
+        bookmark: str | None = None,  # noqa: ARG002 - as in `read`
+    ) -> Sequence[Document]:
+        check_partition(partition)
+        versions = self._documents(partition)
+        living = filter(None, (self._living(versions, id) for id in versions))
+        documents = (document_of(json.loads(version.text), version.etag) for version in living)
+        self._report("find", _OK)
+        return [document for document in documents if matches(document.whole, where)][:limit]
+
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         bodies = Intake(self.partition_property, self.limits).bodies(partition, operations)
-        documents = dict(self._partitions.get(partition, {}))
+        documents = dict(self._documents(partition))
         for index, (operation, body) in enumerate(zip(operations, bodies, strict=True)):
             self._apply(documents, index, operation, body)
-        self._partitions[partition] = documents
+        self._partitions[self._canonical(partition)] = documents
         self._report("commit", _OK)
         return [documents[operation.id].etag if operation.id in documents else "" for operation in operations]
 
@@ -124,6 +142,12 @@ class MemoryStore:
     async def having(self, member: str, value: str) -> AsyncIterator[Document]:
         for document in [document for told, document in self._told("having", member) if told == value]:
             yield document
+
+    def _canonical(self, partition: str) -> str:
+        return PartitionKey.parse(self.partition_property).text(partition)
+
+    def _documents(self, partition: str) -> Mapping[str, _Version]:
+        return self._partitions.get(self._canonical(partition), {})
 
     def _told(self, operation: str, member: str) -> Iterator[tuple[str, Document]]:
         """Every document in which the member is a text, and that text."""

@@ -36,7 +36,7 @@ async def test_another_partition_key_is_refused(database: Database) -> None:
     """Copies of a message would miss each other's marker."""
     text = await refused(database, "/id", -1)
     assert "partitioned by /id" in text
-    assert "topology says /orderId" in text
+    assert "app declares /orderId" in text
     assert "--partition-key-path /orderId" in text
 
 

@@ -78,7 +78,7 @@ async def test_the_longest_id_is_found_again(subject: Subject) -> None:
     [
         Create("a", {"id": "b"}),
         Create("a", {"id": "a", "orderId": "elsewhere"}),
-        Create("a", {"id": "a", "ttl": 5}),
+        Create("a", {"id": "a", "ttl": "soon"}),
         Create("a", {"id": "a", "_etag": "x"}),
         Create("a", {"id": "a", "n": 2**53 + 1}),
         Create("a", {"id": "a", "n": [float("nan")]}),

@@ -1,0 +1,104 @@
+"""Runs a query page by page. A failed page is requested again, and no result is returned twice.
+
+After a partition split the SDK silently starts again at page 1. So each page is its own SDK call from a continuation
+token that we keep, and a page during which a split was seen is discarded.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Mapping
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any
+
+from azure.core.exceptions import AzureError
+from azure.cosmos.aio import ContainerProxy
+
+from ..idempotency import Clock, Hook, SystemClock, TransientFailure, silent
+from .cosmos_errors import read_failure, status_of
+from .cosmos_round_trips import RoundTrips
+from .cosmos_session import Session
+
+READ_SECONDS = 5.0
+"""Reads take milliseconds; one that takes this long is better sent again."""
+_PAGE_SIZE = 1000
+_MAX_RETRIES = 9
+_RETRY_SECONDS = 30.0
+"""Retries and their total time for one page: the SDK's defaults for throttling."""
+_FIRST_DELAY = 0.05
+"""Seconds before a retry if the service names none; doubles each time."""
+
+type Item = Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    """One query of one container."""
+
+    container: ContainerProxy
+    text: str
+    parameters: Mapping[str, Any] = field(default_factory=dict)
+    """By name, without the `@`."""
+    partition_key: Any = None
+    """As the SDK takes it; None for all partitions."""
+    page_size: int = _PAGE_SIZE
+    page_seconds: float = READ_SECONDS
+    retry_first_page: bool = True
+    """Whether to wait out throttling before any progress is made. False if the caller has its own retry budget."""
+    operation: str = "query"
+    """The name in telemetry."""
+    session: Session = field(default_factory=Session)
+    bookmark: str | None = None
+    clock: Clock = field(default_factory=SystemClock)
+    hook: Hook = silent
+
+    async def items(self) -> AsyncGenerator[Item]:
+        """Yield the results. Raises `TransientFailure` when a page keeps failing."""
+        continuation: str | None = None
+        while True:
+            page, continuation = await self._page_with_retries(continuation)
+            for item in page:
+                yield item
+            if not continuation:
+                return
+
+    async def _page_with_retries(self, continuation: str | None) -> tuple[list[Item], str | None]:
+        deadline = self.clock.monotonic() + _RETRY_SECONDS
+        for retries in range(_MAX_RETRIES + 1):
+            trips = RoundTrips(self.operation, self.container.id, self.clock, self.session)
+            try:
+                page = await self._page(continuation, trips)
+                if not trips.met(HTTPStatus.GONE):
+                    return page, None if trips.fanned_out else trips.continuation
+            except (AzureError, OSError) as error:
+                failure = read_failure(error)
+                if failure is None:
+                    raise
+                throttled = status_of(error) == HTTPStatus.TOO_MANY_REQUESTS
+                delay = failure.retry_after or _FIRST_DELAY * 2.0**retries
+                exhausted = retries == _MAX_RETRIES or self.clock.monotonic() + delay > deadline
+                if exhausted or not (continuation or (throttled and self.retry_first_page)):
+                    raise failure from error
+                await self.clock.sleep(delay)
+            finally:
+                trips.report(self.hook)
+        raise TransientFailure("A Cosmos DB query failed: the partition is still splitting (status 410). Retry later.")
+
+    async def _page(self, continuation: str | None, trips: RoundTrips) -> list[Item]:
+        """A query that the SDK merges from several ranges, as for ORDER BY, cannot be resumed: it is read whole."""
+        scope: dict[str, Any] = {} if self.partition_key is None else {"partition_key": self.partition_key}
+        pages = self.container.query_items(
+            self.text,
+            parameters=[{"name": f"@{name}", "value": value} for name, value in self.parameters.items()],
+            max_item_count=self.page_size,
+            session_token=self.session.token(self.bookmark),
+            **scope,
+            **trips.hooks,
+        ).by_page(continuation)
+        items: list[Item] = []
+        while True:
+            async with asyncio.timeout(self.page_seconds):
+                page = await anext(pages, None)
+            if page is not None:
+                items += [item async for item in page]
+            if page is None or not trips.fanned_out:
+                return items

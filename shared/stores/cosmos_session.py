@@ -1,0 +1,41 @@
+"""Session tokens, so that a process reads its own commits. The SDK drops the token of a transactional batch."""
+
+from collections.abc import Mapping
+
+SESSION_TOKEN = "x-ms-session-token"  # noqa: S105 - a header's name
+_READ_SESSION_NOT_AVAILABLE = (404, "1002")
+_MAX_RANGES = 200
+"""The most recently used partition key ranges are kept: their tokens fit into a header of about 4 KB."""
+
+
+class Session:
+    """The newest token seen for each partition key range of one container."""
+
+    def __init__(self) -> None:
+        self._tokens: dict[str, str] = {}
+
+    def observe(self, status: int, headers: Mapping[str, str]) -> None:
+        """Learn from a response."""
+        if (status, headers.get("x-ms-substatus")) == _READ_SESSION_NOT_AVAILABLE:
+            self._tokens.clear()  # no replica has them, as after a restore: keeping them would fail every read
+        else:
+            _merge(self._tokens, headers.get(SESSION_TOKEN))
+
+    def token(self, bookmark: str | None = None) -> str | None:
+        """The token for a read that must see everything observed so far, and the bookmark."""
+        tokens = dict(self._tokens)
+        _merge(tokens, bookmark)
+        return ",".join(tokens.values()) or None
+
+
+def _merge(tokens: dict[str, str], compound: str | None) -> None:
+    for token in compound.split(",") if compound else ():
+        range_id = token.partition(":")[0]
+        tokens[range_id] = max(token, tokens.pop(range_id, token), key=_progress)
+        if len(tokens) > _MAX_RANGES:
+            del tokens[next(iter(tokens))]
+
+
+def _progress(token: str) -> list[int]:
+    """Version and log sequence number of `range:version#lsn#region=lsn`."""
+    return [int(part) for part in token.partition(":")[2].split("#")[:2] if part.removeprefix("-").isdecimal()]

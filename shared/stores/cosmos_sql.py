@@ -1,0 +1,58 @@
+"""The text and parameters of the store's queries. Values are always parameters, and field names are quoted."""
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from ..idempotency.partition_key import PartitionKey
+from ..idempotency.store import Place, Where
+from ..idempotency.work.filters import LIBRARY_PREFIXES
+
+type Sql = tuple[str, dict[str, Any]]
+_SELECT = "SELECT * FROM c WHERE "
+
+
+def field(names: Sequence[str]) -> str:
+    """A field of document `c`. Brackets also take SQL keywords, such as `order` and `value`."""
+    return "c" + "".join(f"[{json.dumps(name)}]" for name in names)
+
+
+def by_ids(ids: Sequence[str]) -> Sql:
+    values: dict[str, Any] = {}
+    return _SELECT + _among("c.id", ids, values), values
+
+
+def by_places(places: Sequence[Place], key: PartitionKey) -> Sql:
+    partitions: dict[str, list[str]] = {}
+    for partition, id in places:
+        partitions.setdefault(id, []).append(partition)
+    values: dict[str, Any] = {}
+    conditions = [f"(c.id = {_bind(id, values)} AND {_in(homes, key, values)})" for id, homes in partitions.items()]
+    return _SELECT + " OR ".join(conditions), values
+
+
+def by_fields(where: Where) -> Sql:
+    """Markers and outbox documents are excluded here because they can far outnumber the business documents."""
+    values: dict[str, Any] = {}
+    conditions = [f"{field(name.split('.'))} = {_bind(value, values)}" for name, value in where.items()]
+    conditions += [f"NOT STARTSWITH(c.id, {_bind(prefix, values)})" for prefix in LIBRARY_PREFIXES]
+    return _SELECT + " AND ".join([*conditions, "NOT IS_DEFINED(c.marker.tombstone)"]), values
+
+
+def _in(partitions: Sequence[str], key: PartitionKey, values: dict[str, Any]) -> str:
+    fields = [field(level.names) for level in key.levels]
+    if len(fields) == 1:
+        return _among(fields[0], [key.value(partition) for partition in partitions], values)
+    keys = (zip(fields, key.values(partition), strict=True) for partition in partitions)
+    each = (" AND ".join(f"{name} = {_bind(value, values)}" for name, value in levels) for levels in keys)
+    return f"(({') OR ('.join(each)}))"
+
+
+def _among(name: str, choices: Sequence[object], values: dict[str, Any]) -> str:
+    return f"{name} IN ({', '.join(_bind(choice, values) for choice in choices)})"
+
+
+def _bind(value: object, values: dict[str, Any]) -> str:
+    name = f"p{len(values)}"
+    values[name] = value
+    return f"@{name}"
