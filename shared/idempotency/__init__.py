@@ -5,6 +5,7 @@ Rooms answer one question each: `identity` (what is it?), `proof` (was it done, 
 inside the database and outside?), `flow` (how does it end?).
 """
 
+from . import _moved
 from .clock import Clock, SystemClock
 from .consumer import IdempotentConsumer
 from .errors import (
@@ -56,9 +57,11 @@ from .hooks import (
     silent,
 )
 from .identity.delivery import Delivery, Property
+from .identity.fields import Ignore, Include
 from .identity.fingerprint import Fingerprint, Form
 from .identity.keys import DeduplicationKey, KeyPart
 from .identity.occurrence import Occurrence
+from .identity.selectors import ApplicationProperty, BodyField, Header, SystemProperty
 from .latest_state import LatestStateConsumer, State
 from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected, Stale
 from .proof.cache import CompletedMarkers
@@ -88,11 +91,15 @@ from .work.outbox_documents import Outgoing, Unsent
 from .work.unit_of_work import UnitOfWork
 from .work.versions import Versions
 
+_moved.register(__name__)
+
 __all__ = [
     "AfterRejection",
     "AlreadyExists",
+    "ApplicationProperty",
     "Blocked",
     "Body",
+    "BodyField",
     "Busy",
     "CannotSay",
     "ClaimLeft",
@@ -123,12 +130,15 @@ __all__ = [
     "FingerprintMismatch",
     "Form",
     "Handler",
+    "Header",
     "Held",
     "Holding",
     "Hook",
     "IdempotentConsumer",
     "IdentityMismatch",
+    "Ignore",
     "InboxMarker",
+    "Include",
     "IndexedStore",
     "Json",
     "KeyPart",
@@ -177,6 +187,7 @@ __all__ = [
     "StoredClaim",
     "Superseded",
     "SystemClock",
+    "SystemProperty",
     "TooLarge",
     "TransientFailure",
     "Unaccounted",

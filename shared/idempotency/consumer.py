@@ -5,11 +5,11 @@ import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from secrets import token_hex
 
 from .clock import Clock, SystemClock
-from .errors import Contended, Rejection, Superseded, TooLarge
+from .errors import Contended, Rejection, Superseded
 from .flow import many, one
+from .flow.admission import Admission
 from .flow.course import Course, Underway
 from .flow.exceptions import ExceptionTypes, check_transient
 from .flow.failures import Failures
@@ -21,9 +21,6 @@ from .flow.patience import Patience
 from .flow.together import Together
 from .hooks import Hook, silent
 from .identity.delivery import Delivery, Property
-from .identity.fingerprint import Fingerprint
-from .identity.keys import DeduplicationKey
-from .identity.named import named_partition
 from .outcome import Outcome
 from .proof.cache import CompletedMarkers
 from .proof.placement import InboxMarker, Placement
@@ -82,6 +79,10 @@ class IdempotentConsumer[M]:
     """What the producer repeats on every copy: one part or a tuple of them. Any part missing is no key."""
     meaning: Callable[[Delivery], Sequence[Property]] = nothing_else
     """What the message says beside its body and is compared with it, such as its subject or a property."""
+    fingerprint: Callable[[Delivery], bytes] | None = None
+    """The part of the body in which copies must agree: `Ignore(...)`, `Include(...)` or a function. None is all."""
+    legacy_markers: bool = True
+    """Whether to spend a read on a message that an earlier release gave another key. Turn off once those expired."""
     publishes: Sequence[Destination] = ()
     """Where its handler may publish messages to."""
     effects: Sequence[Effect] = ()
@@ -173,7 +174,7 @@ class IdempotentConsumer[M]:
 
     async def _settle_one(self, courses: Sequence[Course], deadline: float) -> None:
         (course,) = courses
-        if intake := await self._take_in(course):
+        if intake := await self._take_in(course, Admission(self, deadline)):
             try:
                 course.outcome = await one.settle(self, intake, Patience(deadline, self.clock, self.random))
             except (Rejection, Superseded, Contended) as refusal:
@@ -182,27 +183,16 @@ class IdempotentConsumer[M]:
                 course.error = error
 
     async def _settle_many(self, courses: Sequence[Course], deadline: float) -> None:
-        taken = [(course, intake) for course in courses if (intake := await self._take_in(course))]
+        admission = Admission(self, deadline)
+        taken = [(course, intake) for course in courses if (intake := await self._take_in(course, admission))]
         side_by_side = self if self.effects else replace(self, store=Together(self.store))
         await many.settle_all(side_by_side, [Underway(course, intake) for course, intake in taken], deadline)
 
-    async def _take_in(self, course: Course) -> Intake | None:
-        """Decide what a delivery is before any store is asked; None when that already is its end."""
-        delivery = course.delivery
+    @staticmethod
+    async def _take_in(course: Course, admission: Admission[M]) -> Intake | None:
+        """Decide what a delivery is; None when that already is its end."""
         try:
-            if (size := len(delivery.body)) > self.max_body_bytes:
-                raise TooLarge(f"The body has {size} bytes; {self.name} reads at most {self.max_body_bytes}.")
-            key = course.key = DeduplicationKey.of(self.name, delivery.source, self.identity(delivery))
-            intake = Intake(
-                delivery=delivery,
-                key=key,
-                fingerprint=await Fingerprint.of_any_size(delivery.body, (*delivery.meaning, *self.meaning(delivery))),
-                partition=named_partition(self.partition(delivery)),
-                marker_id=self.placement.marker_id(delivery, key),
-                attempt_id=token_hex(16),
-            )
-            course.attempt_id = intake.attempt_id
-            return intake
+            return await admission.admit(course)
         except Rejection as rejection:
             course.refused(rejection)
         except Exception as error:  # noqa: BLE001 - a programming error, raised when the others are done

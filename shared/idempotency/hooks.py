@@ -19,7 +19,7 @@ class DeliveryEnded:
     """What came."""
     key: str | None
     """Digest of the key; None when the message had no stable one."""
-    attempt_id: str | None
+    attempt_id: str | None = None
     """What the marker names if this delivery did the work; None when nothing could be decided about it."""
     outcome: Outcome | None
     """None when an exception was raised."""

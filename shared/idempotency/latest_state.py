@@ -156,6 +156,8 @@ class LatestStateConsumer[M]:
         """What an event says; None when that already is its end."""
         delivery = course.delivery
         try:
+            if delivery.rejection:
+                raise delivery.rejection
             if len(delivery.body) > self.max_body_bytes:
                 raise TooLarge(f"The body has {len(delivery.body)} bytes; {self.name} reads {self.max_body_bytes}.")
             partition = named_partition(self.partition(delivery), self.store)

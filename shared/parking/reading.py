@@ -86,20 +86,27 @@ def _kept(entity: TableEntity) -> Kept:
 def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
     """What `rows` has written. A property of a type that JSON does not know is left out: only its text was kept."""
     enqueued_at = message["enqueuedAt"]
-    told = {name: _told(value) for name, value in message["properties"].items()}
     return Delivery(
         source=message["source"],
         message_id=message["messageId"],
         body=body,
         attempt=2,  # it was delivered before: so its marker is looked for first
-        properties=MappingProxyType({name: value for name, value in told.items() if not isinstance(value, dict)}),
+        properties=_properties(message["properties"]),
+        system_properties=_properties(message.get("systemProperties", {})),
+        headers=message.get("headers", {}),
+        query={name: tuple(values) for name, values in message.get("query", {}).items()},
         content_type=message["contentType"],
-        meaning=tuple(message["meaning"]),
+        meaning=tuple(message.get("meaning", ())),
         subject=message["subject"],
         partition_key=message["partitionKey"],
         correlation_id=message["correlationId"],
         enqueued_at=datetime.fromisoformat(enqueued_at) if enqueued_at else None,
     )
+
+
+def _properties(stored: Mapping[str, Any]) -> Mapping[str, Property]:
+    told = {name: _told(value) for name, value in stored.items()}
+    return MappingProxyType({name: value for name, value in told.items() if not isinstance(value, dict)})
 
 
 def _told(value: Any) -> Property | dict[str, str]:

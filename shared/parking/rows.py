@@ -15,6 +15,8 @@ from typing import Any
 from ..idempotency import Delivery
 from ..transports.parking import ParkedEvent
 
+VERSION = 2
+"""Of the row and its message. Rows without one lack system properties, headers and query; the oldest, `meaning` too."""
 MAX_BODY_BYTES = 64 * 1024
 """The largest binary property."""
 MAX_MESSAGE_CHARACTERS = 32 * 1024
@@ -52,6 +54,7 @@ def row_of(event: ParkedEvent) -> Row:
     entity: dict[str, Any] = {
         "PartitionKey": partition_key,
         "RowKey": row_key,
+        "Version": VERSION,
         "Consumer": _readable(event.consumer),
         "Reason": str(event.reason),
         "Description": _readable(event.description),
@@ -89,6 +92,8 @@ def _keys(event: ParkedEvent) -> tuple[str, str]:
     identity = json.dumps(
         [*names, position.sequence_number, position.part, event.delivery.source, event.delivery.message_id]
     )
+    if request := {**event.delivery.headers, **event.delivery.query} if event.delivery.message_id is None else None:
+        identity += json.dumps(request, sort_keys=True)  # the id may be a header, and two events may have one body
     digest = hashlib.sha256(identity.encode() + b"\n" + event.delivery.body).hexdigest()[:_DIGEST_DIGITS]
     return partition_key, f"{position.sequence_number:020d}-{position.part:05d}-{digest}"
 
@@ -106,6 +111,9 @@ def _message(delivery: Delivery) -> str:
             "correlationId": delivery.correlation_id,
             "enqueuedAt": delivery.enqueued_at.isoformat() if delivery.enqueued_at else None,
             "properties": {_name(name): value for name, value in delivery.properties.items()},
+            "systemProperties": dict(delivery.system_properties),
+            "headers": dict(delivery.headers),
+            "query": dict(delivery.query),
         },
         default=_told,
     )

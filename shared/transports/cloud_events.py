@@ -1,77 +1,108 @@
-"""CloudEvents recognised by their content type or, where it says nothing, by their shape: structured, batched, binary.
+"""The deliveries in a message: the message itself, or its CloudEvents in structured, batched or binary mode.
 
-Sources: CloudEvents 1.0.2, "JSON Event Format" (structured and batched) and "AMQP Protocol Binding" (binary, where
-attributes are application properties). An event is identified by `source` and `id` together. What it means is told by
-its type and subject as well as by its data.
-
-azure-core has a `CloudEvent`, but it invents an id where there is none, which would make every redelivery a new
-message, and it parses `data` through floats. So the shape is checked here and `data` keeps its exact text.
+A message claims to be a CloudEvent by its content type, or by a `specversion` among its properties or its top-level
+fields. From then on it is read as one or rejected: under the broker's message id, a copy would be processed again.
 """
 
-import base64
-from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
-from ..idempotency import Delivery
+from ..idempotency import Delivery, Malformed, Rejection, TooLarge
+from ..idempotency.identity.fields import json_problem
+from .event_format import BATCH, PREFIXES, REQUIRED, STRUCTURED, attributes_in, check, media_type_of, structured_event
+from .event_format import CloudEvent as CloudEvent
 from .json_slices import Element, taken_apart
+from .legacy_readings import LegacyReadings
 from .resubmission import as_first_sent
 
-_REQUIRED = frozenset({"specversion", "id", "source", "type"})
-_PREFIXES = ("cloudevents:", "cloudevents_", "ce-", "ce_")
-"""How producers spell the prefix: AMQP, JMS-safe, and two that bridges carry over from HTTP and Kafka."""
-
-_STRUCTURED = "application/cloudevents"
-_BATCH = "application/cloudevents-batch"
-"""What media types of the structured forms begin with; what follows names the format (AMQP Protocol Binding, "Message
-Mapping"). Both are read alike, except that only a batch may be of nothing."""
+MAX_EVENTS = 10_000
+"""In one batch: twice the most that Event Grid sends (Microsoft Learn, "Event Grid message delivery and retry")."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CloudEvent:
-    """One event: what identifies it and what it carries."""
+def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple[Delivery, ...]:
+    """The message itself, or one delivery for each CloudEvent in it, in order; a batch may be empty.
 
-    source: str | None
-    """Where the id is unique; None when the attribute has no usable value."""
-    id: str | None
-    """The producer's id; None when the attribute has no usable value."""
-    type: str | None
-    """What happened."""
-    subject: str | None
-    """To what, within the source; None where the producer does not say."""
-    data_content_type: str | None
-    """Media type of the data, where the producer declares it."""
-    data: bytes = field(repr=False)
-    """The payload, byte for byte as the producer wrote it."""
-
-
-def deliveries_in(carrier: Delivery, max_body_bytes: int) -> tuple[Delivery, ...]:
-    """What a message brings: itself, or the CloudEvents in it, one delivery each, in their order; a batch may be empty.
-
-    An event is identified by its source and id, whatever message carries it. One that lacks either is delivered without
-    a message id, which is no stable key; so is an element of a batch that is no event. Any other message that was sent
-    again has the identity that its producer gave it.
-    `max_body_bytes`: a larger message is handed on whole and unread, for the consumer to refuse.
+    An event is identified by its source and id, whatever message carries it. One that cannot be read is delivered with
+    a `rejection`. A resubmitted message has the identity that its producer gave it.
+    `max_body_bytes`: a larger message is passed on unread, for the consumer to reject.
     """
     carrier = as_first_sent(carrier)
-    if len(carrier.body) > max_body_bytes:
+    if max_body_bytes is not None and len(carrier.body) > max_body_bytes:
         return (carrier,)
-    events = events_in(carrier.body, carrier.properties, carrier.content_type)
-    if events is None:
-        return (carrier,)
-    return tuple(
-        replace(
-            carrier,
-            source=event.source or carrier.source,
-            message_id=event.id if event.source else None,
-            body=event.data,
-            content_type=event.data_content_type,
-            subject=event.type,
-            meaning=(event.type or "", event.subject or ""),
-        )
-        for event in events
-    )
+    media_type, attributes = media_type_of(carrier.content_type), attributes_in(carrier.properties)
+    declared = media_type.startswith(STRUCTURED)
+    elements: Sequence[Element] = ()
+    problem = None
+    if declared or b"specversion" in carrier.body:  # spares the others a parse
+        try:
+            elements = elements_in(carrier.body)
+        except Malformed as error:
+            problem = error
+    legacy = LegacyReadings(carrier, attributes, elements)
+    # Complete attributes make the body data, even if it looks like an event: a forwarded event has a new identity.
+    by_shape = not attributes.keys() >= REQUIRED and any("specversion" in each.values for each in elements)
+    try:
+        if declared or by_shape:
+            if problem or not (elements or media_type.startswith(BATCH)):
+                raise problem or Malformed("The content type declares a CloudEvent, but the body is an empty array.")
+            return tuple(
+                legacy.attach(*each) for each in split_batch(carrier, elements, structured_event, f"{BATCH}+json")
+            )
+        if "specversion" in attributes:
+            check(attributes)
+            event = CloudEvent.of({**attributes, "datacontenttype": carrier.content_type}, carrier.body)
+            return (legacy.attach(event.delivery(carrier)),)
+    except Rejection as rejection:
+        carrier = replace(carrier, rejection=rejection)
+    return (legacy.attach(carrier),)
+
+
+def elements_in(body: bytes) -> Sequence[Element]:
+    """The elements of a JSON array, up to one more than `MAX_EVENTS`, or the one value of any other JSON text.
+
+    Raises `Malformed`.
+    """
+    try:
+        return taken_apart(body.decode("utf-8-sig"), MAX_EVENTS + 1).elements
+    except (ValueError, RecursionError) as error:
+        raise Malformed(json_problem(error)) from None
+
+
+def split_batch(
+    carrier: Delivery, elements: Sequence[Element], read: Callable[[Element], CloudEvent], batch_type: str | None
+) -> Iterator[tuple[Delivery, Sequence[int]]]:
+    """Each delivery with the positions of its elements. Raises `TooLarge`, and `Malformed` if no element is an event.
+
+    Unreadable elements stop none of their neighbours. Together they make one rejected delivery with the content type
+    `batch_type`, in the place of the first, so that junk is logged and parked once.
+    """
+    if len(elements) > MAX_EVENTS:
+        raise TooLarge(f"The batch has more than {MAX_EVENTS} events. Send smaller batches.")
+    events: dict[int, CloudEvent] = {}
+    junk: list[int] = []
+    cause = ""
+    for position, element in enumerate(elements):
+        try:
+            events[position] = read(element)
+        except Malformed as error:
+            junk.append(position)
+            cause = cause or error.description
+    if junk and len(elements) > 1:
+        cause = f"{len(junk)} of {len(elements)} elements cannot be read. Element {junk[0] + 1}: {cause}"
+    if junk and not events:
+        raise Malformed(cause)
+    for position in range(len(elements)):
+        if position in events:
+            yield events[position].delivery(carrier), (position,)
+        elif position == junk[0]:
+            text = ",".join(elements[each].text for each in junk)
+            body = (text if len(junk) == 1 else f"[{text}]").encode()
+            yield (
+                replace(carrier, message_id=None, body=body, content_type=batch_type, rejection=Malformed(cause)),
+                junk,
+            )
 
 
 def in_binary(event: Delivery) -> Delivery:
@@ -84,101 +115,23 @@ def in_binary(event: Delivery) -> Delivery:
         "type": kind,
         "subject": subject,
     }
-    others = {name: value for name, value in event.properties.items() if not str(name).casefold().startswith(_PREFIXES)}
-    told = {_PREFIXES[0] + name: value or "" for name, value in attributes.items()}
-    return replace(event, properties=MappingProxyType({**others, **told}), meaning=())
+    others = {name: value for name, value in event.properties.items() if not str(name).casefold().startswith(PREFIXES)}
+    told = {PREFIXES[0] + name: value or "" for name, value in attributes.items()}
+    return replace(event, properties=MappingProxyType({**others, **told}), meaning=(), legacy=())
 
 
-def events_in(body: bytes, properties: Mapping[Any, object], content_type: str | None) -> tuple[CloudEvent, ...] | None:
-    """The events a message carries: one, or as many as a batch has; None when it is not a CloudEvent.
-
-    The body is the event where the content type says so, or where no complete attributes are among the properties.
-    Otherwise it is the data of the event that the properties tell, even if it looks like an event itself: whoever
-    forwards an event in one of his own gives it another identity.
-    What lacks the shape (a required attribute is absent, a name is repeated, data is given twice or not decodable) is
-    no CloudEvent, and whoever reads it judges it as the plain message that it also is.
-    """
-    media_type = (content_type or "").partition(";")[0].strip().casefold()
-    if media_type.startswith(_STRUCTURED):
-        return _structured(body, may_be_empty=media_type.startswith(_BATCH))
-    if event := _binary(body, properties, content_type):
-        return (event,)
-    if b"specversion" not in body:  # spares the others a parse
+def events_in(body: bytes, properties: Mapping[Any, Any], content_type: str | None) -> tuple[CloudEvent, ...] | None:
+    """The events in a message; None if it has none that can be read. Unreadable elements have no attributes."""
+    carrier = Delivery(source="", message_id=None, body=body, properties=properties, content_type=content_type)
+    deliveries = deliveries_in(carrier)
+    if deliveries and not any(each.meaning for each in deliveries):
         return None
-    return _structured(body, may_be_empty=False)
+    return tuple(map(_event_of, deliveries))
 
 
-def _structured(body: bytes, *, may_be_empty: bool) -> tuple[CloudEvent, ...] | None:
-    """An event, or an array with at least one. In such company, what lacks the shape is an event without attributes."""
-    try:
-        taken = taken_apart(body.decode("utf-8-sig"))  # a mark is no part of the text (RFC 8259, section 8.1)
-    except (ValueError, RecursionError):  # not JSON
-        return None
-    events = [_event(element) for element in taken.elements]
-    if not any(events) and (events or not may_be_empty):
-        return None
-    return tuple(event or _shapeless(element) for event, element in zip(events, taken.elements, strict=True))
-
-
-def _binary(body: bytes, properties: Mapping[Any, object], content_type: str | None) -> CloudEvent | None:
-    attributes: dict[str, object] = {}
-    for name, given in properties.items():
-        folded = (_text(name) or "").casefold()
-        prefix = next((prefix for prefix in _PREFIXES if folded.startswith(prefix)), None)
-        if prefix is None:
-            continue
-        attribute, value = folded.removeprefix(prefix), _text(given)
-        # Given under two spellings with two values, an attribute says nothing.
-        attributes[attribute] = value if attributes.get(attribute, value) == value else None
-    if not attributes.keys() >= _REQUIRED:
-        return None
-    # In binary mode the message's own content type is the data's (AMQP Protocol Binding, "Binary Content Mode").
-    return _of({**attributes, "datacontenttype": content_type}, data=body)
-
-
-def _event(element: Element) -> CloudEvent | None:
-    """The event that a JSON value is; None when it lacks the shape."""
-    if element.repeated or not element.values.keys() >= _REQUIRED:
-        return None
-    match "data" in element.texts, "data_base64" in element.texts:
-        case True, True:
-            return None
-        case True, False:
-            data = element.texts["data"].encode()
-        case False, True:
-            try:
-                data = base64.b64decode(_text(element.values["data_base64"]) or "", validate=True)
-            except ValueError:
-                return None
-        case _:
-            data = b""
-    return _of(element.values, data=data)
-
-
-def _of(attributes: Mapping[str, object], *, data: bytes) -> CloudEvent:
-    return CloudEvent(
-        source=_text(attributes["source"]),
-        id=_text(attributes["id"]),
-        type=_text(attributes["type"]),
-        subject=_text(attributes.get("subject")),
-        data_content_type=_text(attributes.get("datacontenttype")),
-        data=data,
-    )
-
-
-def _shapeless(element: Element) -> CloudEvent:
-    """What stands in a batch and is no event: whoever refuses it keeps its text."""
-    return CloudEvent(source=None, id=None, type=None, subject=None, data_content_type=None, data=element.text.encode())
-
-
-def _text(value: object) -> str | None:
-    """Attributes that identify are non-empty strings (CloudEvents 1.0.2, "Required Attributes").
-
-    Bridges carry headers over as bytes (Kafka knows no others): they are text in UTF-8.
-    """
-    if isinstance(value, bytes):
-        try:
-            value = value.decode()
-        except UnicodeDecodeError:
-            return None
-    return value if isinstance(value, str) and value else None
+def _event_of(delivery: Delivery) -> CloudEvent:
+    if not delivery.meaning:
+        return CloudEvent.of({}, delivery.body)
+    kind, subject = delivery.meaning
+    attributes = {"source": delivery.source, "id": delivery.message_id, "type": kind, "subject": subject}
+    return CloudEvent.of(attributes | {"datacontenttype": delivery.content_type}, delivery.body)

@@ -44,7 +44,7 @@ class _Said:
 
 
 def arrivals_in(
-    events: Sequence[func.EventHubEvent], *, hub: str, attempt: int, keyless: bool, max_body_bytes: int
+    events: Sequence[func.EventHubEvent], *, hub: str, attempt: int, keyless: bool, max_body_bytes: int | None = None
 ) -> tuple[Arrival, ...]:
     """What a batch brings, in its order: each event, or the CloudEvents in it.
 
@@ -66,7 +66,7 @@ def arrivals_in(
     return tuple(arrivals)
 
 
-def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_body_bytes: int) -> list[Arrival]:
+def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_body_bytes: int | None) -> list[Arrival]:
     """What one event brings, given as a plain message: the same, whether it comes from the stream or from a file.
 
     An event is identified by the source and id of its CloudEvent, else by the hub and the producer's message id, else,
@@ -94,6 +94,7 @@ def _delivery(event: func.EventHubEvent, said: _Said, *, hub: str, attempt: int)
         body=event.get_body(),
         attempt=attempt,
         properties=MappingProxyType(dict(said.properties)),
+        system_properties=MappingProxyType(system),
         content_type=_text(system.get("content-type")),
         subject=_text(system.get("subject")),
         partition_key=event.partition_key,

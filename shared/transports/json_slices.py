@@ -37,8 +37,8 @@ class Taken:
     """Which of the two."""
 
 
-def taken_apart(text: str) -> Taken:
-    """A JSON text as its elements. `ValueError` or `RecursionError` for what is no JSON."""
+def taken_apart(text: str, limit: int | None = None) -> Taken:
+    """A JSON text as its elements. Stops after `limit`. `ValueError` or `RecursionError` for what is no JSON."""
     scan = _Scan(text)
     is_array = scan.take("[")
     elements: list[Element] = []
@@ -47,6 +47,8 @@ def taken_apart(text: str) -> Taken:
     elif not scan.take("]"):
         elements.append(scan.element())
         while scan.take(","):
+            if len(elements) == limit:
+                return Taken(tuple(elements), is_array)
             elements.append(scan.element())
         scan.expect("]")
     scan.end()
@@ -75,7 +77,7 @@ class _Scan:
                 self.expect(",")
             name, _ = self._value()
             if not isinstance(name, str):
-                raise ValueError("a member's name is no string")
+                raise json.JSONDecodeError("Expecting a field name", self._text, self._at)
             self.expect(":")
             values[name], texts[name] = self._value()
             count += 1
@@ -90,12 +92,12 @@ class _Scan:
 
     def expect(self, mark: str) -> None:
         if not self.take(mark):
-            raise ValueError(f"{mark} expected at {self._at}")
+            raise json.JSONDecodeError(f"Expecting {mark!r}", self._text, self._at)
 
     def end(self) -> None:
         self._skip_space()
         if self._at != len(self._text):
-            raise ValueError("text after the end")
+            raise json.JSONDecodeError("Extra data", self._text, self._at)
 
     def _value(self) -> tuple[object, str]:
         self._skip_space()

@@ -1,39 +1,82 @@
-"""What a message says that an operator sent again: who it was at first, and for whom it is sent once more.
+"""The application properties of a resubmitted message: its original identity, and the consumer that it is for.
 
-Within its detection window the broker drops a message whose id it has seen, and tells the sender of success. So what is
-sent again has a new id for the broker, and its identity stands in application properties. A topic and a hub hand it to
-all of their readers; those that have not asked for it let it pass.
+Within its duplicate detection window the broker drops a message whose id it has seen, and reports success. So a
+resubmitted message gets a new id, and its identity travels in properties. A topic or a hub delivers it to all of its
+readers; the others skip it.
 """
 
+import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 
-from ..idempotency import Delivery
+from ..idempotency import Delivery, Property
 
-MESSAGE_ID = "originalMessageId"
+MESSAGE_ID = "idempotency.originalMessageId"
 """The producer's id."""
-SOURCE = "originalSource"
+SOURCE = "idempotency.originalSource"
 """Where that id is unique, if that is not the entity that the message comes from."""
-CONSUMER = "resubmittedTo"
-"""The name of the one consumer that is to have it; without it all are."""
+CONSUMER = "idempotency.resubmittedTo"
+"""The name of the one consumer that should process it; without it all do."""
+SYSTEM_PROPERTIES = "idempotency.systemProperties"
+"""The system properties that IoT Hub added, as JSON: a sender cannot set them."""
+
+LEGACY = {MESSAGE_ID: "originalMessageId", SOURCE: "originalSource", CONSUMER: "resubmittedTo"}
+"""The names that release 69464a0 reads and writes. Producers use the first two for purposes of their own, so they count
+only beside the third, which that release's tools always set."""
+_IOT_HUB = ("iothub-", "dt-")
 
 
 def as_first_sent(carrier: Delivery) -> Delivery:
     """The message under the identity that its producer gave it."""
-    message_id = carrier.properties.get(MESSAGE_ID)
+    if system := _carried(carrier.properties.get(SYSTEM_PROPERTIES)):
+        # The broker's own values win, so that a device cannot pose as another.
+        carrier = replace(carrier, system_properties={**system, **carrier.system_properties})
+    if LEGACY[CONSUMER] in carrier.properties and CONSUMER not in carrier.properties:
+        return identified_by(carrier, LEGACY[MESSAGE_ID], LEGACY[SOURCE])
+    return identified_by(carrier, MESSAGE_ID, SOURCE)
+
+
+def identified_by(carrier: Delivery, id_property: str, source_property: str) -> Delivery:
+    """The message under the identity in two of its properties; unchanged if it has none there."""
+    message_id, source = carrier.properties.get(id_property), carrier.properties.get(source_property)
     if not isinstance(message_id, str):
         return carrier
-    source = carrier.properties.get(SOURCE)
     return replace(carrier, source=source if isinstance(source, str) else carrier.source, message_id=message_id)
 
 
 def is_for(consumer: str, delivery: Delivery) -> bool:
-    """Whether a consumer is to have it."""
-    return delivery.properties.get(CONSUMER, consumer) == consumer
+    """Whether a consumer should process it."""
+    return delivery.properties.get(CONSUMER, delivery.properties.get(LEGACY[CONSUMER], consumer)) == consumer
 
 
 def sent_again(delivery: Delivery, entity: str, consumer: str) -> Mapping[str, str]:
-    """What to say beside a delivery that is sent to an entity again, for one of its consumers."""
-    identity = {MESSAGE_ID: delivery.message_id} if delivery.message_id else {}
-    source = {SOURCE: delivery.source} if delivery.source != entity else {}
-    return {**identity, **source, CONSUMER: consumer}
+    """The properties to add when a delivery is resubmitted to an entity, for one of its consumers.
+
+    The legacy names are set too, unless the producer uses them: the tool may be newer than the deployed app.
+    """
+    added = {MESSAGE_ID: delivery.message_id} if delivery.message_id else {}
+    added |= {SOURCE: delivery.source} if delivery.source != entity else {}
+    added |= {CONSUMER: consumer}
+    own = producer_properties(delivery.properties)
+    added |= {LEGACY[name]: value for name, value in added.items() if LEGACY[name] not in own}
+    if system := {name: value for name, value in delivery.system_properties.items() if name.startswith(_IOT_HUB)}:
+        added[SYSTEM_PROPERTIES] = json.dumps(system, default=str)
+    return added
+
+
+def producer_properties(properties: Mapping[str, Property]) -> dict[str, Property]:
+    """The properties without those that a resubmission added."""
+    added = {*LEGACY, SYSTEM_PROPERTIES}
+    if CONSUMER in properties:
+        added |= {old for new, old in LEGACY.items() if properties.get(old) == properties.get(new)}
+    elif LEGACY[CONSUMER] in properties:
+        added |= set(LEGACY.values())
+    return {name: value for name, value in properties.items() if name not in added}
+
+
+def _carried(text: Property) -> dict[str, Property]:
+    if isinstance(text, str):
+        with suppress(ValueError, RecursionError, AttributeError):
+            return {name: value for name, value in json.loads(text).items() if name.startswith(_IOT_HUB)}
+    return {}

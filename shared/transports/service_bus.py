@@ -34,6 +34,13 @@ _MARGIN = 90.0
 the settlement 10."""
 PATIENCE = LOCK_RENEWAL - _MARGIN
 """Seconds for which a message may be held while something transient passes, or while code that fails is tried again."""
+_SYSTEM_PROPERTIES = {
+    "to": "to",
+    "reply-to": "reply_to",
+    "reply-to-group-id": "reply_to_session_id",
+    "x-opt-sequence-number": "sequence_number",
+}
+"""AMQP names of the message's attributes that have no field of their own in a `Delivery`."""
 _LONGEST_TEXT = 4096
 """What Service Bus takes as dead-letter description, in UTF-16 units (.NET SDK, `MaxDeadLetterReasonLength`). Applied
 to UTF-8 bytes, of which there are never fewer."""
@@ -204,20 +211,27 @@ def settlement_of(outcomes: Sequence[Outcome]) -> Settled:
     return DeadLetter(rejections[0][1].reason, _bounded("\n".join(lines)))
 
 
-def deliveries(message: func.ServiceBusMessage, source: str, max_body_bytes: int) -> tuple[Delivery, ...]:
+def deliveries(
+    message: func.ServiceBusMessage, source: str = "", max_body_bytes: int | None = None, *, queue: str = ""
+) -> tuple[Delivery, ...]:
     """What a message brings: itself, or the CloudEvents in it, one delivery each; nothing where it is an empty batch.
 
     A plain message is identified by the queue or topic and the message id, an event by its source and id. One larger
-    than `max_body_bytes` is not looked into.
+    than `max_body_bytes` is not looked into. `queue` is the former name of `source`.
     """
     enqueued_at = message.enqueued_time_utc
     plain = Delivery(
-        source=source,
+        source=source or queue,
         message_id=message.message_id,
         body=message.get_body(),
         # Counted from 1 (.NET SDK, `ServiceBusReceivedMessage.DeliveryCount`): the first delivery has 1.
         attempt=message.delivery_count or 1,
         properties=MappingProxyType(message.application_properties or {}),
+        system_properties={
+            name: value
+            for name, held in _SYSTEM_PROPERTIES.items()
+            if (value := getattr(message, held, None)) is not None
+        },
         content_type=message.content_type,
         subject=message.subject,
         partition_key=message.partition_key,

@@ -248,13 +248,13 @@ def test_an_attribute_under_two_spellings_with_two_values_is_no_identity() -> No
         b'{"specversion": "1.0", "data": ' + b"[" * 100_000,
     ],
 )
-def test_what_lacks_the_shape_is_a_plain_message(body: bytes) -> None:
-    """Whatever it is, it is delivered as it came, and the consumer's parser decides."""
+def test_what_lacks_the_shape_is_passed_on_whole(body: bytes) -> None:
+    """Whatever it is, it is delivered as it came, to be parsed or rejected."""
     [delivery] = deliveries(examples.service_bus_message(body))
     assert (delivery.source, delivery.message_id, delivery.body) == ("orders", "1001/placed", body)
 
 
 def test_binary_attributes_that_are_incomplete_make_no_event() -> None:
-    """Three of the four required attributes may be anybody's properties."""
+    """Three of the four required attributes are not enough."""
     properties = {f"ce-{name}": value for name, value in BINARY.items() if name != "type"}
     assert events_in(b"{}", properties, None) is None

@@ -69,7 +69,7 @@ def test_incomplete_properties_do_not_hide_an_event_that_nothing_declares() -> N
 
 
 @pytest.mark.parametrize("content_type", STRUCTURED)
-def test_a_body_in_another_form_than_declared_is_a_plain_message(content_type: str) -> None:
+def test_a_body_in_another_form_than_declared_is_no_event(content_type: str) -> None:
     """It is neither the event that the content type promises nor the data of one."""
     properties = {f"ce_{name}": value for name, value in BINARY.items()}
     for body in (b"<event/>", b'{"specversion": "1.0"}', b""):
@@ -119,7 +119,8 @@ def test_what_is_no_event_in_a_batch_goes_without_an_id_and_alone(shapeless: str
 
 @given(st.permutations([True, False, None]), st.sampled_from(SHAPELESS))
 def test_where_it_stands_in_the_batch_makes_no_difference(order: list[bool | None], shapeless: str) -> None:
-    """First, in the middle or last; as many come out as there are."""
+    """First, in the middle or last; the unreadable elements come out as one, where the first stood."""
     texts = [examples.cloud_event_text() if one else shapeless for one in order]
     found = deliveries(examples.service_bus_message(f"[{','.join(texts)}]".encode()))
-    assert [delivery.message_id is not None for delivery in found] == [bool(one) for one in order]
+    assert [delivery.message_id is not None for delivery in found] == [bool(order[0]), not order[0]]
+    assert [each.body.decode() for each in found if each.rejection] == [f"[{shapeless},{shapeless}]"]

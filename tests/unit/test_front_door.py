@@ -16,6 +16,7 @@ def test_the_front_door_offers_what_it_lists():
         for node in ast.parse((FOLDER / "__init__.py").read_text()).body
         if isinstance(node, ast.ImportFrom)
         for alias in node.names
+        if not alias.name.startswith("_")
     }
     assert list(library.__all__) == sorted(library.__all__)
     assert set(library.__all__) == imported
@@ -43,8 +44,10 @@ def test_the_library_needs_the_standard_library_only():
 API = {
     "AfterRejection",
     "AlreadyExists",
+    "ApplicationProperty",
     "Blocked",
     "Body",
+    "BodyField",
     "Busy",
     "CannotSay",
     "ClaimLeft",
@@ -75,13 +78,16 @@ API = {
     "FingerprintMismatch",
     "Form",
     "Handler",
+    "Header",
     "Held",
     "Holding",
     "Hook",
     "IdempotentConsumer",
     "IdentityMismatch",
+    "Ignore",
     "InboxMarker",
     "IndexedStore",
+    "Include",
     "Json",
     "KeyPart",
     "LatestStateConsumer",
@@ -129,6 +135,7 @@ API = {
     "StoredClaim",
     "Superseded",
     "SystemClock",
+    "SystemProperty",
     "TooLarge",
     "TransientFailure",
     "Unaccounted",

@@ -291,7 +291,7 @@ async def test_what_is_no_event_in_a_batch_is_refused_and_the_others_are_process
     await shop.receive(examples.service_bus_message(body, content_type=BATCH))
     assert shop.outcomes == ["Processed", "Rejected", "Processed"]
     [(settlement, reason, description)] = shop.service.settled
-    assert (settlement, reason) == ("dead_letter", "NoStableKey")
+    assert (settlement, reason) == ("dead_letter", "Malformed")
     assert description.startswith("Event 2 of 3: ")
 
 

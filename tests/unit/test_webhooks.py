@@ -51,7 +51,7 @@ async def test_what_is_refused_is_parked_and_answered_as_taken() -> None:
     assert [each.reason for each in shop.parked] == [
         Reason.FINGERPRINT_MISMATCH,
         Reason.MALFORMED,
-        Reason.NO_STABLE_KEY,
+        Reason.MALFORMED,
     ]
     assert sum(isinstance(each, Parked) for each in shop.events) == 3
     assert await shop.orders.read("1001", "1001-parcel-p-2")

@@ -8,7 +8,7 @@ from ..identity.delivery import Delivery
 from ..identity.fingerprint import OF_BODY, Fingerprint
 from ..identity.keys import DeduplicationKey
 from ..outcome import Duplicate, Json, Outcome, Processed
-from ..proof.marker import TRANSITIONS, Marker, Told, Verdict, standing
+from ..proof.marker import IDENTITY_VERSION, LEGACY_IDENTITY, TRANSITIONS, Marker, Told, Verdict, standing
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +27,12 @@ class Intake:
     """The document that carries its marker."""
     attempt_id: str
     """Tells our own commit from somebody else's, and our own claim."""
+    selected_fingerprint: Fingerprint | None = None
+    """Of the fields that the consumer compares, where it does not compare all."""
+    identity_version: int = IDENTITY_VERSION
+    """The rules by which the message was read."""
+    legacy: tuple["Intake", ...] = ()
+    """The same key with the content that earlier releases saw."""
 
     def marker(self, result: Json, now: datetime) -> Marker:
         """The proof that this attempt did the work."""
@@ -36,6 +42,8 @@ class Intake:
             source=self.key.source,
             message_id=self.key.text,
             fingerprint=self.fingerprint,
+            selected_fingerprint=self.selected_fingerprint,
+            identity_version=self.identity_version,
             attempt_id=self.attempt_id,
             delivery_attempt=self.delivery.attempt,
             processed_at=now,
@@ -68,7 +76,8 @@ class Intake:
             case Verdict.FINGERPRINT_MISMATCH:
                 raise FingerprintMismatch(
                     f"{self.key} was processed with content {marker.fingerprint}; this delivery carries "
-                    f"{fingerprint}. Find out who reused the id."
+                    f"{fingerprint}. Find out who reused the id. If copies differ in a field such as a timestamp, "
+                    "exclude it with fingerprint=Ignore(...)."
                 )
             case Verdict.HOLD:
                 raise TransientFailure(
@@ -76,8 +85,21 @@ class Intake:
                 )
         raise IdentityMismatch(f"Document {self.marker_id} is there and was not written by {self.key}.")
 
+    def is_recorded_by(self, marker: Marker) -> bool:
+        """Whether an earlier release wrote this marker for this key and content."""
+        is_legacy = marker.identity_version == LEGACY_IDENTITY
+        return is_legacy and marker.key == self.key.digest and self._comparable(marker) == marker.fingerprint
+
     def _comparable(self, marker: Marker | None) -> Fingerprint | None:
-        """This delivery's print in the version of a marker's: what counts as meaning may have been declared since."""
-        if marker is None or marker.fingerprint.version == self.fingerprint.version:
+        """This delivery's print as the marker's writer would have made it; None if that cannot be known."""
+        if marker is None or marker.fingerprint == self.fingerprint:
             return self.fingerprint
-        return Fingerprint.of(self.delivery.body) if marker.fingerprint.version == OF_BODY else None
+        same_selection = self.selected_fingerprint and self.selected_fingerprint == marker.selected_fingerprint
+        if same_selection or any(old.is_recorded_by(marker) for old in self.legacy):
+            return marker.fingerprint
+        same_version = marker.fingerprint.version == self.fingerprint.version
+        if marker.fingerprint.version == OF_BODY and not (
+            same_version and marker.fingerprint.form is self.fingerprint.form
+        ):
+            return marker.fingerprint.of_same_form(self.delivery.body)  # a meaning may have been declared since
+        return self.fingerprint if same_version else None

@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from types import MappingProxyType
 
+from ..errors import Rejection
+
 type Property = str | int | float | bool | bytes | None
 
 
@@ -41,3 +43,14 @@ class Delivery:
     """Ties messages of one conversation together. For logs only: never an identity."""
     enqueued_at: datetime | None = None
     """When the broker accepted this copy. For measuring lag only: never an identity."""
+    system_properties: Mapping[str, Property] = field(default_factory=_no_properties, repr=False)
+    """Set by the broker or by IoT Hub, under their AMQP names, such as `iothub-connection-device-id`."""
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The HTTP headers that the consumer declares, by lower-case name."""
+    query: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
+    """The values of each parameter of the query string, without credentials."""
+    rejection: Rejection | None = field(default=None, repr=False, compare=False)
+    """Set by a transport that cannot read the message. The consumer rejects it for this reason."""
+    legacy: tuple[tuple["Delivery", ...], ...] = field(default=(), repr=False, compare=False)
+    """What earlier releases made of the same message, where that differs: each entry has the deliveries of one release.
+    If that release processed all of them, this delivery is a duplicate."""

@@ -17,7 +17,7 @@ from .delivery import Property
 
 OF_BODY, _OF_MEANING_AND_BODY = 1, 2
 """Versions of what is hashed."""
-_AT_ONCE = 32 * 1024
+INLINE_BYTES = 32 * 1024
 """Bytes of a body that are read where it came in: two milliseconds at most. A thread costs a tenth of one."""
 
 
@@ -55,9 +55,13 @@ class Fingerprint:
     @classmethod
     async def of_any_size(cls, body: bytes, meaning: Sequence[Property] = ()) -> "Fingerprint":
         """As `of`, and the event loop is never held for long: a large body is read in a thread."""
-        if len(body) <= _AT_ONCE:
+        if len(body) <= INLINE_BYTES:
             return cls.of(body, meaning)
         return await asyncio.to_thread(cls.of, body, meaning)
+
+    def of_same_form(self, body: bytes) -> "Fingerprint":
+        """The version 1 fingerprint of a body, to compare with this one. JSON with a byte order mark was once raw."""
+        return Fingerprint(Form.RAW, hashlib.sha256(body).hexdigest()) if self.form is Form.RAW else self.of(body)
 
     def __str__(self) -> str:
         return f"{self.form}.v{self.version}:{self.hash}"

@@ -6,20 +6,17 @@ fields for people and never become document ids.
 """
 
 import hashlib
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from itertools import count
 from uuid import UUID
 
 from ..errors import NoStableKey
+from .placeholders import MISSING, is_placeholder
 
 type KeyPart = str | int | bytes | UUID
 """One part of an identity. Types are kept apart: the number 7 and the text "7" are two identities."""
 
 _VERSION = b"1"
-_PLACEHOLDER = re.compile(r"\s*(none|null|nil|undefined|[{}()]*-*(0-*){32}[{}()]*)?\s*", re.IGNORECASE)
-"""What a missing value turns into on its way through a program (seen: 'None' from a worker), and the all-zero GUID."""
 _LONGEST_PRINTED_BITS = 512
 """Integers beyond are shown in hexadecimal: Python refuses to print very long ones in decimal."""
 _LONGEST_TEXT = 256
@@ -46,17 +43,19 @@ class DeduplicationKey:
         object.__setattr__(self, "digest", digest)  # once: it is asked for at every step of a message
 
     @classmethod
-    def of(cls, consumer: str, source: str, identity: object | Sequence[object]) -> "DeduplicationKey":
+    def of(
+        cls, consumer: str, source: str, identity: object | Sequence[object], *, legacy: bool = False
+    ) -> "DeduplicationKey":
         """Build a key from one part or several.
 
         Raises `NoStableKey` when any part is missing or is a value that JSON knows and that is no id, `TypeError` for a
-        value that no message can have brought.
+        value that no message can have brought. `legacy`: accept the placeholders that earlier releases accepted.
         """
         parts = identity if isinstance(identity, (tuple, list)) else (identity,)
         if all(part in (None, "", b"") for part in parts):
             raise NoStableKey("The message has no id.")
         try:
-            return cls(consumer, source, tuple(map(_part, parts, count(1))))
+            return cls(consumer, source, tuple(_part(part, position, legacy) for position, part in enumerate(parts, 1)))
         except UnicodeEncodeError:
             raise NoStableKey("The message's source or id is not valid Unicode.") from None
 
@@ -70,10 +69,10 @@ class DeduplicationKey:
         return text if len(text) <= _LONGEST_TEXT else text[: _LONGEST_TEXT - 1] + "…"
 
 
-def _part(value: object, position: int) -> KeyPart:
+def _part(value: object, position: int, legacy: bool) -> KeyPart:
     """One usable part of an identity, or `NoStableKey` with the reason."""
     match value:
-        case str() if not _PLACEHOLDER.fullmatch(value):
+        case str() if not (MISSING.fullmatch(value) if legacy else is_placeholder(value)):
             return value
         case None | "" | b"":
             raise NoStableKey(f"Part {position} of the message's identity is missing.")

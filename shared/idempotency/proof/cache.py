@@ -2,6 +2,7 @@
 
 from collections import OrderedDict
 from datetime import datetime, timedelta
+from typing import Any
 
 from .marker import Marker
 
@@ -24,8 +25,14 @@ class CompletedMarkers:
         self._bytes = 0
         self._markers: OrderedDict[tuple[str, str], tuple[Marker, int]] = OrderedDict()
 
-    def recall(self, partition: str, key: str, now: datetime) -> Marker | None:
-        """The marker of a key digest in a partition, unless it is unknown or its retention window has closed."""
+    def recall(self, *given: Any, partition: str = "", key: str = "", now: datetime | None = None) -> Marker | None:
+        """`recall([partition,] key, now)`: the marker of a key digest, unless it is unknown or has expired.
+
+        The first release had no `partition`, so it is optional although it comes first.
+        """
+        rest = list(given)
+        now, key = now or rest.pop(), key or rest.pop()
+        partition = rest.pop() if rest else partition
         found = self._markers.get((partition, key))
         if found is None:
             return None
@@ -36,8 +43,12 @@ class CompletedMarkers:
         self._markers.move_to_end((partition, key))
         return marker
 
-    def remember(self, partition: str, marker: Marker) -> None:
-        """Keep a marker that is known to be committed; the least recently used ones make room."""
+    def remember(self, partition: str | Marker = "", marker: Marker | None = None) -> None:
+        """`remember([partition,] marker)`: keep a committed marker; the least recently used ones make room."""
+        if isinstance(partition, Marker):
+            partition, marker = "", partition
+        if marker is None:
+            raise TypeError("remember() needs a marker.")
         self._forget(partition, marker.key)
         size = _MARKER_BYTES + len(repr(marker.result))
         self._markers[partition, marker.key] = marker, size

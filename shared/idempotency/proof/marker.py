@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Any
 
@@ -17,6 +17,8 @@ FIELD = "marker"
 """The member of a document that carries a marker: alone in an inbox marker, beside the business in an entity."""
 SCHEMA = 3
 """Version of the stored form that this app reads. A newer app may have written a higher one: see `Marker.from_json`."""
+LEGACY_IDENTITY, IDENTITY_VERSION = 1, 2
+"""Versions of the rules that derive key and content from a message. A marker that names none has the first."""
 _SCHEMA_OF_COMPLETED = 1
 """What is done is written as the first version reads it."""
 
@@ -35,6 +37,10 @@ class Marker:
     """The raw identity, for people and queries."""
     fingerprint: Fingerprint
     """What the message said; compared on every path."""
+    selected_fingerprint: Fingerprint | None = None
+    """Of the fields that the consumer compares. A copy matches either print, so the selection can change."""
+    identity_version: int = IDENTITY_VERSION
+    """The rules by which the message was read."""
     attempt_id: str
     """Made anew for every delivery taken in: tells our own commit from somebody else's when an answer was lost."""
     delivery_attempt: int
@@ -66,6 +72,8 @@ class Marker:
             "source": self.source,
             "messageId": self.message_id,
             "fingerprint": str(self.fingerprint),
+            **({"selectedFingerprint": str(self.selected_fingerprint)} if self.selected_fingerprint else {}),
+            "identityVersion": self.identity_version,
             "attemptId": self.attempt_id,
             "deliveryAttempt": self.delivery_attempt,
             **end,
@@ -79,12 +87,15 @@ class Marker:
         Raises `KeyError`, `TypeError` or `ValueError` for anything else.
         """
         claim = Claim.from_json(stored["claim"]) if "claim" in stored else None
+        selected = stored.get("selectedFingerprint")
         return cls(
             key=stored["key"],
             consumer=stored["consumer"],
             source=stored["source"],
             message_id=stored["messageId"],
             fingerprint=Fingerprint.from_text(stored["fingerprint"]),
+            selected_fingerprint=Fingerprint.from_text(selected) if selected else None,
+            identity_version=stored.get("identityVersion", LEGACY_IDENTITY),
             attempt_id=stored["attemptId"],
             delivery_attempt=stored["deliveryAttempt"],
             processed_at=datetime.fromisoformat(stored["claimedAt" if claim else "processedAt"]),
@@ -130,6 +141,7 @@ class Verdict(StrEnum):
     REFUSE = "refuse"
 
 
+_NO_LEASE_ENDED = datetime.min.replace(tzinfo=UTC)
 _WHAT_STANDS = {
     Standing.OURS: Verdict.PROCESSED,
     Standing.SAME: Verdict.DUPLICATE,
@@ -165,7 +177,7 @@ def standing(
     key: DeduplicationKey,
     fingerprint: Fingerprint | None,
     attempt_id: str,
-    passed: datetime,
+    passed: datetime = _NO_LEASE_ENDED,
 ) -> Standing:
     """How a marker that was read stands to this attempt. The attempt id comes first: our own is never a duplicate.
 
