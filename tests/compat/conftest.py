@@ -1,0 +1,41 @@
+"""Today's sample app on the data that a release stored."""
+
+import json
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest_asyncio
+
+from shared import wiring
+from tests.compat import services
+from tests.compat.program import Program
+from tests.compat.record import ROOT, folder_of
+
+
+@dataclass
+class Upgraded:
+    folder: Path
+    settings: dict[str, str]
+    program: Program
+
+    @property
+    def sent(self):
+        """Effect keys and messages that the release sent to other systems."""
+        return json.loads((self.folder / "sent.json").read_text())
+
+
+def upgraded_from(release):
+    @pytest_asyncio.fixture(scope="module", loop_scope="module")
+    async def fixture(tmp_path_factory):
+        folder = folder_of(release)
+        async with services.running(ROOT / "topology.json", tmp_path_factory.mktemp(release)) as settings:
+            await services.restore(settings, (folder / "stored.jsonl").read_text())
+            app = wiring.App(settings)
+            yield Upgraded(folder, settings, Program(app, "processed again"))
+            await app.close()
+
+    return fixture
+
+
+first = upgraded_from("ac9d40a")
+second = upgraded_from("69464a0")

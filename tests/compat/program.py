@@ -1,0 +1,194 @@
+"""An application written against the released APIs. A release runs it to write the fixtures; the tests run it again.
+
+It imports nothing from the tests, and names that only the second release has are used lazily.
+"""
+
+import json
+from datetime import timedelta
+from types import SimpleNamespace
+
+import azure.functions as func
+from azure.functions.servicebus import ServiceBusMessage
+
+import shared.idempotency as lib
+from shared.transports import service_bus
+from shared.transports.parking import ParkedEvent, Position
+
+INBOX = lib.InboxMarker(lib.RetentionWindow(86_400))
+STRUCTURED, BATCH = "application/cloudevents+json", "application/cloudevents-batch+json"
+BOM = b"\xef\xbb\xbf"
+AT = "2026-01-05T10:00:00Z"
+
+
+def text(value):
+    return json.dumps(value).encode()
+
+
+def event(id, **more):
+    return {"specversion": "1.0", "id": id, "source": "/shop", "type": "Booked", "subject": "s", **more}
+
+
+def attributes(id, **more):
+    return {f"cloudEvents:{name}": value for name, value in event(id, **more).items()}
+
+
+def messages(n=1):
+    """Body, properties and content type by message id. Another `n` is other content under the same ids."""
+    data = {"n": n}
+    return {
+        "json": (b'{"b": [1.50, 1e3, null], "a": "\\u00e9", "n": %d}' % n, {}, None),
+        "json-with-bom": (BOM + text(data), {}, None),
+        "raw": (b"\xff\x00%d" % n, {}, None),
+        "large": (text({"n": n, "text": "x" * 100_000}), {}, None),
+        "multipart": (b"--b\r\n\r\n%d\r\n--b--" % n, {}, "multipart/mixed; boundary=b"),
+        "structured": (text(event("e1", data=data)), {}, STRUCTURED),
+        "by-shape": (text(event("e2", data=data)), {}, None),
+        "base64": (text(event("e3", data_base64=f"AAA{n}")), {}, None),
+        "batch": (text([event("e4", data=data), event("e5", data=data)]), {}, BATCH),
+        "binary": (text(data), attributes("e6"), "application/json"),
+        "attributes-repeated": (text(event("e7", data=data)), attributes("e7"), "application/json"),
+        "text-data": (text(event("e8", data=f'<a b="{n}"/>', datacontenttype="text/xml")), {}, STRUCTURED),
+    }
+
+
+def reinterpreted(n=1):
+    """As `messages`, for those whose identity or validity differs between versions."""
+    data = {"n": n}
+    return {
+        "forwarded": (text(event("f1", data=data)), attributes("f2"), "application/json"),
+        "event-with-bom": (BOM + text(event("f3", data=data)), {}, None),
+        "null-base64": (text(event("f4", data=data, data_base64=None)), {}, STRUCTURED),
+        "unknown-specversion": (text(event("f5", data=data, specversion="9")), {}, STRUCTURED),
+        "unknown-in-batch": (text([event(id, data=data, specversion="9") for id in ("f6", "f7")]), {}, BATCH),
+        "unreadable-event": (text(data), {}, STRUCTURED),
+        "binary-labelled-structured": (text(data), attributes("f8"), STRUCTURED),
+        "incomplete-binary": (text(data), {"ce-specversion": "1.0", "ce-id": "f9"}, None),
+        "own-original-id": (text(data), {"originalMessageId": "request-1"}, None),
+        "<nil>": (text(data), {}, None),
+    }
+
+
+SAMPLE = {
+    "place_order": (
+        "1/placed",
+        {"orderId": "1", "customerId": "c", "currency": "EUR", "placedAt": AT}
+        | {"lines": [{"sku": "A", "quantity": 1, "unitPrice": 2}]},
+    ),
+    "register_customer": ("c", {"customerId": "c", "name": "N", "email": "n@example.com", "registeredAt": AT}),
+    "record_movement": ("m1", {"movementId": "m1", "sku": "A", "warehouse": "W", "quantity": 5, "occurredAt": AT}),
+}
+PARKED = {
+    id: ParkedEvent(
+        consumer="record_movement",
+        position=Position(hub="stock-movements", partition="0", sequence_number=number),
+        delivery=lib.Delivery(source="stock-movements", message_id=id, body=body, properties=given, partition_key="A"),
+        reason=lib.Reason("Malformed"),
+        description="Invalid.",
+    )
+    for number, (id, body, given) in enumerate(
+        [("small", b"x", {"p": b"\x00"}), ("body-blob", b"x" * 70_000, {}), ("message-blob", b"x", {"p": "y" * 40_000})]
+    )
+}
+URLS = ("http://localhost/api/pay?code=k", "http://localhost/api/pay?to=a&code=k")
+
+
+async def nothing(*_):
+    return None
+
+
+def word(outcome):
+    return str(getattr(outcome, "reason", type(outcome).__name__))
+
+
+async def deliver(consumer, id, body=b"{}", source="q", **more):
+    delivery = lib.Delivery(source=source, message_id=id, body=body, **more)
+    return (await consumer.consume_all([delivery], patience=0))[0]
+
+
+class Program:
+    """`result` is what its handlers return, which shows whether a result is recorded or new."""
+
+    def __init__(self, app, result):
+        self.app = app
+        self.result = result
+        self.store = app.consumer("place_order").consumer.store
+
+    def consumer(self, name, handler=nothing, **more):
+        parts = {"parse": lambda d: d, "partition": lambda _: name, "store": self.store, "placement": INBOX}
+        return lib.IdempotentConsumer(name=name, handler=handler, **parts | more)
+
+    async def through_queue(self, kind, id, body, properties, content_type, attempt=1, **more):
+        """The outcomes of a Service Bus message, with `kind` "inbox" or "entity" markers."""
+
+        async def handler(delivery, work):
+            if kind == "entity":
+                work.create({"id": delivery.message_id})
+            return self.result
+
+        def message_id(delivery):
+            return delivery.message_id
+
+        events = []
+        if kind == "entity":
+            more |= {"placement": lib.EntityAsMarker(message_id), "partition": message_id}
+        message = ServiceBusMessage(
+            message_id=id,
+            body=body,
+            application_properties=properties,
+            user_properties={},
+            content_type=content_type,
+            delivery_count=attempt,
+            lock_token="t",
+        )
+        queue = service_bus.QueueConsumer("q", self.consumer(kind, handler, hook=events.append, **more))
+        await service_bus.consume(queue, message, SimpleNamespace(complete=nothing, dead_letter=nothing))
+        outcomes = [each.outcome for each in events if isinstance(each, lib.DeliveryEnded)]
+        return {(word(outcome), getattr(outcome, "result", None)) for outcome in outcomes}
+
+    async def sample(self, name):
+        id, body = SAMPLE[name]
+        if name == "record_movement":
+            stream = self.app.stream_consumer(name)
+            return await deliver(stream.consumer, id, text(body), stream.hub, partition_key="A")
+        queue = self.app.consumer(name)
+        return await deliver(queue.consumer, id, text(body), queue.queue)
+
+    async def post(self, url, key):
+        from shared.transports import http
+        from shared.transports.http_answers import Answer
+
+        async def handler(*_):
+            return self.result
+
+        route = http.HttpConsumer("pay", self.consumer("pay", handler), lambda result: Answer(200, result))
+        params = dict(pair.split("=") for pair in url.partition("?")[2].split("&"))
+        request = func.HttpRequest("POST", url, headers={"Idempotency-Key": key}, params=params, body=b"{}")
+        response = await http.consume(route, request)
+        return response.status_code, json.loads(response.get_body())
+
+    def paying(self, perform, look_up=nothing):
+        return self.consumer(
+            "claim",
+            lambda _, work: work.effect("pay", perform),
+            effects=[lib.Effect(name="pay", look_up=look_up)],
+            claims=lib.Claims(lease=timedelta(seconds=5), skew=timedelta()),
+        )
+
+    def publishing(self):
+        async def publish(_, work):
+            work.publish(lib.OutboxMessage(destination="t", body=b"\xffhello", subject="S", properties={"p": 1}))
+            work.publish(lib.OutboxMessage(destination="t", body=b'{"n": 1.50}', subject="T"))
+
+        return self.consumer("outbox", publish, publishes=[lib.Destination("t", lib.DestinationKind.TOPIC)])
+
+    def versioned(self, version):
+        return self.consumer("versions", versions=lib.Versions(lambda _: version))
+
+    def ordered(self, handler=nothing):
+        return self.consumer("line", handler, line=lib.Line(10))
+
+    def latest(self, version):
+        state = lib.State({"id": "state"}, version)
+        return lib.LatestStateConsumer(
+            name="latest", parse=lambda d: d, partition=lambda _: "latest", store=self.store, state=lambda _: state
+        )

@@ -1,0 +1,80 @@
+"""Every public name, parameter, flag, route and make target of a release still works."""
+
+import json
+import subprocess
+import sys
+from fnmatch import fnmatch
+
+import pytest
+
+from tests.compat.record import RELEASES, ROOT, folder_of
+
+INTERNAL = (
+    # The steps of the flow. What applications use of them is exported by `shared.idempotency` and checked there.
+    *(f"shared.idempotency.{name}" for name in ("flow.*", "attempts", "batch", "course", "intake", "patience")),
+    # Parts of `OutboxRelay`, `Telemetry`, the stores and the transports that no public signature mentions.
+    *(f"shared.relay.{name}" for name in ("amqp", "blocks", "connection", "marks", "partitions", "rounds", "sending")),
+    *(f"shared.telemetry.{name}" for name in ("bounded", "*_lines", "ends", "harmless", "producers", "underway")),
+    *(f"shared.stores.{name}" for name in ("items", "cosmos_errors", "cosmos_round_trips")),
+    *(f"shared.transports.{name}" for name in ("json_slices", "settlement_messages")),
+    "shared.topology_limits",
+    "shared.relay.memory",
+)
+EXEMPT = (
+    # Steps of the flow, which only the library's own modules called.
+    *(f"*:IdempotentConsumer.{name}" for name in ("attempts", "recall", "remember", "settle")),
+    *("*.work.lines:with_missing", "*.work.lines:without_done"),
+    # The releases disagree on the parameters. Both forms work, which test_programs.py checks by calling them.
+    *("*:CompletedMarkers.recall", "*:CompletedMarkers.remember", "shared.transports.service_bus:deliveries"),
+)
+
+
+def recorded(release):
+    return json.loads((folder_of(release) / "surface.json").read_text())
+
+
+@pytest.fixture(scope="module")
+def today():
+    files = [folder_of(release) / "surface.json" for release in RELEASES]
+    command = [sys.executable, "-m", "tests.compat.surface", *files]
+    return json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)  # noqa: S603
+
+
+def accepts_calls_of(old, new):
+    """Whether every call that fits the signature `old` fits `new`."""
+    if not old or not new:
+        return new is not None and not old
+    before, after = (signature.partition("(")[2][:-1] for signature in (old, new))
+    positional, now_positional = (text.partition("*")[0].replace("=", "").split() for text in (before, after))
+    names, now_names = ({word.rstrip("=") for word in text.split()} - {"*", "**"} for text in (before, after))
+    required, now_required = ({word for word in text.split() if word.isidentifier()} for text in (before, after))
+    return (
+        old.startswith("async") == new.startswith("async")
+        and now_positional[: len(positional)] == positional
+        and (names <= now_names or "**" in after)
+        and now_required <= required
+    )
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_names_and_signatures(release, today):
+    broken = [
+        f"{name} {old} -> {today['names'][name]}"
+        for name, old in recorded(release)["names"].items()
+        if not any(fnmatch(name.partition(":")[0], pattern) for pattern in INTERNAL)
+        and not any(fnmatch(name, pattern) for pattern in EXEMPT)
+        and not accepts_calls_of(old, today["names"][name])
+    ]
+    assert not broken, "Keep an alias, or give the new parameter a default:\n" + "\n".join(broken)
+
+
+@pytest.mark.parametrize("kind", ["flags", "triggers", "make"])
+@pytest.mark.parametrize("release", RELEASES)
+def test_commands_and_routes(release, kind, today):
+    assert [entry for entry in recorded(release)[kind] if entry not in today[kind]] == []
+
+
+@pytest.mark.parametrize("new", [None, "", "(b= a * c)", "(a b * c)", "(a b=)", "(a b= * c d)", "async (a b= * c)"])
+def test_a_breaking_signature_is_detected(new):
+    assert accepts_calls_of("(a b= * c)", "(a= b= x= * c y=)")
+    assert not accepts_calls_of("(a b= * c)", new)
