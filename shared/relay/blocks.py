@@ -1,58 +1,74 @@
 """Which keys wait: a message that was refused for good stays first in line, and a document says so.
 
 Only for destinations where keys wait; it costs one read for each partition that has messages for such a destination,
-and another where one was ever refused. The document stays: it means something only while its message is unsent.
+and more while the document exists. It stays until every message that waited has left.
 """
 
 import hashlib
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from collections.abc import Set as AbstractSet
+from contextlib import suppress
 
-from ..idempotency import Document, Operation, OutboxStore, Unsent, Upsert
+from ..idempotency import CommitConflict, Delete, Document, Operation, OutboxStore, Unsent, Upsert
+from ..idempotency.store_features import latest_bookmark
+from .backlog import Backlog, entries_of
 from .partitions import side_by_side
-
-type Key = tuple[str, str]
-"""A partition and a destination."""
 
 _PREFIX = "outbox-waits-"
 _WAITS_FOR = "waitsFor"
 
 
-def key_of(entry: Unsent) -> Key:
-    """Whose line it stands in."""
-    return entry.partition, entry.destination
-
-
 def blocking(entry: Unsent) -> Operation:
     """Let the others of its key wait for this message."""
     id = _id(entry.destination)
-    return Upsert(id, {"id": id, "type": "outbox-wait", "destination": entry.destination, _WAITS_FOR: entry.id})
+    return Upsert(id, {"id": id, "type": "outbox-wait", "outboxDestination": entry.destination, _WAITS_FOR: entry.id})
 
 
-async def waiting_keys(store: OutboxStore, entries: Sequence[Unsent]) -> AbstractSet[Key]:
-    """Those keys, of messages in their order, that wait for another message. Raises `TransientFailure`."""
-    partitions: defaultdict[str, dict[str, Unsent]] = defaultdict(dict)
-    for entry in entries:
-        partitions[entry.partition].setdefault(_id(entry.destination), entry)
-    waiting: set[Key] = set()
+async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) -> list[Unsent]:
+    """What to send to one destination: nothing of a key that waits, and of a released key first what has waited.
 
-    async def look(partition: str, first_in_line: Mapping[str, Unsent]) -> None:
-        for id, document in (await store.read_many(partition, list(first_in_line))).items():
-            if await _waits(store, first_in_line[id], document):
-                waiting.add(key_of(first_in_line[id]))
+    `lift`: remove blocks that nothing waits behind. Only for the change feed, which alone knows that no newer message
+    has been passed over. Raises `TransientFailure`.
+    """
+    firsts = {entry.partition: entry for entry in reversed(entries)}
+    waiting: set[str] = set()
+    released: dict[str, Document] = {}
 
-    await side_by_side(partitions, look)
-    return waiting
+    async def look(partition: str, first: Unsent) -> None:
+        bookmark = await latest_bookmark(store, partition)
+        block = await store.read(partition, _id(first.destination), bookmark=bookmark)
+        if block is None or block.body[_WAITS_FOR] == first.id:  # the refused message itself is tried again
+            return
+        refused = await store.read(partition, block.body[_WAITS_FOR], bookmark=bookmark)
+        if refused and entries_of([(partition, refused)]):
+            waiting.add(partition)
+        else:
+            released[partition] = block
+
+    async def remove(partition: str, block: Document) -> None:
+        with suppress(CommitConflict):  # removed already, or another message was refused
+            await store.commit(partition, [Delete(block.id, block.etag)])
+
+    await side_by_side(firsts, look)
+    earlier = await _earlier(store, {partition: firsts[partition] for partition in released}, entries)
+    if lift:
+        draining = {entry.partition for entry in earlier}
+        await side_by_side({name: block for name, block in released.items() if name not in draining}, remove)
+    return [*earlier, *(entry for entry in entries if entry.partition not in waiting)]
 
 
-async def _waits(store: OutboxStore, first: Unsent, block: Document) -> bool:
-    """The one that was refused is tried again; the others go on once it is sent, or somebody has parked it."""
-    awaited = block.body[_WAITS_FOR]
-    if awaited == first.id:
-        return False
-    document = await store.read(first.partition, awaited)
-    return bool(document and Unsent.read(document.body, partition=first.partition, etag=document.etag))
+async def _earlier(store: OutboxStore, firsts: Mapping[str, Unsent], known: Sequence[Unsent]) -> list[Unsent]:
+    """The other unsent messages of these partitions and their destination, committed no later than `firsts`."""
+    if not firsts:
+        return []
+    backlog = Backlog(store, max(first.staged_at for first in firsts.values()))
+    ids = {entry.id for entry in known}
+    found: list[Unsent] = []
+    while page := await backlog.next_page():
+        for entry in page:
+            first = firsts.get(entry.partition)
+            if first and entry.destination == first.destination and entry.staged_at <= first.staged_at:
+                found.append(entry)
+    return [entry for entry in found if entry.id not in ids]
 
 
 def _id(destination: str) -> str:

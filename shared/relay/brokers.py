@@ -4,7 +4,9 @@ With their SDKs come two hundred modules, and only who sends needs them: a relay
 each function by itself most instances never send, so the first message that is sent imports them.
 """
 
+import asyncio
 from collections.abc import Callable, Sequence
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ..idempotency import Destination, DestinationKind, Outgoing
@@ -27,7 +29,8 @@ class Brokers:
 
     def sender(self, destination: Destination) -> Sender:
         """The connection to a destination. Nothing is opened yet."""
-        return _LateSender(lambda: self._of(destination).sender(destination))
+        module = ".event_hubs" if destination.kind is DestinationKind.EVENT_HUB else ".service_bus"
+        return _LateSender(module, lambda: self._of(destination).sender(destination))
 
     def service_bus(self) -> "ServiceBus":
         """The namespace of queues and topics."""
@@ -56,12 +59,15 @@ class Brokers:
 class _LateSender:
     """A `Sender` that is made by its first message."""
 
-    def __init__(self, make: Callable[[], Sender]) -> None:
+    def __init__(self, module: str, make: Callable[[], Sender]) -> None:
+        self._module = module
         self._make = make
         self._sender: Sender | None = None
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
         """As `Sender.send`."""
+        if self._sender is None:  # importing an SDK would block the consumers on this event loop
+            await asyncio.to_thread(import_module, self._module, __package__)
         self._sender = self._sender or self._make()
         return await self._sender.send(messages)
 

@@ -107,6 +107,7 @@ def _event(outgoing: Outgoing) -> AmqpAnnotatedMessage:
             "message_id": outgoing.message_id,
             "correlation_id": outgoing.correlation_id,
             "subject": outgoing.subject,
+            "reply_to": outgoing.reply_to,
             "content_type": outgoing.content_type,
         },
         application_properties=typed(outgoing.properties),

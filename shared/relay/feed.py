@@ -8,11 +8,12 @@ A page whose function raises is passed by the checkpoint, that is lost to the fe
 never gives up. And even that ends with the instance: hence `sweep`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import azure.functions as func
 
 from ..idempotency import Unsent
+from ..idempotency.partition_key import PartitionKey
 from .relay import OutboxRelay
 
 _WITHOUT_END = -1
@@ -41,8 +42,15 @@ def entries_in(documents: Sequence[func.Document], partition_property: str) -> l
     found: list[tuple[int, int, Unsent]] = []
     for document in documents:
         body = dict(document) if document else {}
-        entry = Unsent.read(body, partition=str(body.get(partition_property)), etag=str(body.get("_etag")))
+        entry = Unsent.read(body, partition=_partition_of(body, partition_property), etag=str(body.get("_etag")))
         if entry:
             transaction = body.get("_lsn")
             found.append((transaction if isinstance(transaction, int) else 0, entry.sequence, entry))
     return [entry for _, _, entry in sorted(found, key=lambda each: each[:2])]
+
+
+def _partition_of(body: Mapping[str, object], partition_property: str) -> str:
+    try:
+        return PartitionKey.parse(partition_property).of(body)
+    except ValueError:  # another application's document; an outgoing message also carries its partition inside
+        return ""

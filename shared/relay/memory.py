@@ -21,6 +21,7 @@ class Memory:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._acknowledged: OrderedDict[_Version, None] = OrderedDict()
+        self._marked: OrderedDict[_Version, None] = OrderedDict()
         self._doubted: OrderedDict[_Version, None] = OrderedDict()
         self._refused_since: OrderedDict[_Version | str, float] = OrderedDict()
 
@@ -52,8 +53,13 @@ class Memory:
         _keep(self._refused_since, refused, since)
         return now - since >= refusal.heals_within
 
+    def is_marked(self, entry: Unsent) -> bool:
+        """Whether this process has finished with it since it was read."""
+        return _version(entry) in self._marked
+
     def forget(self, entry: Unsent) -> None:
         """It is marked."""
+        _keep(self._marked, _version(entry), None)
         for memory in (self._acknowledged, self._doubted, self._refused_since):
             memory.pop(_version(entry), None)
 

@@ -7,13 +7,13 @@ broker's word and the mark sends again, with the same message id, which broker o
 import asyncio
 import random
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from itertools import batched
 
 from ..idempotency import (
     Clock,
-    Document,
     Hook,
     OutboxStore,
     OutboxWaiting,
@@ -23,23 +23,25 @@ from ..idempotency import (
     Unsent,
     silent,
 )
+from .backlog import entries_of
+from .dispatcher import Dispatcher
 from .marks import Marks
 from .memory import Memory
 from .observation import Observe, unobserved
 from .outlet import Outlet
 from .partitions import side_by_side
 from .rounds import Rounds
-from .sender import SendingRefused
+from .sweeper import Sweeper
 
 _PATIENCE = 30.0
 """Seconds for which something transient is waited out inside an invocation; an outage is left to the trigger's retry
 policy, which waits where no function time-out ends it."""
 _OVERDUE = timedelta(minutes=5)
 """What is older has been missed by the feed: an invocation of the relay takes less."""
-_EPOCH = datetime.fromtimestamp(0, UTC)
-_SWEEPS_FOR = 30.0
-"""Seconds after which a sweep takes no further page: the next comes within a minute. Until then it passes over whatever
-waits for a destination, however many messages that are."""
+_STALLED = timedelta(seconds=10)
+"""A working feed has sent a message by this age, so a bypass rarely sends what another instance is sending."""
+_HEAD_START = 0.25
+"""Seconds that an immediate send gets before the feed looks whether it is needed: several sends and commits."""
 _MOST_IDS = 100
 """As many as a store reads in one request."""
 _KEPT = RetentionWindow(7 * 24 * 60 * 60)
@@ -69,14 +71,23 @@ class OutboxRelay:
     random: Callable[[], float] = random.random
     """Uniform in [0, 1): spreads what began together."""
     _rounds: Rounds = field(init=False, repr=False, compare=False)
-    _turn: asyncio.Lock = field(init=False, repr=False, compare=False, default_factory=asyncio.Lock)
-    """Feed and sweep of one process take turns: none sends what the other is sending."""
+    _sweeper: Sweeper = field(init=False, repr=False, compare=False)
+    _bypass: Sweeper = field(init=False, repr=False, compare=False)
+    _bypassing: asyncio.Lock = field(init=False, repr=False, compare=False, default_factory=asyncio.Lock)
+    _dispatcher: Dispatcher = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         memory = Memory(self.clock)
         marks = Marks(self.container, self.store, self.kept, memory, self.hook, self.clock)
         rounds = Rounds(self.store, self.outlets, memory, marks, self.hook, self.clock, self.random)
         object.__setattr__(self, "_rounds", rounds)
+        object.__setattr__(self, "_sweeper", Sweeper(rounds, _OVERDUE))
+        object.__setattr__(self, "_bypass", Sweeper(rounds, _STALLED))
+        object.__setattr__(self, "_dispatcher", Dispatcher(rounds))
+
+    def dispatch(self, entries: Sequence[Unsent]) -> None:
+        """Start sending those messages of a commit whose destination has `send_immediately`. Returns at once."""
+        self._dispatcher.dispatch(entries)
 
     async def relay(self, entries: Sequence[Unsent], *, repeated: bool = False, patience: float = _PATIENCE) -> None:
         """Send messages in their order; on return nothing of them is needed any more.
@@ -85,12 +96,23 @@ class OutboxRelay:
         them are still unsent. `patience`: seconds for which something transient is waited out. Raises what stands in
         the way of the rest when that was not enough: the same messages must come again.
         """
-        async with self._turn:
-            overdue = self.clock.now() - _OVERDUE
-            if repeated or any(entry.staged_at <= overdue for entry in entries):
-                entries = await self._still_unsent(entries)
-            # One that was refused for good is a sweep's: the feed shows it each time that somebody touches it.
-            await self._rounds.see_through([entry for entry in entries if not entry.refused], "feed", patience)
+        now = self.clock.now()
+        dispatched = [(now - each.staged_at).total_seconds() for each in entries if self._dispatcher.handles(each)]
+        if dispatched and min(dispatched) < _HEAD_START:
+            await self.clock.sleep(_HEAD_START - max(min(dispatched), 0))
+        if repeated or dispatched or any(entry.staged_at <= now - _OVERDUE for entry in entries):
+            entries = await self._still_unsent(entries)
+        # One that was refused for good is a sweep's: the feed shows it each time that somebody touches it.
+        await self._rounds.see_through([entry for entry in entries if not entry.refused], patience, self._serve_others)
+
+    async def _serve_others(self, stuck: Sequence[Unsent]) -> None:
+        """The feed cannot pass a failing page without losing order, so other destinations are served from the index."""
+        failing = {entry.destination for entry in stuck}
+        stalled = any(entry.staged_at <= self.clock.now() - _STALLED for entry in stuck)
+        if stalled and self.outlets.keys() - failing and not self._bypassing.locked():
+            async with self._bypassing:
+                with suppress(TransientFailure):  # the next round tries again
+                    await self._bypass.run(skip=failing)
 
     async def sweep(self) -> None:
         """Send what should have been sent by now: the feed's leases can be lost, or start anew elsewhere.
@@ -98,32 +120,16 @@ class OutboxRelay:
         What cannot be sent now waits for the next sweep, and so does what comes behind it for the same destination.
         Raises programming errors at the end, and `TransientFailure` when the store cannot be asked.
         """
-        now, deadline = self.clock.now(), self.clock.monotonic() + _SWEEPS_FOR
-        since, oldest = _EPOCH, now
-        seen: set[tuple[str, str]] = set()
-        held: set[str] = set()
-        bugs: list[Exception] = []
-        while self.clock.monotonic() < deadline:
-            async with self._turn:  # page by page, so that the feed gets its own in between
-                page = _entries_in(await self.store.unsent(since, now - _OVERDUE))
-                entries = [entry for entry in page if (entry.partition, entry.id) not in seen]
-                if not entries:
-                    break
-                # All that one handler has published was staged at one time.
-                entries.sort(key=lambda entry: (entry.staged_at, entry.sequence))
-                since, oldest = entries[-1].staged_at, min(oldest, entries[0].staged_at)
-                seen.update((entry.partition, entry.id) for entry in entries)
-                going = [entry for entry in entries if entry.destination not in held]
-                left, failure = await self._rounds.once(going, "sweep")
-            held.update(entry.destination for entry in left)
-            if failure and not isinstance(failure, TransientFailure | SendingRefused):
-                bugs.append(failure)
-        self.hook(OutboxWaiting(container=self.container, oldest=(now - oldest).total_seconds()))
-        if bugs:
-            raise bugs[0]
+        sweep = await self._sweeper.run()
+        if sweep.complete:
+            self._sweeper.rewind()
+        self.hook(OutboxWaiting(container=self.container, oldest=sweep.oldest))
+        if sweep.bugs:
+            raise sweep.bugs[0]
 
     async def close(self) -> None:
-        """Give all connections back."""
+        """Stop background sends and close all connections."""
+        await self._dispatcher.close()
         for outlet in self.outlets.values():
             await outlet.sender.close()
 
@@ -136,13 +142,8 @@ class OutboxRelay:
         async def look(partition: str, those: Sequence[str]) -> None:
             for some in batched(those, _MOST_IDS, strict=False):
                 documents = await self.store.read_many(partition, some)
-                found = _entries_in([(partition, document) for document in documents.values()])
+                found = entries_of([(partition, document) for document in documents.values()])
                 unsent.update({(partition, entry.id): entry for entry in found})
 
         await side_by_side(ids, look)
         return [unsent[each.partition, each.id] for each in entries if (each.partition, each.id) in unsent]
-
-
-def _entries_in(page: Sequence[tuple[str, Document]]) -> list[Unsent]:
-    read = [Unsent.read(document.body, partition=partition, etag=document.etag) for partition, document in page]
-    return [entry for entry in read if entry]

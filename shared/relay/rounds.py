@@ -1,9 +1,9 @@
 """Send, mark, and try again what is left, until patience has run out."""
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
-from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from ..idempotency import (
     Clock,
@@ -18,12 +18,12 @@ from ..idempotency import (
     Unsent,
     WhenRefused,
 )
-from .blocks import Key, key_of, waiting_keys
+from .blocks import in_turn
 from .marks import Mark, Marks
 from .memory import Memory
 from .outlet import Outlet
 from .sender import SendingRefused
-from .sending import Sendings, send_all
+from .sending import send_all
 
 _FIRST_PAUSE = 0.5
 """Seconds before what is left is tried again, at most; doubles every time."""
@@ -45,15 +45,23 @@ class Rounds:
     hook: Hook
     clock: Clock
     random: Callable[[], float]
+    _turns: defaultdict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
+    """One round at a time for a destination, so that this process sends nothing twice. Never held during a pause."""
 
-    async def see_through(self, entries: Sequence[Unsent], by: str, patience: float) -> None:
-        """Send and mark messages. Raises what stands in the way of those that are left when patience has run out."""
+    async def see_through(
+        self, entries: Sequence[Unsent], patience: float, meanwhile: Callable[[Sequence[Unsent]], Awaitable[None]]
+    ) -> None:
+        """Send and mark a page of the feed. Raises what stands in the way of the rest when patience has run out.
+
+        `meanwhile` is called with the rest after each failed round.
+        """
         deadline = self.clock.monotonic() + patience
         pause = _FIRST_PAUSE
         while entries:
-            entries, failure = await self.once(entries, by)
+            entries, failure = await self.once(entries, "feed")
             if failure is None:
                 return
+            await meanwhile(entries)
             delay = pause * self.random()
             if isinstance(failure, TransientFailure):
                 delay = max(delay, failure.retry_after or 0.0)
@@ -64,34 +72,36 @@ class Rounds:
 
     async def once(self, entries: Sequence[Unsent], by: str) -> tuple[list[Unsent], Exception | None]:
         """One round: what is left, and why; it is told, too."""
-        try:
-            waiting = await self._waiting_keys(entries)
-        except TransientFailure as failure:
-            self._tell(None, len(entries), failure)
-            return list(entries), failure
         lines: dict[str, list[Unsent]] = {}
         for entry in entries:
-            if key_of(entry) not in waiting:
-                lines.setdefault(entry.destination, []).append(entry)
-        outlets = [self.outlets.get(name) or _nowhere(name) for name in lines]
-        ends = await asyncio.gather(
-            *(send_all(outlet, line, self.memory) for outlet, line in zip(outlets, lines.values(), strict=True))
-        )
-        unmarked, unwritten = await self.marks.write(_marks(outlets, ends), by)
-        failures: list[Exception] = []
+            lines.setdefault(entry.destination, []).append(entry)
+        ends = await asyncio.gather(*(self._round(name, line, by) for name, line in lines.items()))
+        failures = [failure for _, failure in ends if failure]
+        failures.sort(key=lambda failure: isinstance(failure, TransientFailure | SendingRefused))  # bugs first
+        return [entry for left, _ in ends for entry in left], next(iter(failures), None)
+
+    async def _round(self, name: str, entries: list[Unsent], by: str) -> tuple[list[Unsent], Exception | None]:
+        outlet = self.outlets.get(name) or _nowhere(name)
+        key_waits = outlet.destination.when_refused is WhenRefused.KEY_WAITS
+        async with self._turns[name]:
+            entries = [entry for entry in entries if not self.memory.is_marked(entry)]
+            if key_waits:
+                try:
+                    entries = await in_turn(self.store, entries, lift=by == "feed")
+                except TransientFailure as failure:
+                    self._tell(None, len(entries), failure)
+                    return entries, failure
+            end = await send_all(outlet, entries, self.memory)
+            refused = [Mark(entry, refusal, key_waits=key_waits) for entry, refusal in end.refused]
+            unmarked, unwritten = await self.marks.write([*map(Mark, end.sent), *refused], by)
         if unwritten:
             self._tell(None, len(unmarked), unwritten)
-            failures.append(unwritten)
-        for outlet, end in zip(outlets, ends, strict=True):
-            if end.failure:
-                self._tell(outlet.destination.name, len(end.left), end.failure)
-                failures.append(end.failure)
-        left = {id(entry) for end in ends for entry in end.left} | {id(entry) for entry in unmarked}
-        return [entry for entry in entries if id(entry) in left], failures[0] if failures else None
-
-    async def _waiting_keys(self, entries: Sequence[Unsent]) -> AbstractSet[Key]:
-        in_line = {name for name, each in self.outlets.items() if _key_waits(each)}
-        return await waiting_keys(self.store, [entry for entry in entries if entry.destination in in_line])
+        if end.failure:
+            self._tell(name, len(end.left), end.failure)
+        left = {id(entry) for entry in (*end.left, *unmarked)}
+        # Without its block, nothing but this retry keeps the messages behind a refused one in their place.
+        unblocked = {entry.partition for entry, _ in end.refused if key_waits and id(entry) in left}
+        return [each for each in entries if id(each) in left or each.partition in unblocked], unwritten or end.failure
 
     def _tell(self, destination: str | None, waiting: int, cause: Exception) -> None:
         self.hook(
@@ -103,19 +113,6 @@ class Rounds:
                 refusal=cause.reason if isinstance(cause, SendingRefused) else None,
             )
         )
-
-
-def _marks(outlets: Sequence[Outlet], ends: Sequence[Sendings]) -> list[Mark]:
-    """What is to be written."""
-    marks: list[Mark] = []
-    for outlet, end in zip(outlets, ends, strict=True):
-        marks += [Mark(entry) for entry in end.sent]
-        marks += [Mark(entry, refusal, key_waits=_key_waits(outlet)) for entry, refusal in end.refused]
-    return marks
-
-
-def _key_waits(outlet: Outlet) -> bool:
-    return outlet.destination.when_refused is WhenRefused.KEY_WAITS
 
 
 class _Nowhere:

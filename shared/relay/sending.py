@@ -62,9 +62,11 @@ async def send_all(outlet: Outlet, entries: Sequence[Unsent], memory: Memory) ->
 async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *, alone: bool) -> list[Unsent]:
     """One request, with the first and perhaps some of those that follow; what the broker has taken."""
     candidates: list[tuple[Unsent, Outgoing]] = []
+    ids: set[str] = set()  # acknowledgements are matched by id, and handlers can choose the same id twice
     for entry in waiting[:1] if alone else waiting:
-        if entry.message is None or memory.is_acknowledged(entry):
+        if entry.message is None or memory.is_acknowledged(entry) or entry.message.message_id in ids:
             break
+        ids.add(entry.message.message_id)
         candidates.append((entry, entry.message))
     if not candidates:
         raise SendingRefused(SendRefusal.UNSENDABLE, "The document is not one that the outbox has written.")

@@ -124,6 +124,8 @@ def _message(outgoing: Outgoing) -> ServiceBusMessage:
         session_id=outgoing.session_id,
         partition_key=outgoing.partition_key,
         scheduled_enqueue_time_utc=outgoing.due,
+        reply_to=outgoing.reply_to,
+        time_to_live=outgoing.time_to_live,
     )
 
 

@@ -26,6 +26,7 @@ from shared.idempotency import (
     TransientFailure,
     Upsert,
 )
+from shared.idempotency.proof.tombstones import existing
 from tests.counter import DAY, Bench, add, delivery, entity_bench, kinds, many, parse, spread
 
 
@@ -125,7 +126,7 @@ async def test_a_bug_on_arrival_is_raised_after_the_others_are_done(bench):
 
 
 async def test_a_programming_error_is_raised_after_the_others_are_done(bench):
-    """A bug is the host's to retry: the events before and behind it are done, its own writes are not."""
+    """A bug is the host's to retry: earlier events are done, its own writes are not, and later events wait."""
 
     async def broken(message, work):
         result = await add(message, work)
@@ -136,14 +137,14 @@ async def test_a_programming_error_is_raised_after_the_others_are_done(bench):
     events = [delivery({"amount": n}, message_id=f"m{n}") for n in (1, 2, 3)]
     with pytest.raises(ZeroDivisionError):
         await bench.consumer(handler=broken).consume_all(events)
-    assert await bench.total() == 4
+    assert await bench.total() == 1
     ended = [event for event in bench.events if isinstance(event, DeliveryEnded)]
-    assert [type(event.outcome) for event in ended] == [Processed, type(None), Processed]
-    assert [type(event.error) for event in ended] == [type(None), ZeroDivisionError, type(None)]
+    assert [type(event.outcome) for event in ended] == [Processed, type(None), type(None)]
+    assert [type(event.error) for event in ended] == [type(None), ZeroDivisionError, ZeroDivisionError]
 
 
 @pytest.mark.parametrize("where", ["parse", "identity", "partition"])
-async def test_a_programming_error_anywhere_stops_nobody_else(bench, where):
+async def test_a_programming_error_anywhere_fails_one_event(bench, where):
     """Five events of one account, and the declaration stumbles over the third: the other four are done."""
 
     def stumble(delivery, result):
@@ -156,13 +157,16 @@ async def test_a_programming_error_anywhere_stops_nobody_else(bench, where):
         "identity": lambda d: stumble(d, d.message_id),
         "partition": lambda d: stumble(d, d.partition_key),
     }
-    with pytest.raises(KeyError):
-        await bench.consumer(**{where: parts[where]}).consume_all(many(5))
+    consumer = bench.consumer(**{where: parts[where]})
+    for _ in range(2):
+        with pytest.raises(KeyError):
+            await consumer.consume_all(many(5))
+    assert (await consumer.consume_all(many(5)))[2].reason is Reason.FAILED
     assert await bench.total() == 4
 
 
-async def test_a_handler_that_asks_for_later_stops_nobody_else(bench):
-    """What one event waits for is not there yet; its neighbours do not wait for it."""
+async def test_a_handler_that_asks_for_later_is_not_overtaken(bench):
+    """What one event waits for is not there yet; later events of its partition wait with it."""
 
     async def choosy(message, work):
         if message["amount"] == 2:
@@ -172,7 +176,7 @@ async def test_a_handler_that_asks_for_later_stops_nobody_else(bench):
     events = [delivery({"amount": n}, message_id=f"m{n}") for n in (1, 2, 3)]
     with pytest.raises(TransientFailure, match="not yet"):
         await bench.consumer(handler=choosy).consume_all(events, patience=5)
-    assert await bench.total() == 4
+    assert await bench.total() == 1
 
 
 async def test_an_outage_is_asked_about_once_and_not_for_each_event(bench):
@@ -211,7 +215,7 @@ async def test_an_entity_that_a_later_event_removes_ends_as_one_by_one():
         delivery({"amount": 3}, message_id="m3"),
     ]
     assert kinds(await bench.consumer(handler=come_and_go).consume_all(events)) == [Processed] * 3
-    assert [await bench.memory.read("1", id) is not None for id in ("m1", "m2", "m3")] == [False, True, True]
+    assert [existing(await bench.memory.read("1", id)) is not None for id in ("m1", "m2", "m3")] == [False, True, True]
 
 
 @pytest.mark.parametrize("stored", [None, "text", 7, [], {}, {"key": "k"}])
@@ -240,7 +244,7 @@ async def test_a_malformed_twin_is_told_apart_from_a_reused_id(bench):
 
 @pytest.mark.parametrize(
     ("staged", "reason"),
-    [({"removes": "m1"}, Reason.MALFORMED), ({"creates": "m7"}, Reason.IDENTITY_MISMATCH)],
+    [({"removes": "m1"}, Reason.FINGERPRINT_MISMATCH), ({"creates": "m7"}, Reason.IDENTITY_MISMATCH)],
     ids=["its marker is removed", "its marker's place is taken"],
 )
 async def test_what_cannot_be_read_is_judged_after_those_before_it(staged, reason):

@@ -326,7 +326,7 @@ async def test_a_batch_comes_again_while_another_worker_is_at_one_event(warehous
     with pytest.raises(TransientFailure, match="claimed by another worker"):
         await warehouse.receive(*sent, **paying(answer))
     assert warehouse.lot.parked == []
-    assert sorted(warehouse.outcomes[1:]) == ["Busy", "Processed", "Processed"]
+    assert warehouse.outcomes[1:] == ["Processed", "Busy", "Busy"]
 
 
 async def test_an_uncertain_event_is_parked(warehouse: Warehouse) -> None:

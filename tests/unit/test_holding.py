@@ -61,16 +61,16 @@ async def test_a_bug_that_heals_is_processed_in_the_same_delivery(inbox):
 
 
 async def test_only_what_fails_runs_again(inbox):
-    """The neighbours of a failing event are processed once, and do not wait for it."""
+    """Earlier events and other partitions are processed once, and do not wait for a failing event."""
     ran = []
 
     async def handler(message, work):
         ran.append(message["amount"])
         return await stumbling_over(2)(message, work)
 
-    events = [delivery({"amount": n}, message_id=f"m{n}") for n in (1, 2, 3)]
+    events = [delivery({"amount": n}, message_id=f"m{n}", account=at) for n, at in ((1, "1"), (2, "1"), (3, "2"))]
     await call(inbox.consumer(handler=handler), *events, patience=5)
-    assert await inbox.total() == 4
+    assert (await inbox.total(), await inbox.total("2")) == (1, 3)
     assert ran.count(1) == ran.count(3) == 1
     assert ran.count(2) > 2
 
@@ -78,15 +78,15 @@ async def test_only_what_fails_runs_again(inbox):
 async def test_a_message_that_alone_fails_is_refused_after_three_calls(inbox):
     """The same code has got others through: it is the message, and people are told where it fails, not what it says."""
     consumer = inbox.consumer(handler=stumbling_over(5))
-    await consumer.consume(delivery({"amount": 1}, message_id="m0"))
     assert await call(consumer, delivery()) is None
+    await consumer.consume(delivery({"amount": 1}, message_id="m0"))
     assert await call(consumer, delivery(attempt=2)) is None
     (outcome,) = await call(consumer, delivery(attempt=3))
     assert outcome.reason is Reason.FAILED
     assert outcome.description.startswith("KeyError in tests.unit.test_holding.stumbling_over.<locals>.handler, line ")
     assert "secret" not in outcome.description
     faults = [(event.calls, event.others_got_through) for event in inbox.events if isinstance(event, Held)]
-    assert faults == [(1, True), (2, True)]
+    assert faults == [(1, False), (2, True)]
 
 
 async def test_others_may_get_through_meanwhile(inbox):
@@ -119,12 +119,13 @@ async def test_a_lone_bad_message_is_refused_after_an_hour(inbox):
     inbox.clock.advance(1)
     (outcome,) = await call(consumer, delivery(attempt=3))
     assert outcome.reason is Reason.FAILED
-    assert "got nothing else through" in outcome.description
+    assert "no other message succeeded" in outcome.description
 
 
 async def test_how_many_calls_and_how_long_is_declared(inbox):
-    """One call, or one minute."""
-    consumer = inbox.consumer(handler=stumbling_over(5), holding=Holding(tries=1))
+    """Two calls, or one minute."""
+    consumer = inbox.consumer(handler=stumbling_over(5), holding=Holding(tries=2))
+    assert await call(consumer, delivery()) is None
     await consumer.consume(delivery({"amount": 1}, message_id="m0"))
     assert kinds(await call(consumer, delivery())) == [Rejected]
     consumer = inbox.consumer(handler=stumbling_over(5), holding=Holding(longest=timedelta(minutes=1)))
@@ -167,11 +168,11 @@ async def test_a_message_that_ended_otherwise_begins_anew(inbox):
         return await add(each, work)
 
     consumer = inbox.consumer(handler=handler)
-    await consumer.consume(delivery({"amount": 1}, message_id="m0"))
     for says, end in ((KeyError(), None), (KeyError(), None), (Refused("no"), [Rejected]), (KeyError(), None)):
         message["says"] = says
         outcomes = await call(consumer, delivery())
         assert outcomes is None if end is None else kinds(outcomes) == end
+        await consumer.consume(delivery({"amount": 1}, message_id=f"good-{len(inbox.events)}"))
 
 
 async def test_a_bug_that_meets_the_messages_own_effects_is_a_duplicate(inbox):
@@ -194,9 +195,9 @@ async def test_what_cannot_even_be_named_is_held_and_refused_like_any_other(inbo
         return {"m0": "a"}[delivery.message_id]
 
     consumer = inbox.consumer(identity=identity)
-    await consumer.consume(delivery(message_id="m0"))
     for attempt in (1, 2):
         assert await call(consumer, delivery(attempt=attempt)) is None
+    await consumer.consume(delivery(message_id="m0"))
     assert kinds(await call(consumer, delivery(attempt=3))) == [Rejected]
 
 
@@ -221,10 +222,10 @@ async def test_two_deliveries_of_a_failing_message_in_one_batch_are_refused_toge
 async def test_a_refused_message_stays_refused_while_its_batch_runs_again(inbox):
     """Messages that began to fail at different times end in one call all the same."""
     consumer = inbox.consumer(handler=stumbling_over(1, 2))
-    first, second = delivery({"amount": 1}, message_id="first"), delivery({"amount": 2}, message_id="second")
-    await consumer.consume(delivery(message_id="good"))
+    first, second = delivery({"amount": 1}), delivery({"amount": 2}, message_id="second", account="2")
     assert await call(consumer, first) is None
     assert await call(consumer, first, second) is None
+    await consumer.consume(delivery(message_id="good"))
     assert await call(consumer, first, second) is None
     assert kinds(await call(consumer, first, second)) == [Rejected, Rejected]
 

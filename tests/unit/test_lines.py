@@ -1,5 +1,6 @@
 """Messages that build on each other, and one of them is refused: nothing behind it overtakes it without a word."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -14,11 +15,14 @@ from shared.idempotency import (
     Reason,
     Refused,
     Rejected,
+    Stale,
+    Superseded,
     TransientFailure,
     UnitOfWork,
     unblock,
 )
-from tests.counter import Bench, delivery
+from shared.idempotency.work.lines import REPLACES
+from tests.counter import Bench, delivery, kinds
 
 POISON = {"amount": 0}
 
@@ -104,9 +108,10 @@ async def test_the_last_delivery_is_refused_before_the_broker_does_it_silently(f
 async def test_what_cannot_be_noted_comes_again() -> None:
     """Otherwise the next would run past it."""
     bench = Mendable()
-    bench.store.on_commit = [TransientFailure("down")]
-    with pytest.raises(TransientFailure, match="cannot be noted"):
+    bench.store.on_commit = [TransientFailure("down")] * 100
+    with pytest.raises(TransientFailure, match="cannot be recorded"):
         await stepping(bench).consume(delivery(POISON, message_id="2"))
+    assert sum(bench.clock.slept) > 20
 
 
 async def test_a_message_that_cannot_be_read_stops_its_line_too() -> None:
@@ -126,3 +131,74 @@ async def test_a_person_can_let_a_line_go_on() -> None:
     assert isinstance(await steps.consume(delivery(message_id="3")), Processed)
     with pytest.raises(LookupError, match="does not wait"):
         await unblock(bench.memory, "1", "add")
+
+
+def renamed(old, new, body=None):
+    return replace(delivery(body, message_id=new), properties={REPLACES: old or ""})
+
+
+async def test_a_rejection_blocks_later_events_of_the_same_call():
+    batch = [delivery(message_id="1"), delivery(POISON, message_id="2"), delivery(message_id="3")]
+    _, *rest = await stepping(Mendable()).consume_all(batch)
+    assert [reason(each) for each in rest] == [Reason.REFUSED, Reason.BLOCKED]
+
+
+async def test_later_events_of_the_same_call_wait_for_a_retry():
+    bench = Mendable()
+    with pytest.raises(KeyError):
+        await stepping(bench).consume_all([delivery({}, message_id="1"), delivery(message_id="2")])
+    assert await bench.total() == 0
+
+
+async def test_a_gap_during_a_database_outage_is_reported_and_recorded_later():
+    bench = Mendable()
+    steps = stepping(bench)
+    bench.store.on_read = [TransientFailure("down")] * 100
+    with pytest.raises(TransientFailure):
+        await steps.consume(delivery(message_id="1", attempt=3))
+    assert [event.stopped for event in bench.events if isinstance(event, LineBroken)] == [False]
+    bench.store.on_read = []
+    assert reason(await steps.consume(delivery(message_id="2"))) is Reason.BLOCKED
+    assert kinds([await steps.consume(delivery(message_id=id)) for id in "123"]) == [Processed] * 3
+
+
+@pytest.mark.parametrize(
+    ("bad", "fixed"),
+    [
+        (delivery(raw=b" " * 200, message_id="2"), delivery(message_id="2")),
+        (delivery(message_id=None), renamed(None, "2")),
+        (delivery({"amount": 7}, message_id="1"), renamed("1", "2", {"amount": 7})),
+        (delivery(POISON, message_id="wrong"), renamed("wrong", "2")),
+    ],
+    ids=["too large", "no id", "reused id", "wrong id"],
+)
+async def test_a_fixed_message_takes_its_old_position(bad, fixed):
+    steps = replace(stepping(Mendable()), max_body_bytes=100)
+    first, last = delivery(message_id="1"), delivery(message_id="3")
+    ends = [await steps.consume(each) for each in (first, bad, first, last, fixed, last)]
+    assert kinds(ends) == [Processed, Rejected, Duplicate, Rejected, Processed, Processed]
+
+
+async def test_a_renamed_message_keeps_its_position_if_it_is_rejected_again():
+    steps = stepping(Mendable())
+    for each in (delivery(POISON, message_id="old"), delivery(message_id="2"), renamed("old", "1", POISON)):
+        assert isinstance(await steps.consume(each), Rejected)
+    assert kinds([await steps.consume(delivery(message_id=id)) for id in "123"]) == [Processed] * 3
+
+
+async def test_two_messages_without_an_id_are_two_gaps():
+    steps = stepping(Mendable())
+    for amount in (1, 1, 2):
+        await steps.consume(delivery({"amount": amount}, message_id=None))
+    order = (renamed(None, "a"), renamed(None, "a"), delivery(), renamed(None, "b"), delivery())
+    assert kinds([await steps.consume(each) for each in order]) == [Processed, Duplicate, Rejected, *[Processed] * 2]
+
+
+async def test_an_awaited_message_that_ends_stale_unblocks_the_session():
+    async def overtaken(message, work):
+        raise Superseded("overtaken")
+
+    steps = stepping(Mendable())
+    await steps.consume(delivery(POISON))
+    assert isinstance(await replace(steps, handler=overtaken).consume(delivery(POISON)), Stale)
+    assert isinstance(await steps.consume(delivery(message_id="2")), Processed)

@@ -35,7 +35,7 @@ async def test_nothing_is_marked_before_the_brokers_word(bench: RelayBench) -> N
     bench.senders["events"].fails = down()
     with pytest.raises(TransientFailure):
         await bench.relay().relay(entries)
-    assert (await bench.waiting(), bench.store.calls, bench.told(OutboxSent)) == (["a"], [], [])
+    assert (await bench.waiting(), "commit" in bench.store.calls, bench.told(OutboxSent)) == (["a"], False, [])
 
 
 async def test_an_unreachable_broker_is_waited_for(bench: RelayBench) -> None:

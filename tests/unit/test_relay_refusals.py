@@ -28,6 +28,7 @@ async def test_a_refused_message_is_parked_and_the_others_go_on(bench: RelayBenc
     sender.refuses["bad"] = TOO_LARGE
     await bench.relay().relay(entries)
     assert sender.texts == ["a", "c", "d"]
+    bench.clock.advance(3650 * 86_400)  # it never expires
     kept = await bench.stored(entries[1])
     assert kept is not None
     assert (kept["parked"]["reason"], "message" in kept, "unsent" in kept) == ("TooLarge", True, False)

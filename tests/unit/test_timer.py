@@ -12,6 +12,7 @@ from azure.functions.meta import Datum
 from azure.functions.timer import TimerRequestConverter
 
 from shared.idempotency import (
+    Contended,
     Delivery,
     IdempotentConsumer,
     InboxMarker,
@@ -171,3 +172,16 @@ async def test_a_run_is_bounded(runs: Runs, monkeypatch: pytest.MonkeyPatch) -> 
 
     assert await timer.catch_up(CatchUpConsumer(runs.consumer(), due)) == 2
     assert await runs.done() == [NOON - 9 * HOUR, NOON - 8 * HOUR]
+
+
+async def test_a_run_that_fires_early_without_a_monitor_does_its_own_occurrence(runs: Runs) -> None:
+    for seconds in (0.02, 3599.87, 7200.02):
+        runs.clock.moment = NOON + timedelta(seconds=seconds)
+        await timer.consume(TimerConsumer("hourly", runs.consumer(), Every(HOUR)), run(None))
+    assert await runs.done() == [NOON, NOON + HOUR, NOON + 2 * HOUR]
+
+
+async def test_an_occurrence_that_another_worker_has_claimed_is_not_done(runs: Runs) -> None:
+    runs.failures = [Contended("claimed")] * 1000
+    with pytest.raises(TransientFailure, match="claimed"):
+        await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON))

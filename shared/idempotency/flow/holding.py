@@ -21,7 +21,7 @@ _FIRST_PAUSE = 1.0
 _LONGEST_PAUSE = 15.0
 """Seconds between two tries, at most."""
 _PROBES = 3
-"""Deliveries tried from behind a failing one, to tell a bad message from an outage. Few, so that an outage that ends
+"""If so many deliveries behind a failing one fail too, it is taken for an outage. Few, so that an outage that ends
 just then gets few messages rejected."""
 
 
@@ -126,7 +126,7 @@ class _Invocation:
     async def _overtaken(self, first: Course, waiting: Sequence[Course]) -> bool:
         """Try the next deliveries. If one succeeds, the failures before it are rejected, so none is applied late."""
         tried: list[Course] = []
-        for course in waiting[:_PROBES]:
+        for course in waiting:
             await self.failures.track([course], self.run)
             if isinstance(course.outcome, Processed):
                 for each in (first, *tried):
@@ -136,7 +136,7 @@ class _Invocation:
             if not isinstance(course.error, Exception | None):
                 raise course.error  # cancelled
             tried.append(course)
-            if course.retried and not course.bug:
+            if (course.retried and not course.bug) or sum(bool(each.bug) for each in tried) == _PROBES:
                 break
         for course in tried:
             course.wait_for(first)

@@ -14,6 +14,7 @@ from ..errors import AlreadyExists, CommitConflict, Contended, Rejection, Supers
 from ..proof.marker import Marker, Told
 from ..proof.placement import marker_in
 from ..store import Document, Operation
+from ..store_features import read_many
 from ..work.unit_of_work import UnitOfWork
 from . import one
 from .attempts import Attempts, LostRace, MarkerConflict
@@ -124,7 +125,7 @@ class Group[M]:
         """Learn in one request which markers exist of those that the next commit would write."""
         front = self._pending[:_MOST_IN_A_COMMIT]
         ids = list(dict.fromkeys(member.intake.marker_id for member in front))
-        found = await self._parts.store.read_many(self._partition, ids, bookmark=attempts.bookmark)
+        found = await read_many(self._parts.store, self._partition, ids, bookmark=attempts.bookmark)
         if not found and attempts.told is Told.CONFLICT:
             raise TransientFailure("A conflict promised a marker, and a read shows none.")
         for member in front:

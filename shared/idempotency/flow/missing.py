@@ -10,6 +10,7 @@ from ..hooks import LineBroken
 from ..identity.named import named_partition
 from ..outcome import Duplicate, Rejected, Stale
 from ..store import Create, Document, Replace, Store
+from ..store_features import read_latest
 from ..work.lines import AWAITED, AfterRejection, Line, LineFull, line_id, with_missing, without_done
 from .course import Course
 from .failures import place_of
@@ -41,7 +42,7 @@ class Sessions[M]:
         retried: dict[str, Course] = {}
         for course in courses:
             try:
-                partition = named_partition(self._parts.partition(course.delivery))
+                partition = named_partition(self._parts.partition(course.delivery), self._parts.store)
             except Exception:  # noqa: BLE001 - it names no line, and fails the same way when it runs
                 await run([course])
                 continue
@@ -101,7 +102,7 @@ class Sessions[M]:
 
 async def unblock(store: Store, partition: str, consumer: str) -> None:
     """Let a blocked session continue without its missing messages. Raises `LookupError` if it is not blocked."""
-    document = await store.read(partition, line_id(consumer))
+    document = await read_latest(store, partition, line_id(consumer))
     if document is None or not document.body[AWAITED]:
         raise LookupError(f"Session {partition!r} of {consumer} does not wait for any message.")
     await store.commit(partition, [Replace(document.id, {**document.body, AWAITED: []}, document.etag)])
@@ -109,7 +110,7 @@ async def unblock(store: Store, partition: str, consumer: str) -> None:
 
 async def _change(store: Store, partition: str, consumer: str, change: _Change) -> None:
     for turn in range(_TRIES):
-        document = await store.read(partition, line_id(consumer))
+        document = await read_latest(store, partition, line_id(consumer))
         body = change(document)
         if body is None:
             return

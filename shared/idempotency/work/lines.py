@@ -73,7 +73,7 @@ async def keep_in_line(line: Line, consumer: str, key: str, work: UnitOfWork) ->
     """Let a message run only if it is its turn. `key`: digest of the message's key. Raises `Blocked`."""
     if line.after_rejection is not AfterRejection.STOP:
         return
-    document = await work.get(line_id(consumer))
+    document = await work.get(line_id(consumer), for_update=True)
     if document is None or not document[AWAITED]:
         return
     first, *rest = document[AWAITED]

@@ -19,6 +19,10 @@ CAUSATION_ID = "causationId"
 TRACE_PARENTS = ("traceparent", "Diagnostic-Id")
 """Where the trace context travels: W3C's own name, and that of the Azure SDKs and the Functions host."""
 _OURS = frozenset({CAUSATION_ID, *TRACE_PARENTS})
+_LONGEST_ID = 128
+"""Characters (Microsoft Learn, "Service Bus quotas")."""
+_TIMES_TO_LIVE = timedelta(seconds=1), timedelta(days=49)
+"""The SDK rounds to seconds, and AMQP's `ttl` is a 32-bit number of milliseconds."""
 _LARGEST_INTEGER = 2**63
 """AMQP's `long` ends here (OASIS AMQP 1.0, part 1, 1.6.8)."""
 
@@ -32,12 +36,12 @@ class DestinationKind(StrEnum):
 
 
 class WhenRefused(StrEnum):
-    """What becomes of the others when a destination refuses a message for good."""
+    """What happens to later messages when a destination permanently refuses one."""
 
     PARK = "park"
-    """The message is parked, and those behind it go on."""
+    """The message is parked, and later ones are sent."""
     KEY_WAITS = "key waits"
-    """It stays first in line: what the same partition sends to this destination waits until somebody has mended it."""
+    """Later messages from its partition to this destination wait until it is sent or an operator gives it up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +55,15 @@ class Destination:
     requires_session: bool = False
     """Whether it takes only messages with a session."""
     when_refused: WhenRefused = WhenRefused.PARK
-    """What becomes of the others when it refuses a message for good."""
+    """What happens to later messages when it permanently refuses one."""
+    send_immediately: bool = False
+    """Send in the background right after the commit, in no guaranteed order. Relay and sweep send whatever is left."""
+
+    def __post_init__(self) -> None:
+        if self.send_immediately and (self.requires_session or self.when_refused is WhenRefused.KEY_WAITS):
+            raise ValueError(
+                f"{self.name!r} cannot combine send_immediately, which gives up order, with sessions or KEY_WAITS."
+            )
 
 
 def _no_properties() -> Mapping[str, Property]:
@@ -60,7 +72,7 @@ def _no_properties() -> Mapping[str, Property]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxMessage:
-    """A message to send once the commit stands. Its id is made from the message that caused it: every copy has it."""
+    """A message to send after the commit. Every copy that is sent has the same id."""
 
     destination: str
     """The name of one of the destinations that the consumer declares."""
@@ -80,26 +92,37 @@ class OutboxMessage:
     """What the broker keeps together and in order."""
     delay: timedelta | None = None
     """Delivered no earlier than so long after the handler ran. Not for an event hub."""
+    message_id: str | None = None
+    """Replaces the generated id; at most 128 characters. Derive it from the incoming message, and keep it unique."""
+    reply_to: str | None = None
+    """The address to which the receiver should reply."""
+    time_to_live: timedelta | None = None
+    """Counted from when the broker enqueues it; 1 second to 49 days. Not for an event hub."""
 
     def check(self, destination: Destination) -> None:
-        """Whether it can be sent there. Raises `ValueError` or `TypeError` for what a programmer must mend, `Malformed`
-        for text that is not valid Unicode, which only a message can have brought."""
+        """Validate it for a destination. Raises `ValueError` or `TypeError` for a programming error, and `Malformed`
+        for a string that is not valid Unicode, which only the incoming message can have brought."""
         if not isinstance(self.body, bytes):
             raise TypeError(f"The body of a message to {destination.name!r} is bytes, not {type(self.body).__name__}.")
-        if destination.kind is DestinationKind.EVENT_HUB and (self.session_id or self.delay):
-            raise ValueError(f"Event hub {destination.name!r} knows neither sessions nor delays.")
+        if destination.kind is DestinationKind.EVENT_HUB and (self.session_id or self.delay or self.time_to_live):
+            raise ValueError(f"Event hub {destination.name!r} supports neither sessions nor delays nor a time to live.")
         if destination.requires_session and not self.session_id:
             raise ValueError(f"{destination.name!r} takes only messages with a session id.")
         if self.session_id and self.partition_key not in (None, self.session_id):
             raise ValueError("Where a message has a session, its partition key is the session id, or none.")
         if self.delay and self.delay < timedelta():
             raise ValueError("A delay is not negative.")
+        if (id := self.message_id) is not None and not (isinstance(id, str) and id.strip() and len(id) <= _LONGEST_ID):
+            raise ValueError(f"message_id must be a non-blank string of at most {_LONGEST_ID} characters.")
+        ttl, (shortest, longest) = self.time_to_live, _TIMES_TO_LIVE
+        if ttl is not None and not (isinstance(ttl, timedelta) and shortest <= ttl <= longest):
+            raise ValueError(f"time_to_live must be a timedelta between 1 second and {longest.days} days.")
         if ours := sorted(_OURS.intersection(self.properties)):
             raise ValueError(f"Properties {ours} are set by the outbox.")
         for name, value in self.properties.items():
             _check_property(name, value)
         texts = (self.name, self.subject, self.content_type, self.session_id, self.partition_key)
-        for text in (*texts, *self.properties):
+        for text in (*texts, self.message_id, self.reply_to, *self.properties):
             _check_text(text)
 
 
@@ -114,10 +137,14 @@ def _check_property(name: str, value: Property) -> None:
         case float() if isfinite(value):
             pass
         case _:
-            raise ValueError(f"Property {name!r} is nothing that a message can carry.")
+            raise ValueError(
+                f"Property {name!r} must be a string, bytes, a boolean, a 64-bit integer or a finite float."
+            )
 
 
 def _check_text(text: str | None) -> None:
+    if not isinstance(text, str | None):
+        raise TypeError(f"Names, ids and addresses of an outgoing message must be strings, not {type(text).__name__}.")
     try:
         (text or "").encode()
     except UnicodeEncodeError:

@@ -1,19 +1,20 @@
 """How an outbox message is stored until it is sent, and after.
 
-The change feed rewrites what looks like a date, and long decimals, on their way to the function (docs/how-it-works.md).
+The change feed rewrites what looks like a date, and long decimals, on their way to the function (docs/outbox.md).
 So all that is sent stands in one opaque text.
 """
 
 import base64
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from ..errors import SendRefusal
 from ..identity.delivery import Property
+from ..partition_key import PartitionKey
 from ..proof.document_ids import OUTBOX_PREFIX
 from ..store import Body, Operation, Upsert
 from .origin import Origin
@@ -23,6 +24,10 @@ _TYPE = "outbox"
 UNSENT = "unsent"
 """When it was staged, in seconds since 1970, UTC: there only until it is sent or parked, so that its index is small."""
 _ID_VERSION = "outbox 1"
+_HEAD_VERSION = 2
+"""Of the header in `message`. Version 1 has no `version`, `replyTo` or `timeToLive`."""
+_CHOSEN_ID = "outboxMessageId"
+"""The message id, if the handler chose it. Otherwise it is the end of the document's id."""
 _LONGEST_DESCRIPTION = 300
 """Characters of a refusal's description that are stored: a message that filled its commit has room for them, since the
 marker that was beside it is not written again."""
@@ -54,6 +59,10 @@ class Outgoing:
     """Of the conversation."""
     due: datetime | None
     """Not to be delivered earlier; None for at once."""
+    reply_to: str | None = None
+    """As published."""
+    time_to_live: timedelta | None = None
+    """As published."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +88,7 @@ class Unsent:
     refused: bool
     """Whether it was refused for good before, and the others of its key wait for it."""
     _text: object = field(repr=False)
-    _aliased: str | None = field(default=None, repr=False)
+    _aliased: tuple[str, ...] = field(default=(), repr=False)
 
     @classmethod
     def read(cls, body: Mapping[str, Any], *, partition: str, etag: str) -> "Unsent | None":
@@ -109,7 +118,7 @@ class Unsent:
             message=message,
             refused="refused" in body,
             _text=text,
-            _aliased=next((name for name, alias in _ALIASES.items() if alias in body), None),
+            _aliased=tuple(name for name, alias in _ALIASES.items() if alias in body),
         )
 
     def sent(self, at: datetime) -> dict[str, Any]:
@@ -134,6 +143,8 @@ class Unsent:
             "key": self.key,
             "stagedAt": self.staged_at.isoformat(),
         }
+        if self.message and OUTBOX_PREFIX + self.message.message_id != self.id:
+            known[_CHOSEN_ID] = self.message.message_id
         return _avoiding(self._aliased, known)
 
 
@@ -142,14 +153,21 @@ def field_of(body: Body, name: str) -> Any:
     return body.get(_ALIASES.get(name, name), body.get(name))
 
 
-def _avoiding(partition_property: str | None, body: Body) -> dict[str, Any]:
-    return {_ALIASES.get(name, name) if name == partition_property else name: value for name, value in body.items()}
+def message_id_of(body: Body) -> str:
+    """The id under which an outbox document's message is, or was, sent."""
+    _, message = _opened(body.get("message"))
+    return message.message_id if message else str(body.get(_CHOSEN_ID) or body["id"].removeprefix(OUTBOX_PREFIX))
+
+
+def _avoiding(taken: Collection[str], body: Body) -> dict[str, Any]:
+    return {_ALIASES.get(name, name) if name in taken else name: value for name, value in body.items()}
 
 
 def ready_to_commit(operations: Sequence[Operation], now: datetime, partition_property: str) -> list[Operation]:
     """Give a commit's outbox documents its time, by which the sweep orders them, and keep the partition key free."""
+    taken = [level.names[0] for level in PartitionKey.parse(partition_property).levels]
     return [
-        replace(each, body=_avoiding(partition_property, each.body) | {UNSENT: now.timestamp()})
+        replace(each, body=_avoiding(taken, each.body) | {UNSENT: now.timestamp()})
         if isinstance(each, Upsert) and each.id.startswith(OUTBOX_PREFIX)
         else each
         for each in operations
@@ -178,8 +196,11 @@ def unsent_document(origin: Origin, message: OutboxMessage, id: str, *, sequence
     trace = dict.fromkeys(TRACE_PARENTS, origin.traceparent) if origin.traceparent else {}
     properties: Mapping[str, Property] = {**message.properties, **trace, CAUSATION_ID: origin.key.digest}
     head = {
+        "version": _HEAD_VERSION,
         "partition": origin.partition,
-        "id": id,
+        "id": message.message_id or id,
+        "replyTo": message.reply_to,
+        "timeToLive": message.time_to_live.total_seconds() if message.time_to_live else None,
         "subject": message.subject,
         "contentType": message.content_type,
         "properties": {name: _to_json(value) for name, value in properties.items()},
@@ -222,6 +243,8 @@ def _opened(text: object) -> tuple[str | None, Outgoing | None]:
             partition_key=head["partitionKey"],
             correlation_id=head["correlationId"],
             due=None if due is None else datetime.fromtimestamp(due, UTC),
+            reply_to=head.get("replyTo"),
+            time_to_live=timedelta(seconds=head["timeToLive"]) if head.get("timeToLive") else None,
         )
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError, OSError, RecursionError):
         return None, None

@@ -68,6 +68,7 @@ class UnitOfWork(Documents):
         # Over what may be left of an earlier life: after the retention window a message causes the same ones again.
         self._staged[staged] = Upsert(staged, document)
         self._sequence += 1
+        id = message.message_id or id
         self.published.append((message.destination, id))
         return id
 

@@ -1,6 +1,6 @@
 """The real consumers with a bug: their handlers stumble over whatever speaks of `stumble`, and get the rest through.
 
-They are not held before they are given back, so that a test need not wait for it.
+They are held for one retry only: long enough for the next message to succeed meanwhile.
 """
 
 import typing
@@ -22,7 +22,7 @@ def stumbling(consumer: IdempotentConsumer) -> IdempotentConsumer:
             raise KeyError(f"secret {message}")
         return await consumer.handler(message, work)
 
-    return replace(consumer, handler=handler, holding=Holding(seconds=0))
+    return replace(consumer, handler=handler, holding=Holding(seconds=1.5))
 
 
 PLACE_ORDER = wiring.consumer("place_order")

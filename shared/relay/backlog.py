@@ -1,0 +1,43 @@
+"""Reads unsent messages from the index, in the order of their commits."""
+
+from collections.abc import Iterable
+from datetime import UTC, datetime, timedelta
+
+from ..idempotency import Document, OutboxStore, Unsent
+
+EPOCH = datetime.fromtimestamp(0, UTC)
+_PAGE = 100
+"""Documents that `OutboxStore.unsent` returns at most. A commit has fewer messages: it also holds a marker."""
+
+
+class Backlog:
+    """One pass over the messages committed up to a moment."""
+
+    def __init__(self, store: OutboxStore, until: datetime) -> None:
+        self._store = store
+        self._until = until
+        self._seen: set[tuple[str, str]] = set()
+        self.position = EPOCH
+        """Everything earlier has been read. Move it forward to skip messages."""
+
+    async def next_page(self) -> list[Unsent]:
+        """The next messages, never part of a commit; empty at the end. Raises `TransientFailure`."""
+        while page := entries_of(await self._store.unsent(self.position, self._until)):
+            page.sort(key=lambda entry: (entry.staged_at, entry.sequence))
+            self.position, full = page[-1].staged_at, len(page) == _PAGE
+            # The index returns a commit's documents in any order, and a full page may end in the middle of them.
+            cut = full and page[0].staged_at < self.position
+            page = [entry for entry in page if not cut or entry.staged_at < self.position]
+            new = [entry for entry in page if (entry.partition, entry.id) not in self._seen]
+            self._seen = {(entry.partition, entry.id) for entry in page}
+            if new or not full:
+                return new
+            if not cut:
+                self.position += timedelta(microseconds=1)
+        return []
+
+
+def entries_of(documents: Iterable[tuple[str, Document]]) -> list[Unsent]:
+    """The unsent messages among documents, each given with its partition."""
+    read = [Unsent.read(document.body, partition=partition, etag=document.etag) for partition, document in documents]
+    return [entry for entry in read if entry]

@@ -1,0 +1,125 @@
+"""Relay and sweep keep the order of commits, and a failing destination delays only its own messages."""
+
+import asyncio
+from itertools import repeat
+
+import pytest
+
+from shared.idempotency import OutboxMessage, SendRefusal, TransientFailure
+from shared.relay.sender import SendingRefused
+from tests.counter import Bench, delivery
+from tests.relaying import EVENTS, RelayBench, down
+
+REFUSAL = SendingRefused(SendRefusal.TOO_LARGE, "300,000 bytes")
+
+
+@pytest.fixture
+def bench():
+    return RelayBench()
+
+
+async def test_a_new_message_does_not_overtake_those_that_waited_behind_a_refusal(bench):
+    async def publish(text, after):
+        bench.clock.advance(after)
+        await bench.relay().relay(await bench.publish(text, to="in-line"))
+
+    sender = bench.senders["in-line"]
+    sender.refuses["1"] = REFUSAL
+    await publish("1", after=0)
+    await publish("2", after=900)
+    sender.refuses.clear()
+    await bench.relay().sweep()
+    for text in "345":
+        bench.store.calls.clear()
+        await publish(text, after=1)
+    assert sender.texts == list("12345")
+    assert bench.store.calls == ["read", "commit"]  # the block is gone
+
+
+async def test_order_holds_if_a_block_cannot_be_written_and_the_refusal_ends(bench):
+    sender = bench.senders["in-line"]
+    sender.fails, bench.store.on_commit = repeat(REFUSAL, 2), [TransientFailure("429")]
+    await bench.relay().relay(await bench.publish("1", "2", to="in-line"))
+    await bench.relay().relay(await bench.publish("3", to="in-line"))
+    assert sender.texts == list("123")
+
+
+async def test_the_sweep_orders_by_commit_and_not_by_the_start_of_the_handler(bench):
+    async def handler(message, work):
+        name = work.origin.delivery.message_id
+        work.publish(OutboxMessage(destination="events", body=name.encode()))
+        bench.clock.advance(0.0001)
+        if name == "slow":
+            await consumer.consume(delivery(message_id="fast"))
+            bench.clock.advance(0.0001)
+
+    bench.clock.advance(0.00045)
+    consumer = Bench(clock=bench.clock).consumer(handler=handler, store=bench.memory, publishes=[EVENTS])
+    await consumer.consume(delivery(message_id="slow"))
+    bench.clock.advance(600)
+    await bench.relay().sweep()
+    assert bench.senders["events"].texts == ["fast", "slow"]
+
+
+async def test_a_page_boundary_does_not_reorder_a_commit(bench):
+    texts = [str(n) for n in range(140)]
+    for commit in (texts[:70], texts[70:]):
+        await bench.publish(*commit, backwards=True)
+        bench.clock.advance(600)
+    await bench.relay().sweep()
+    assert bench.senders["events"].texts == texts
+
+
+async def test_later_pages_for_other_destinations_do_not_wait_for_a_failing_page(bench):
+    pages = []
+    for text, to in (("a", "events"), ("x", "in-line"), ("b", "events"), ("y", "in-line")):
+        pages.append(await bench.publish(text, to=to))
+        bench.clock.advance(1)
+    relay, bench.senders["events"].fails = bench.relay(), down()
+    with pytest.raises(TransientFailure):
+        await relay.relay(pages[0])
+    assert bench.senders["in-line"].texts == ["x", "y"]
+    bench.senders["events"].fails = down(0)
+    for page in pages:
+        await relay.relay(page)
+    assert [sender.texts for sender in bench.senders.values()] == [["a", "b"], ["x", "y"]]
+
+
+async def test_a_send_that_hangs_does_not_hold_up_another_lease(bench):
+    started = asyncio.Event()
+
+    async def hang(messages):
+        started.set()
+        await asyncio.Future()
+
+    relay, bench.senders["events"].send = bench.relay(), hang
+    stuck = asyncio.create_task(relay.relay(await bench.publish("a")))
+    await started.wait()
+    await asyncio.wait_for(relay.relay(await bench.publish("x", to="in-line")), 10)
+    assert bench.senders["in-line"].texts == ["x"]
+    stuck.cancel()
+
+
+async def test_a_backlog_too_long_for_one_sweep_hides_nothing_and_keeps_its_order(bench):
+    async def slow():
+        bench.clock.advance(11)
+
+    def timeouts():
+        while True:
+            bench.clock.advance(30)
+            yield TransientFailure("timeout")
+
+    texts = [str(n) for n in range(360)]
+    for start in range(0, 360, 60):
+        await bench.publish(*texts[start : start + 60])
+        bench.clock.advance(1)
+    await bench.publish("x", to="in-line")
+    bench.clock.advance(600)
+    relay, bench.senders["events"].fails, bench.store.on_read = bench.relay(), timeouts(), [slow] * 99
+    for _ in range(3):
+        await relay.sweep()
+    assert bench.senders["in-line"].texts == ["x"]
+    bench.senders["events"].fails = down(0)
+    for _ in range(3):
+        await relay.sweep()
+    assert bench.senders["events"].texts == texts
