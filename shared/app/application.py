@@ -34,6 +34,7 @@ class _Registry(ConsumerApi):
     def _configure(
         self, database: str | None, topology: Topology | Path | str | None, connections: Connections | None
     ) -> None:
+        quiet_sdks()  # the exporter logs each export, which would be exported in turn
         file = None if isinstance(topology, Topology) else Path(topology) if topology else self._default_file()
         self.declarations = Declarations(
             database=database,
@@ -78,7 +79,6 @@ class _Registry(ConsumerApi):
     def _generate(self, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
         declarations = self.declarations
         _check_complete(declarations)
-        quiet_sdks()  # the exporter logs each export, which would be exported in turn
         if declarations.topology_file and declarations.drift:
             _logger.warning(
                 "topology.json lacks %s. Default settings are assumed. Add them to the file and provision again.",
@@ -93,7 +93,8 @@ class IdempotentApp(_Registry, func.FunctionApp):
     """A `FunctionApp` with decorators for idempotent consumers.
 
     `database` is the Cosmos DB database. `topology` defaults to the topology.json beside function_app.py, if there is
-    one. `connections` renames the connection settings.
+    one. `connections` renames the connection settings. With `strict_topology`, the worker does not start if the
+    topology lacks a declared entity or index path; otherwise it logs a warning.
     """
 
     def __init__(
@@ -103,13 +104,19 @@ class IdempotentApp(_Registry, func.FunctionApp):
         database: str | None = None,
         topology: Topology | Path | str | None = None,
         connections: Connections | None = None,
+        strict_topology: bool = False,
     ) -> None:
         func.FunctionApp.__init__(self, http_auth_level)
         self._configure(database, topology, connections)
+        self._strict_topology = strict_topology
         self._indexed = False
 
     def get_functions(self) -> list[Function]:
         """Return the ordinary and the generated functions. The worker calls this after importing the app."""
+        if self._strict_topology and (drift := self.declarations.drift):
+            raise DeclarationError(
+                f"topology.json has no {', no '.join(drift)}. Correct the name, or add it to the file."
+            )
         if not self._indexed:
             self._function_builders.extend(self._generate())
             self._indexed = True

@@ -99,7 +99,7 @@ class ConsumerFactory:
             IdempotentConsumer,
             values,
             handler=self.scope.bind(_returning_json(declaration.handler)),
-            placement=EntityAsMarker(select(entity_id)) if entity_id else InboxMarker(retention),
+            placement=EntityAsMarker(select(entity_id), retention) if entity_id else InboxMarker(retention),
             publishes=tuple(map(self.destination, declaration.publishes)),
             effects=tuple(
                 replace(effect, look_up=self.scope.bind(effect.look_up)) if effect.look_up else effect

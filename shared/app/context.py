@@ -38,8 +38,12 @@ class Scope:
     def bind_generator[**P, R](self, function: Callable[P, AsyncGenerator[R]]) -> Callable[P, AsyncGenerator[R]]:
         """Return the async generator function `function`, running each step in this scope."""
 
+        @self.bind
+        async def start(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[R]:
+            return function(*args, **kwargs)
+
         async def bound(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[R]:
-            async with aclosing(function(*args, **kwargs)) as items:
+            async with aclosing(await start(*args, **kwargs)) as items:
                 step = self.bind(items.__anext__)
                 while True:
                     try:

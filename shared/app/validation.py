@@ -112,8 +112,7 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
         _require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
     _require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
     _require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")
-    for first, second in (("entity_id", "retention"), ("due", "every")):
-        _require(not {first, second} <= options.keys(), f"{second}= has no effect with {first}=. Remove one.")
+    _require(not {"due", "every"} <= options.keys(), "every= has no effect with due=. Remove one.")
 
 
 def _check_source(declaration: ConsumerDeclaration) -> None:

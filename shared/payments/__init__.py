@@ -1,1 +1,1 @@
-"""The payment provider of the sample, over HTTP."""
+"""Alias of a released import path."""

@@ -6,7 +6,9 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Self
 
+from ..app import IdempotentBlueprint
 from ..idempotency import Delivery, IndexedStore, Malformed, Occurrence, UnitOfWork
+from .entities import stock, warehouses
 from .messages import ID
 
 WAREHOUSE_DAY = "warehouseDay"
@@ -16,6 +18,8 @@ SCHEDULE = "end-of-day"
 _DAY = timedelta(days=1)
 _STRAGGLERS = timedelta(hours=1)
 """After a day's end its movements may still be on their way. What comes later than that is in no summary."""
+
+blueprint = IdempotentBlueprint()
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,3 +105,22 @@ class Days:
             }
         )
         return {"warehouse": closed.warehouse, "day": closed.day.isoformat(), **summary}
+
+
+def _days() -> Days:
+    return Days(movements=stock.store, summaries=warehouses.store)
+
+
+# Hourly, although there is work once a day: a failed run is retried an hour later.
+@blueprint.on_timer(
+    "0 0 * * * *",
+    name="close_of_day",
+    due=lambda now: _days().due(now),
+    container=warehouses,
+    partition=warehouse_of,
+    entity_id=summary_id,
+    parse=WarehouseDay.from_delivery,
+)
+async def close_of_day(closed: WarehouseDay, work: UnitOfWork) -> dict[str, Any]:
+    """Summarise one warehouse's day."""
+    return await _days().close_of_day(closed, work)

@@ -4,9 +4,13 @@ from typing import Annotated, Any, Self
 
 from pydantic import Field
 
+from ..app import IdempotentBlueprint
 from ..idempotency import Delivery, IdentityMismatch, NoStableKey, UnitOfWork
+from .entities import customer_events, customers
 from .events import customer_registered
 from .messages import ID, Id, Message, Moment
+
+blueprint = IdempotentBlueprint()
 
 
 class Customer(Message):
@@ -47,6 +51,15 @@ def customer_id_of(delivery: Delivery) -> str:
     return delivery.message_id
 
 
+@blueprint.on_queue(
+    "customers",
+    name="register_customer",
+    container=customers,
+    partition=customer_id_of,
+    entity_id=customer_id_of,
+    parse=RegisterCustomer.from_delivery,
+    publishes=[customer_events],
+)
 async def register_customer(customer: RegisterCustomer, work: UnitOfWork) -> dict[str, Any]:
     """Write down the customer, and let others know."""
     work.create(customer_document(customer.customer_id, customer))
@@ -69,3 +82,8 @@ def customer_document(customer_id: str, customer: Customer) -> dict[str, Any]:
 def read_customer(customer_id: str, body: bytes) -> dict[str, Any]:
     """The document that a client's text means. Raises `Malformed`."""
     return customer_document(customer_id, Customer.read(body))
+
+
+blueprint.resource(
+    "customers/{id}", name="customer", container=customers, model=Customer, read=read_customer, is_name=ID.match
+)

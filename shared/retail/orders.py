@@ -5,7 +5,9 @@ from typing import Annotated, Any, Self
 
 from pydantic import Field
 
+from ..app import IdempotentBlueprint, created
 from ..idempotency import DeduplicationKey, Delivery, IdentityMismatch, NoStableKey, UnitOfWork
+from .entities import order_events, orders
 from .events import order_placed
 from .messages import ID, Exact, Id, Items, Message, Moment
 
@@ -17,6 +19,10 @@ _MOST_LINES = 90
 """With the order, the marker and what is published well under the 100 operations of a Cosmos DB batch."""
 _LARGEST_QUANTITY = 1_000_000
 """With prices of 15 digits and 90 lines, totals stay below the 28 digits in which `Decimal` is exact."""
+_LARGEST_REQUEST = 64 * 1024
+"""Bytes. An order of 90 lines has about 6,000."""
+
+blueprint = IdempotentBlueprint()
 
 
 class OrderLine(Message):
@@ -105,6 +111,18 @@ def new_order_id(delivery: Delivery) -> str:
     return _FROM_A_REQUEST + DeduplicationKey.of("order", delivery.source, delivery.message_id).digest
 
 
+@blueprint.on_http(
+    "orders",
+    name="accept_order",
+    container=orders,
+    partition=new_order_id,
+    entity_id=new_order_id,
+    parse=lambda delivery: OrderForm.read(delivery.body),
+    publishes=[order_events],
+    status=201,
+    respond=created("orders/{orderId}"),
+    max_body_bytes=_LARGEST_REQUEST,
+)
 async def accept_order(form: OrderForm, work: UnitOfWork) -> dict[str, Any]:
     """Place the order that a form asks for."""
     origin = work.origin
@@ -120,6 +138,14 @@ async def accept_order(form: OrderForm, work: UnitOfWork) -> dict[str, Any]:
     )
 
 
+@blueprint.on_queue(
+    "orders",
+    name="place_order",
+    container=orders,
+    partition=order_id_of,
+    parse=PlaceOrder.from_delivery,
+    publishes=[order_events],
+)
 async def place_order(order: PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
     """Write down the order and its lines, and let others know."""
     work.create(_order_document(order))
@@ -157,3 +183,6 @@ def _line_document(order: PlaceOrder, number: int, line: OrderLine) -> dict[str,
 def _amount(value: Decimal) -> str:
     """Money is stored as text: JSON numbers become floats in most readers."""
     return format(value, "f")
+
+
+blueprint.resource("orders/{id}", name="order", container=orders, model=OrderOverview, is_name=ID.match)

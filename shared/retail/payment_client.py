@@ -6,15 +6,15 @@ was lost, the library asks `find` before the same key is used again.
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Annotated, Literal
+from dataclasses import dataclass
+from typing import Annotated, Any, Literal
 
 import aiohttp
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel
 
-from ..idempotency import CannotSay, Origin, Refused, TransientFailure, downstream_headers
-from ..retail.events import OrderPlaced
-from ..retail.payments import Receipt
+from ..idempotency import CannotSay, Json, Origin, Refused, TransientFailure, downstream_headers
+from .events import OrderPlaced
 
 _DEADLINE = aiohttp.ClientTimeout(total=10.0)
 """For a call with its answer: a card's bank takes a second or two."""
@@ -25,6 +25,25 @@ _NEVER = frozenset({400, 422})
 "The Idempotency-Key HTTP Header Field"). 401, 403 and 404 are for an operator to mend while messages wait."""
 _LONGEST_WAIT = 60.0
 """Seconds that the provider may ask us to wait; a longer time is no more than this."""
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """What the provider has made of a charge."""
+
+    charge_id: str
+    """The provider's name for it."""
+    is_taken: bool
+    """Whether the money is ours; if not, it was declined, for good."""
+
+    def to_json(self) -> Json:
+        """As it is kept until the order's documents are committed."""
+        return {"chargeId": self.charge_id, "isTaken": self.is_taken}
+
+    @classmethod
+    def from_json(cls, kept: Any) -> "Receipt":
+        """What `to_json` has written."""
+        return cls(kept["chargeId"], kept["isTaken"])
 
 
 class _Answer(BaseModel):

@@ -1,32 +1,27 @@
 """Payments: a placed order is charged once, and its receipt becomes a document beside it."""
 
-from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Protocol
 
-from ..idempotency import Done, Json, Origin, UnitOfWork
-from .events import OrderPlaced, payment_declined, payment_taken
+from ..app import IdempotentBlueprint
+from ..app.connection_strings import is_url
+from ..idempotency import Claims, Done, Effect, Json, Origin, UnitOfWork
+from .entities import order_events, orders
+from .events import OrderPlaced, order_of, payment_declined, payment_taken
+from .payment_client import HttpPayments
+from .payment_client import Receipt as Receipt
 
 CHARGE = "charge"
 """The effect. Part of its idempotency key."""
+_CLAIMS = Claims(lease=timedelta(seconds=10), skew=timedelta(seconds=5))
+"""A crashed worker's message is redelivered within its one-minute lock, and the claim should have expired by then.
+Synchronised clocks differ by far less than five seconds."""
 
-
-@dataclass(frozen=True, slots=True)
-class Receipt:
-    """What the provider has made of a charge."""
-
-    charge_id: str
-    """The provider's name for it."""
-    is_taken: bool
-    """Whether the money is ours; if not, it was declined, for good."""
-
-    def to_json(self) -> Json:
-        """As it is kept until the order's documents are committed."""
-        return {"chargeId": self.charge_id, "isTaken": self.is_taken}
-
-    @classmethod
-    def from_json(cls, kept: Any) -> "Receipt":
-        """What `to_json` has written."""
-        return cls(kept["chargeId"], kept["isTaken"])
+blueprint = IdempotentBlueprint()
+provider_url = blueprint.setting(
+    "PaymentsUrl", check=is_url, expected="a URL like https://payments.example.com/v1, without user and query"
+)
+provider = blueprint.dependency(lambda: HttpPayments(lambda: provider_url.value), close=HttpPayments.close)
 
 
 class PaymentProvider(Protocol):
@@ -70,6 +65,27 @@ class Till:
         """What became of a charge, for whoever finds it begun. A `LookUp`."""
         receipt = await self._provider.find(key)
         return Done(receipt.to_json()) if receipt else None
+
+
+async def find_charge(key: str) -> Done | None:
+    """Ask the provider about an in-doubt charge."""
+    return await Till(provider.value).look_up(key)
+
+
+@blueprint.on_subscription(
+    order_events,
+    "payments",
+    name="charge_payment",
+    container=orders,
+    partition=order_of,
+    parse=OrderPlaced.from_delivery,
+    publishes=[order_events],
+    effects=[Effect(name=CHARGE, look_up=find_charge, keys_honoured_for=timedelta(days=1))],
+    claims=_CLAIMS,
+)
+async def charge_payment(placed: OrderPlaced, work: UnitOfWork) -> dict[str, Any]:
+    """Charge the customer for a placed order."""
+    return await Till(provider.value).charge_payment(placed, work)
 
 
 def _payment_document(placed: OrderPlaced, receipt: Receipt) -> dict[str, Any]:

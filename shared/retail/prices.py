@@ -4,9 +4,13 @@ from typing import Annotated, Self
 
 from pydantic import Field
 
+from ..app import IdempotentBlueprint
 from ..idempotency import Delivery, IdentityMismatch, State
+from .entities import prices
 from .messages import Exact, Id, Message, Moment
 from .stock import sku_of
+
+blueprint = IdempotentBlueprint()
 
 
 class PriceChanged(Message):
@@ -32,6 +36,15 @@ class PriceChanged(Message):
         return changed
 
 
+@blueprint.on_event_hub(
+    "price-changes",
+    name="price_changed",
+    function_name="price_changed",
+    latest_state=True,
+    container=prices,
+    partition=sku_of,
+    parse=PriceChanged.from_delivery,
+)
 def price_now(changed: PriceChanged) -> State:
     """What the event says of its article: all of it, so that whatever was there before can go."""
     document = {

@@ -2,8 +2,12 @@
 
 from typing import Any, Self
 
+from ..app import IdempotentBlueprint
 from ..idempotency import Delivery, IdentityMismatch, NoStableKey, UnitOfWork
+from .entities import orders
 from .messages import ID, Id, Message, Moment
+
+blueprint = IdempotentBlueprint()
 
 
 class ParcelShipped(Message):
@@ -38,6 +42,13 @@ def shipped_order(delivery: Delivery) -> str:
     return order_id
 
 
+@blueprint.on_webhook(
+    "webhooks/parcels",
+    name="note_shipment",
+    container=orders,
+    partition=shipped_order,
+    parse=ParcelShipped.from_delivery,
+)
 async def note_shipment(shipped: ParcelShipped, work: UnitOfWork) -> dict[str, Any]:
     """Write down the parcel beside its order."""
     work.create(

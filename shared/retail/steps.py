@@ -2,11 +2,15 @@
 
 from typing import Any, Literal, Self
 
+from ..app import IdempotentBlueprint
 from ..idempotency import Delivery, IdentityMismatch, NoStableKey, Refused, TransientFailure, UnitOfWork
+from .entities import orders
 from .messages import ID, Id, Message, Moment
 
 STEPS = ("picked", "packed", "shipped")
 """In the order of their happening."""
+
+blueprint = IdempotentBlueprint()
 
 
 class AdvanceOrder(Message):
@@ -44,6 +48,14 @@ def order_in_session(delivery: Delivery) -> str:
     return delivery.session_id
 
 
+@blueprint.on_queue(
+    "order-steps",
+    name="advance_order",
+    sessions=True,
+    container=orders,
+    partition=order_in_session,
+    parse=AdvanceOrder.from_delivery,
+)
 async def advance_order(advance: AdvanceOrder, work: UnitOfWork) -> dict[str, Any]:
     """Write down the step in the order's document; a step that is not the next is refused."""
     order = await work.get(advance.order_id)

@@ -7,14 +7,20 @@ from typing import Annotated, Any, Self
 from pydantic import AfterValidator, Field
 from pydantic_core import PydanticCustomError
 
+from ..app import IdempotentBlueprint
 from ..idempotency import Delivery, IdentityMismatch, NoStableKey, UnitOfWork
 from .closing import WAREHOUSE_DAY, WarehouseDay
+from .entities import stock
 from .messages import ID, Exact, Id, Message, Moment
 
 LEVEL_ID = "level"
 """The document of an article's level; an article is a partition, so one id does for all."""
 _MOVEMENT = "movement-"
 """What ids of movements' documents begin with, so that no movement can be called like the level."""
+_LARGEST_MOVEMENT = 64 * 1024
+"""Bytes. A movement has about 300."""
+
+blueprint = IdempotentBlueprint()
 
 
 def _not_zero(quantity: Decimal) -> Decimal:
@@ -63,6 +69,14 @@ def sku_of(delivery: Delivery) -> str:
     return delivery.partition_key
 
 
+@blueprint.on_event_hub(
+    "stock-movements",
+    name="record_movement",
+    container=stock,
+    partition=sku_of,
+    parse=StockMovement.from_delivery,
+    max_body_bytes=_LARGEST_MOVEMENT,
+)
 async def record_movement(movement: StockMovement, work: UnitOfWork) -> dict[str, Any]:
     """Write down the movement and bring the article's level up to date."""
     level = await work.get(LEVEL_ID)

@@ -222,27 +222,11 @@ async def test_health_tells_what_ails_the_app_by_class_alone() -> None:
     assert json.loads(body) == {"status": "unavailable", "reason": "SettingsError"}
 
 
-def test_triggers_hand_over_to_wiring() -> None:
-    """function_app.py knows the composition root, the transports and the library, and nothing behind them."""
-    tree = ast.parse((ROOT / "function_app.py").read_text())
-    imported = {
-        f"{node.module}.{name.name}"
-        for node in ast.walk(tree)
-        if isinstance(node, ast.ImportFrom)
-        for name in node.names
-    }
-    ours = {tuple(name.split(".")[:2]) for name in imported if name.startswith("shared.")}
-    assert ours <= {("shared", name) for name in ("wiring", "transports", "relay", "idempotency")}
-
-
 @pytest.mark.parametrize(
     ("file", "right", "mistyped", "told"),
     [
-        ("shared/consumers.py", '        "orders",', '        "ordes",', "no queue 'ordes'"),
-        ("shared/consumers.py", 'topology.queue("orders")', 'topology.queue("ordes")', "no queue 'ordes'"),
-        ("shared/consumers.py", 'stores["stock"]', 'stores["stok"]', "stok"),
-        ("shared/consumers.py", "PlaceOrder, ", "", "PlaceOrder"),
-        ("function_app.py", 'wiring.consumer("place_order")', 'wiring.consumer("place_orders")', "'place_orders'"),
+        ("shared/retail/steps.py", '"order-steps"', '"order-stps"', "no queue 'order-stps'"),
+        ("topology.json", ', "/claimedUntil/?"', "", "no index path /claimedUntil/?"),
     ],
 )
 async def test_a_slip_is_found_before_any_message_is_taken(
@@ -251,6 +235,7 @@ async def test_a_slip_is_found_before_any_message_is_taken(
     """The host indexes nothing and listens to nothing: messages wait, those of other queues too."""
     shutil.copytree(ROOT / "shared", tmp_path / "shared", ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(ROOT / "function_app.py", tmp_path)
+    shutil.copy(ROOT / "topology.json", tmp_path)
     text = (tmp_path / file).read_text()
     assert right in text
     (tmp_path / file).write_text(text.replace(right, mistyped, 1))

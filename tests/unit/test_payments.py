@@ -27,8 +27,8 @@ from shared.idempotency import (
     TransientFailure,
     Unsent,
 )
-from shared.payments import http
 from shared.payments.http import HttpPayments
+from shared.retail import payment_client as http
 from shared.retail.events import OrderPlaced, order_of
 from shared.retail.payments import CHARGE, Receipt, Till
 from shared.stores.memory import MemoryStore

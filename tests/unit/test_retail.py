@@ -120,7 +120,7 @@ def test_a_malformed_order_names_the_place_and_quotes_nothing(place: str, change
 )
 def test_what_is_not_one_json_text_is_malformed(body: bytes) -> None:
     """No other exception: it would be taken for a programming error and delivered ten times."""
-    with pytest.raises(Malformed, match="not one JSON text"):
+    with pytest.raises(Malformed, match="Invalid JSON at line 1, column"):
         PlaceOrder.read(body)
 
 

@@ -128,16 +128,6 @@ def test_what_is_not_declared_is_said_with_what_is() -> None:
         app.relay("stock")
 
 
-def test_a_container_with_claims_is_indexed_by_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Or finding them would read all of it, each minute."""
-    orders = replace(TOPOLOGY.containers["orders"], indexed_paths=("/unsent/?",))
-    monkeypatch.setattr(
-        "shared.wiring.TOPOLOGY", replace(TOPOLOGY, containers={**TOPOLOGY.containers, "orders": orders})
-    )
-    with pytest.raises(ValueError, match=r"'orders' have effects: .* /claimedUntil/"):
-        App({})
-
-
 class Late(SystemClock):
     """Of a worker that died an hour ago."""
 
@@ -228,7 +218,7 @@ async def test_what_nobody_foresaw_while_opening_is_an_outage_by_its_class(
     async def broken(*_: object, **__: object) -> None:
         raise LookupError("hunter2")
 
-    monkeypatch.setattr("shared.wiring.open_container", broken)
+    monkeypatch.setattr("shared.app.clients.open_container", broken)
     async with started(settings(cosmos)) as app:
         assert await app.ailment() == "LookupError"
         with pytest.raises(TransientFailure, match="LookupError") as told:

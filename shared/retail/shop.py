@@ -1,0 +1,9 @@
+"""The whole sample as one blueprint."""
+
+from ..app import IdempotentBlueprint
+from . import closing, customers, entities, notifications, orders, payments, prices, shipping, steps, stock
+
+shop = IdempotentBlueprint()
+for module in (entities, orders, customers, steps, notifications, payments, shipping, stock, prices, closing):
+    shop.register_functions(module.blueprint)
+shop.openapi(title="Shop")
