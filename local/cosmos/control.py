@@ -11,6 +11,7 @@ from .clock import Clock
 from .faults import Fault, Faults
 from .holds import Holds
 from .journal import Journal
+from .replica import Replica
 
 PREFIX = "/_local"
 # Method and path, what they take and do: `GET /_local` answers it, and GET wherever only POST does something.
@@ -21,8 +22,10 @@ ENDPOINTS = {
     f"GET {PREFIX}/faults": "the faults in force; DELETE removes them",
     f"POST {PREFIX}/faults": (
         '{"operation": "Batch", "container": "stock", "status": 503, "times": 10}: so many such requests fail; in place'
-        ' of status "drop": true, "hold": true or "delay_ms": n; with "when": "before" or "after" the work is done'
+        ' of status "drop": true, "hold": true or "delay_ms": n; with "when": "before" or "after" the work is done;'
+        ' "every": n strikes only each nth request, such as a later page of a query'
     ),
+    f"POST {PREFIX}/replica": '{"paused": true}: reads miss later writes unless their session token covers them',
     f"GET {PREFIX}/holds": "the requests that a fault holds",
     f"POST {PREFIX}/holds/release": '{"n": number of a held request}, or {} for all: they go on',
 }
@@ -31,7 +34,8 @@ ENDPOINTS = {
 class Control:
     """Clock, faults, holds and the request log over HTTP."""
 
-    def __init__(self, clock: Clock, faults: Faults, holds: Holds, journal: Journal) -> None:
+    def __init__(self, clock: Clock, faults: Faults, holds: Holds, journal: Journal, replica: Replica) -> None:
+        self._replica = replica
         self._clock = clock
         self._faults = faults
         self._holds = holds
@@ -47,6 +51,7 @@ class Control:
             web.get(f"{PREFIX}/faults", self._pending_faults),
             web.post(f"{PREFIX}/faults", _said(self._add_fault)),
             web.delete(f"{PREFIX}/faults", self._clear_faults),
+            web.post(f"{PREFIX}/replica", _said(self._pause_replica)),
             web.get(f"{PREFIX}/holds", self._waiting),
             web.post(f"{PREFIX}/holds/release", _said(self._release)),
         ]
@@ -57,6 +62,12 @@ class Control:
     async def _advance(self, body: Any) -> dict[str, Any]:
         now = self._clock.advance(float(body["advance"]))
         return {"now": datetime.datetime.fromtimestamp(now, datetime.UTC).isoformat()}
+
+    async def _pause_replica(self, body: Any) -> dict[str, Any]:
+        if not isinstance(paused := body["paused"], bool):
+            raise TypeError("'paused' is true or false")
+        (self._replica.pause if paused else self._replica.resume)()
+        return {"paused": paused}
 
     async def _requests(self, request: web.Request) -> web.Response:
         query = request.query

@@ -18,6 +18,7 @@ from .item import compact
 from .item_routes import ItemRoutes
 from .journal import Journal
 from .query_routes import QueryRoutes
+from .replica import Replica
 from .store import Store
 
 _SERVICE_HEADERS = {
@@ -34,7 +35,10 @@ class _AnswerDropped(Exception):
 class Gateway:
     """Handles every request that is not for the controls."""
 
-    def __init__(self, store: Store, key: str, faults: Faults, holds: Holds, journal: Journal, seed: int) -> None:
+    def __init__(
+        self, store: Store, key: str, faults: Faults, holds: Holds, journal: Journal, seed: int, *, replica: Replica
+    ) -> None:
+        self._replica = replica
         self._store = store
         self._key = key
         self._faults = faults
@@ -123,13 +127,15 @@ class Gateway:
             case ["docs"], "Create" | "Upsert":
                 return self._items.create(exchange, container)
             case ["docs"], "Query":
-                return self._queries.query(exchange, container)
+                return QueryRoutes(self._replica.serving(exchange, container)).query(exchange, container)
             case ["docs"], "QueryPlan":
                 return self._queries.plan(exchange, container)
             case ["docs"], "ReadFeed":
                 return self._queries.read_feed(exchange, container)
             case ["docs"], "ChangeFeed":
                 return self._feeds.changes(exchange, container)
+            case ["docs", _], "Read":
+                return ItemRoutes(self._replica.serving(exchange, container)).item(exchange, container)
             case ["docs", _], _:
                 return self._items.item(exchange, container)
             case ["operations", "partitionkeydelete"], _:

@@ -18,6 +18,7 @@ from .faults import Faults
 from .gateway import Gateway
 from .holds import Holds
 from .journal import Journal
+from .replica import Replica
 from .storage import open_storage
 from .store import Store
 
@@ -36,6 +37,7 @@ class Cosmos:
         self.clock = clock
         self._seed = seed
         self.faults = Faults()
+        self.replica = Replica(store, clock)
         self.holds = Holds()
         self.requests = Journal()
         self.key = EMULATOR_KEY
@@ -72,13 +74,16 @@ class Cosmos:
             async with running._listening(port, tls), running._purging():
                 yield running
         finally:
+            running.replica.resume()
             connection.close()
 
     @asynccontextmanager
     async def _listening(self, port: int, tls: ssl.SSLContext | None) -> AsyncIterator[None]:
-        gateway = Gateway(self.store, self.key, self.faults, self.holds, self.requests, self._seed)
+        gateway = Gateway(
+            self.store, self.key, self.faults, self.holds, self.requests, self._seed, replica=self.replica
+        )
         app = web.Application(client_max_size=_MOST_BYTES_READ)
-        app.add_routes(Control(self.clock, self.faults, self.holds, self.requests).routes())
+        app.add_routes(Control(self.clock, self.faults, self.holds, self.requests, self.replica).routes())
         app.router.add_route("*", f"{PREFIX}/{{unknown:.*}}", _no_such_control)
         app.router.add_route("*", "/{path:.*}", gateway.handle)
         runner = web.AppRunner(app, access_log=None, shutdown_timeout=_STOP_SECONDS)
@@ -129,14 +134,14 @@ class Cosmos:
 
 def _container(name: str, settings: Document) -> Document:
     """Where it says what is indexed, ordering by anything else is refused, as where it is deployed."""
-    key_path = settings["partitionKeyPath"]
+    key_paths = [path.removesuffix(":number") for path in settings["partitionKeyPath"].split(",")]
     policy: Document = {}
     if (indexed := settings.get("indexedPaths")) is not None:
-        included = [{"path": path} for path in (f"{key_path}/?", *indexed)]
+        included = [{"path": path} for path in (*(f"{key}/?" for key in key_paths if key != "/id"), *indexed)]
         policy = {"includedPaths": included, "excludedPaths": [{"path": "/*"}]}
     return {
         "id": name,
-        "partitionKey": {"paths": [key_path], "kind": "Hash", "version": 2},
+        "partitionKey": {"paths": key_paths, "kind": "MultiHash" if len(key_paths) > 1 else "Hash", "version": 2},
         "defaultTtl": TTL_ON_WITHOUT_DEFAULT,
         "indexingPolicy": policy,
     }

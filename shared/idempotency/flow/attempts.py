@@ -3,6 +3,7 @@
 from ..errors import AlreadyExists, Doubtful, TransientFailure
 from ..hooks import Retrying
 from ..proof.marker import Told
+from ..store import Document
 from .conflicts import LostRace, MarkerConflict
 from .intake import Intake
 from .parts import Parts
@@ -25,6 +26,8 @@ class Attempts[M]:
         """Why to look for markers before the next try; None to run without looking."""
         self.bookmark: str | None = None
         """For every read of the next try: what the last commit met."""
+        self.tombstones: dict[str, Document] = {}
+        """Of deleted entities whose ids the next try may reuse."""
         self._parts = parts
         self._first = first
         self._patience = patience

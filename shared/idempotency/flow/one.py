@@ -10,11 +10,12 @@ claim: `claiming.py`. The commit then replaces that claim, and fails if somebody
 
 from collections.abc import Sequence
 
-from ..errors import CommitConflict, Rejection, Superseded, TransientFailure
+from ..errors import CommitConflict, IdentityMismatch, Rejection, Superseded, TransientFailure
 from ..outcome import Outcome, Processed
 from ..proof.marker import Told
 from ..proof.placement import marker_in
-from ..store import Operation
+from ..proof.tombstones import is_tombstone, recreate
+from ..store import Create, Operation
 from ..work.unit_of_work import UnitOfWork
 from .attempts import Attempts, LostRace, MarkerConflict
 from .claiming import Claiming
@@ -51,23 +52,26 @@ async def settle[M](parts: Parts[M], intake: Intake, patience: Patience) -> Outc
 async def _try[M](parts: Parts[M], intake: Intake, attempts: Attempts[M], claiming: Claiming[M]) -> Outcome:
     while True:
         try:
-            if attempts.told and (outcome := await _look(parts, intake, attempts.told, attempts.bookmark, claiming)):
+            if attempts.told and (outcome := await _look(parts, intake, attempts.told, attempts, claiming)):
                 return outcome
             attempts.told = None
-            return await _run(parts, intake, attempts.bookmark, claiming)
+            return await _run(parts, intake, attempts, claiming)
         except (MarkerConflict, LostRace, TransientFailure) as failure:
             await attempts.failed(failure)
 
 
 async def _look[M](
-    parts: Parts[M], intake: Intake, told: Told, bookmark: str | None, claiming: Claiming[M]
+    parts: Parts[M], intake: Intake, told: Told, attempts: Attempts[M], claiming: Claiming[M]
 ) -> Outcome | None:
     """Read the marker and say what it means; None means run."""
-    document = await parts.store.read(intake.partition, intake.marker_id, bookmark=bookmark)
+    document = await parts.store.read(intake.partition, intake.marker_id, bookmark=attempts.bookmark)
     try:
         marker = marker_in(document)
         outcome = intake.judge(told, marker, passed(parts))
-    except Rejection:
+    except Rejection as rejection:
+        if isinstance(rejection, IdentityMismatch) and document and is_tombstone(document.body):
+            attempts.tombstones[document.id] = document  # another message's entity, deleted: the id is free
+            return None
         claiming.withdraw()
         raise
     if outcome is None:
@@ -77,36 +81,48 @@ async def _look[M](
     return outcome
 
 
-async def _run[M](parts: Parts[M], intake: Intake, bookmark: str | None, claiming: Claiming[M]) -> Outcome:
+async def _run[M](parts: Parts[M], intake: Intake, attempts: Attempts[M], claiming: Claiming[M]) -> Outcome:
     """Let the handler stage its writes and commit them with the marker: the one round trip of a new message."""
     effects = claiming.scope()
-    work = unit_of_work(parts, intake.partition, bookmark, effects)
+    work = unit_of_work(parts, intake.partition, attempts.bookmark, effects)
+    work.go_on_from(attempts.tombstones)
     try:
         async with effects:
             result = await handle(parts, intake, parts.parse(intake.delivery), work)
         marker = await claiming.completed(intake.marker(result, parts.clock.now()))
         operations = parts.placement.with_marker(intake.marker_id, marker, work.operations)
-        await _commit(parts, intake, work, claiming.confirming(operations))
+        await _commit(parts, intake, attempts, work, claiming.confirming(operations))
     except (MarkerConflict, LostRace):
         raise
     except Exception as error:
         # Before it stands, rule out that it was this message's own earlier effects that the handler met.
-        if error is not work.failure and (outcome := await _look(parts, intake, Told.REDELIVERED, None, claiming)):
-            return outcome
+        if error is not work.failure:
+            attempts.bookmark = None if isinstance(error, TransientFailure) else await work.latest_bookmark()
+            if outcome := await _look(parts, intake, Told.REDELIVERED, attempts, claiming):
+                return outcome
         raise
     remember(parts, intake.partition, marker)
     tell_published(parts, intake, work.published)
     return Processed(result)
 
 
-async def _commit[M](parts: Parts[M], intake: Intake, work: UnitOfWork, operations: Sequence[Operation]) -> None:
+async def _commit[M](
+    parts: Parts[M], intake: Intake, attempts: Attempts[M], work: UnitOfWork, operations: Sequence[Operation]
+) -> None:
     """Write it all or nothing, and tell a conflict on the marker from one on a document."""
+    if isinstance(entity := operations[0], Create) and entity.id in attempts.tombstones:
+        operations = [recreate(attempts.tombstones[entity.id], entity.body), *operations[1:]]
     try:
         await commit(parts, intake.partition, operations)
     except TransientFailure as failure:
         work.failure = failure
         raise
     except CommitConflict as conflict:
+        id = operations[conflict.index].id
+        attempts.tombstones.pop(id, None)
         if conflict.index == 0:  # always the marker's, see `Placement`
             raise MarkerConflict(conflict.bookmark) from conflict
-        raise LostRace(conflict, operations[conflict.index].id) from conflict
+        met = await work.tombstones_met(id, conflict.bookmark)
+        met.pop(intake.marker_id, None)  # only `_look` can tell whether that one is this message's own
+        attempts.tombstones |= met
+        raise LostRace(conflict, id) from conflict

@@ -119,9 +119,15 @@ class Documents:
                 operations.append(staged)
         return operations + [each for guard in self._guards.values() for each in guard]
 
-    def has_read(self, id: str) -> bool:
-        """Whether the store was asked for this document."""
-        return id in self._read
+    async def tombstones_met(self, id: str, bookmark: str | None) -> dict[str, Document]:
+        """After a conflict on `id`: the tombstones in the way of documents that were created without a read."""
+        unread = [each.id for each in self.operations if isinstance(each, Create) and each.id not in self._read]
+        found = await self._ask(self._reads.peek(unread, bookmark)) if id in unread else {}
+        return {each.id: each for each in found.values() if is_tombstone(each.body)}
+
+    async def latest_bookmark(self) -> str | None:
+        """A bookmark that covers every commit from before this unit of work began."""
+        return await self._ask(self._reads.latest_bookmark())
 
     @property
     def has_unchecked_reads(self) -> bool:
@@ -147,9 +153,9 @@ class Documents:
                 left[operation.id] = Document(operation.id, self._as_stored(operation.body), etag, ttl)
         return left
 
-    async def _ask(self, request: Awaitable[None]) -> None:
+    async def _ask[T](self, request: Awaitable[T]) -> T:
         try:
-            await request
+            return await request
         except TransientFailure as failure:
             self.failure = failure
             raise

@@ -1,6 +1,6 @@
 """What one unit of work has read: one version of each document, and whether those versions were current."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from ..errors import PreconditionFailed
 from ..store import MOST_PLACES, Document, Store, Where
@@ -24,6 +24,7 @@ class Reads:
         self._bookmark = bookmark
         self._queries: list[tuple[Where, int, Mapping[str, str]]] = []
         self._confirmed = False
+        self._latest: str | None = None
         self.documents: dict[str, Document | None] = {}
         """By id; None for one that was absent."""
 
@@ -43,15 +44,24 @@ class Reads:
         for document in found:
             self.documents.setdefault(document.id, document)
 
+    async def peek(self, ids: Sequence[str], bookmark: str | None) -> Mapping[str, Document]:
+        """Read documents without adding them to the read set."""
+        return await read_many(self._store, self._partition, ids, bookmark=bookmark)
+
+    async def latest_bookmark(self) -> str | None:
+        """The store's latest bookmark, requested once."""
+        self._latest = self._latest or await latest_bookmark(self._store, self._partition)
+        return self._latest
+
     async def confirm(self) -> None:
         """Raise `StaleRead` if a read missed a commit. Later reads are current, so one confirmation is enough."""
         if self._confirmed or not (self.documents or self._queries):
             return
-        if bookmark := await latest_bookmark(self._store, self._partition):
+        if bookmark := await self.latest_bookmark():
             self._bookmark = bookmark
             for start in range(0, len(self.documents), MOST_PLACES):
                 ids = list(self.documents)[start : start + MOST_PLACES]
-                current = await read_many(self._store, self._partition, ids, bookmark=bookmark)
+                current = await self.peek(ids, bookmark)
                 before = {id: document.etag for id in ids if (document := self.documents[id])}
                 _compare(before, {id: document.etag for id, document in current.items()}, bookmark)
             for where, limit, etags in self._queries:
