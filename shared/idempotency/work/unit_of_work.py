@@ -3,14 +3,14 @@
 The writes are committed together with the marker, in one partition, or not at all.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 
 from ..errors import TransientFailure
 from ..outcome import Json
 from ..proof.document_ids import OUTBOX_PREFIX
 from ..store import Store, Upsert
 from .documents import Documents
-from .effects import Effects, Perform
+from .effects import Done, Effects, Perform, RecordedEffects
 from .origin import Origin
 from .outbox import Destination, OutboxMessage
 from .outbox_documents import message_id, unsent_document
@@ -72,18 +72,32 @@ class UnitOfWork(Documents):
         self.published.append((message.destination, id))
         return id
 
-    async def effect(self, name: str, perform: Perform) -> Json:
-        """What a call outside the database has answered, made once for this message however often the handler runs.
+    async def effect(self, name: str, perform: Perform, *, key: str | int | None = None) -> Json:
+        """Make an external call once for this message. A later run of the handler gets its recorded result or refusal.
 
-        `name`: of an effect that the consumer declares. `perform` makes the call under the idempotency key that it is
-        given, and takes all else from the message. The first effect of a message costs a round trip to the database,
-        and so does every further one. Raises what `perform` raises, `Uncertain` when a call was begun before and nobody
-        can say whether it was done, and `LookupError` for an effect that is not declared.
+        `name` is a declared effect. `perform` receives the idempotency key and must send the same request each time.
+        In a loop, pass each item's id as `key`. Each call costs one store round trip. Raises what `perform` raises,
+        and `Uncertain` if the outcome of an earlier call cannot be determined.
         """
-        if self._effects is None:
-            raise LookupError(f"The consumer declares no effect {name!r}.")
+        if self._effects is not None and key is None:
+            return await self._step(self._effects.effect(name, perform))
+        return await self._step(self._recorded(name).effect(name, perform, key))
+
+    async def completed_effect(self, name: str, *, key: str | int | None = None) -> Done | None:
+        """Return the result of a call that this message has already made, or None. Never makes the call.
+
+        Use it on a branch that skips the effect, to reverse what an earlier run did. The commit then accounts for it.
+        """
+        return await self._step(self._recorded(name).completed_effect(name, key))
+
+    def _recorded(self, name: str) -> RecordedEffects:
+        if not isinstance(self._effects, RecordedEffects):
+            raise LookupError(f"The consumer declares no effect {name!r}. Add it to `effects`.")
+        return self._effects
+
+    async def _step[R](self, step: Awaitable[R]) -> R:
         try:
-            return await self._effects.effect(name, perform)
+            return await step
         except TransientFailure as failure:
             self.failure = failure
             raise
