@@ -11,6 +11,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context, copy_context
+from dataclasses import dataclass
+from datetime import datetime, timedelta
 from typing import Any, NoReturn
 
 
@@ -67,6 +69,12 @@ class Loop(asyncio.AbstractEventLoop):
         while self._timers and self._timers[0][0] <= self._time:
             self._ready.append(heapq.heappop(self._timers)[2])
 
+    def reset(self) -> None:
+        """Drop all callbacks and timers, and set the time back to zero."""
+        self._ready.clear()
+        self._timers.clear()
+        self._time = 0.0
+
     def time(self) -> float:
         return self._time
 
@@ -121,6 +129,27 @@ class Loop(asyncio.AbstractEventLoop):
 
     getaddrinfo = create_connection = create_unix_connection = create_datagram_endpoint = _refuse
     sock_connect = subprocess_exec = subprocess_shell = _refuse
+
+
+@dataclass(frozen=True, slots=True)
+class VirtualClock:
+    """The `Clock` of code that runs on a `Loop`."""
+
+    loop: Loop
+    start: datetime
+
+    def now(self) -> datetime:
+        return self.start + timedelta(seconds=self.loop.time())
+
+    def monotonic(self) -> float:
+        return self.loop.time()
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    def advance_to(self, moment: datetime) -> None:
+        """Move the clock forward; a moment in the past changes nothing."""
+        self.loop.advance_to((moment - self.start).total_seconds())
 
 
 @contextmanager

@@ -10,7 +10,7 @@ _MOST_TRIES = 3_000
 """Runs spent on it."""
 
 
-def shortest(plan: Numbers, schedule: Numbers, fails: Fails, most_tries: int = _MOST_TRIES) -> tuple[Numbers, Numbers]:
+def shortest(plan: Numbers, schedule: Numbers, fails: Fails) -> tuple[Numbers, Numbers]:
     """The shortest plan and schedule found that fail: fewer numbers first, then smaller ones."""
     tries, better = 0, True
     while better:
@@ -18,7 +18,7 @@ def shortest(plan: Numbers, schedule: Numbers, fails: Fails, most_tries: int = _
         candidates = [(plan, each) for each in _smaller(schedule)] + [(each, schedule) for each in _smaller(plan)]
         for candidate in candidates:
             tries += 1
-            if tries > most_tries:
+            if tries > _MOST_TRIES:
                 return plan, schedule
             if fails(*candidate):
                 (plan, schedule), better = candidate, True

@@ -1,0 +1,65 @@
+"""Invocations of the app's functions, and the calls at which a schedule can pause them."""
+
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from pathlib import Path
+from typing import Any
+
+from ..idempotency import Outcome
+from .messages import Response
+
+_PACKAGE = Path(__file__).parents[1]
+_LIBRARY = [_PACKAGE / name for name in ("app", "idempotency", "testing", "transports")]
+
+type Partition = tuple[str, str | None]
+"""A container and a partition key value; None stands for a query across all partitions."""
+
+
+class CallKind(Enum):
+    READ = auto()
+    READ_MARKER = auto()
+    COMMIT = auto()
+    EFFECT = auto()
+    LOOK_UP = auto()
+    ACKNOWLEDGE = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request to the store, an external service or the broker."""
+
+    kind: CallKind
+    execute: Callable[[], Awaitable[Any]]
+    describe: Callable[[], str]
+    """What the call does, as a phrase such as "reads 'balance'"."""
+
+
+type Gate = Callable[[Call], Awaitable[Any]]
+"""Decides when a call executes, and whether its caller gets the response."""
+
+
+@dataclass(slots=True, eq=False)
+class Invocation:
+    """What happened during one invocation of a function."""
+
+    outcomes: list[Outcome] = field(default_factory=list)
+    response: Response | None = None
+    error: Exception | None = None
+    """The exception that ended it, including one that an HTTP route turned into a 5xx response."""
+    reached_handler: bool = False
+    retrying: bool = False
+    """Whether it has waited for a transient failure to pass."""
+    partitions: set[Partition] = field(default_factory=set)
+
+
+INVOCATION: ContextVar[Invocation] = ContextVar("invocation")
+
+
+def from_user_code(error: Exception) -> Exception:
+    """The exception, without the library's frames above the user's first."""
+    traceback = error.__traceback__
+    while traceback and any(map(Path(traceback.tb_frame.f_code.co_filename).is_relative_to, _LIBRARY)):
+        traceback = traceback.tb_next
+    return error.with_traceback(traceback or error.__traceback__)

@@ -1,0 +1,94 @@
+"""Compares the results of two runs, and explains the difference."""
+
+import json
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from .messages import PublishedMessage
+
+_LONGEST_VALUE = 160
+"""Characters of a value in a report."""
+_MISSING = object()
+
+
+@dataclass(frozen=True, slots=True)
+class Fact:
+    """One document, published message or effect, without its ignored fields."""
+
+    subject: str
+    canonical: str
+    value: Any = field(compare=False)
+
+    @classmethod
+    def of(cls, subject: str, value: object) -> "Fact":
+        return cls(subject, json.dumps(value, sort_keys=True, default=repr), value)
+
+
+type Facts = Counter[Fact]
+
+
+def document_fact(container: str, partition: str, document: Mapping[str, Any], ignore: Collection[str]) -> Fact:
+    name = "A document" if "id" in ignore else f"Document {document['id']!r}"
+    return Fact.of(f"{name} in {container}/{partition}", _without(document, ignore))
+
+
+def message_fact(message: PublishedMessage, ignore: Collection[str]) -> Fact:
+    """The id and the due time are left out: the library derives them."""
+    try:
+        body = message.json()
+    except ValueError:
+        body = message.body.decode(errors="backslashreplace")
+    envelope = {
+        "subject": message.subject,
+        "session_id": message.session_id,
+        "partition_key": message.partition_key,
+        "content_type": message.content_type,
+        "properties": dict(message.properties),
+    }
+    value = {"body": body} | {name: each for name, each in envelope.items() if each}
+    return Fact.of(f"A message published to {message.destination}", _without(value, ignore))
+
+
+def _without(value: object, ignore: Collection[str], path: str = "") -> object:
+    """Drop each field whose dotted path ends with one of the ignored names."""
+    if not ignore:
+        return value
+    if isinstance(value, Mapping):
+        return {
+            name: _without(each, ignore, f"{path}.{name}")
+            for name, each in value.items()
+            if not any(f"{path}.{name}".endswith(f".{ignored}") for ignored in ignore)
+        }
+    return [_without(each, ignore, path) for each in value] if isinstance(value, list) else value
+
+
+def differences(actual: Facts, expected: Facts) -> list[str]:
+    """One sentence for each difference."""
+    lines, missing = [], list((expected - actual).elements())
+    for fact in (actual - expected).elements():
+        candidates = {
+            each: list(_changes(fact.value, each.value, "")) for each in missing if each.subject == fact.subject
+        }
+        if candidates:
+            closest = min(candidates, key=lambda each: len(candidates[each]))
+            missing.remove(closest)
+            lines += [f"{fact.subject}: {change}" for change in candidates[closest]]
+        else:
+            lines.append(f"{fact.subject} is unexpected: {show(fact.value)}")
+    return lines + [f"{fact.subject} is missing: {show(fact.value)}" for fact in missing]
+
+
+def _changes(actual: object, expected: object, path: str) -> Iterator[str]:
+    if isinstance(actual, dict) and isinstance(expected, dict):
+        for name in actual | expected:
+            yield from _changes(actual.get(name, _MISSING), expected.get(name, _MISSING), f"{path}.{name}")
+    elif actual != expected or repr(actual) != repr(expected):
+        yield f"{path[1:] or 'the value'} is {show(actual)}, expected {show(expected)}"
+
+
+def show(value: object) -> str:
+    """A value on one bounded line, with control characters escaped."""
+    text = "absent" if value is _MISSING else json.dumps(value, default=repr)
+    return text if len(text) <= _LONGEST_VALUE else text[:_LONGEST_VALUE] + "..."

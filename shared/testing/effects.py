@@ -1,0 +1,140 @@
+"""Fakes for the external services behind an app's effects."""
+
+import inspect
+from collections.abc import Callable, Collection, Mapping
+from copy import deepcopy
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+from ..idempotency import Done, Effect, IdempotentConsumer, Rejection, UnitOfWork
+from ..idempotency.work.effects import Perform, step_id
+from .calls import INVOCATION, Call, CallKind, Gate, Invocation
+
+
+@dataclass(frozen=True, slots=True)
+class EffectCall:
+    """One call of an effect."""
+
+    name: str
+    key: str | int | None
+    """The `key` that the handler passed to `work.effect`."""
+    idempotency_key: str
+    message: Any
+    """The handler's first argument."""
+
+    @property
+    def step(self) -> str:
+        """The name, followed by the key in brackets if there is one."""
+        return step_id(self.name, self.key)
+
+
+@dataclass(frozen=True, slots=True)
+class _Substitute:
+    """Replaces a handler's callable. Two are equal if the originals are, which `work.effect` checks."""
+
+    original: Perform
+    call: Callable[[str], Any] = field(compare=False)
+
+    async def __call__(self, idempotency_key: str) -> Any:
+        return await self.call(idempotency_key)
+
+
+class FakeEffects:
+    """Responds to every call and look-up, and records which calls took effect."""
+
+    def __init__(self, fakes: Mapping[str, object], *, real: bool = False, repeatable: bool = False) -> None:
+        """`real`: effects without a fake run as declared. `repeatable`: a key gets the same response in every run, and
+        an in-doubt call is always resolved truthfully, as an operator would."""
+        self.fakes = fakes
+        self.calls: list[EffectCall] = []
+        self._real = real
+        self._repeatable = repeatable
+        self._performed: list[tuple[Invocation, EffectCall]] = []
+        self._results: dict[str, Any] = {}
+        self._responses: dict[str, object] = {}
+
+    def reset(self) -> None:
+        self.calls, self._performed, self._results = [], [], {}
+
+    def performed_by(self, invocations: Collection[Invocation]) -> list[EffectCall]:
+        """The calls that took effect, without repetitions that the provider recognised by their key."""
+        return [call for invocation, call in self._performed if invocation in invocations]
+
+    def install(self, consumer: IdempotentConsumer[Any], gate: Gate) -> IdempotentConsumer[Any]:
+        """The consumer with its calls and look-ups redirected here."""
+        declared = {effect.name: effect for effect in consumer.effects}
+
+        async def handler(message: object, work: UnitOfWork) -> Any:
+            placeholders: dict[str, None] = {}
+
+            async def effect(name: str, perform: Perform, **options: Any) -> Any:
+                async def call(idempotency_key: str) -> Any:
+                    made = EffectCall(name, options.get("key"), idempotency_key, message)
+                    execute = partial(self._perform, declared[name], made, perform)
+                    return await gate(Call(CallKind.EFFECT, execute, lambda: f"calls effect {made.step!r}"))
+
+                result = await type(work).effect(work, name, _Substitute(perform, call), **options)
+                if name not in self.fakes and not self._real:
+                    placeholders[name] = None
+                return result
+
+            work.effect = effect  # type: ignore[method-assign]
+            try:
+                return await consumer.handler(message, work)
+            except Exception as error:
+                for name in placeholders:
+                    error.add_note(
+                        f"Effect {name!r} returned a placeholder. To set it, pass effects={{{name!r}: ...}}."
+                    )
+                raise
+
+        return replace(consumer, handler=handler, effects=[self._with_look_up(each, gate) for each in consumer.effects])
+
+    def _with_look_up(self, effect: Effect, gate: Gate) -> Effect:
+        async def find(key: str) -> Done | None:
+            return Done(deepcopy(self._results[key])) if key in self._results else None
+
+        async def look_up(key: str) -> Any:
+            return await gate(Call(CallKind.LOOK_UP, partial(find, key), lambda: f"looks up effect {effect.name!r}"))
+
+        is_real = self._real and effect.name not in self.fakes
+        return replace(effect, look_up=look_up) if self._repeatable or (effect.look_up and not is_real) else effect
+
+    async def _perform(self, effect: Effect, call: EffectCall, perform: Perform) -> Any:
+        self.calls.append(call)
+        key = call.idempotency_key
+        if not (effect.keys_honoured_for and key in self._results):
+            if not (self._repeatable and key in self._responses):
+                try:
+                    self._responses[key] = await self._respond(effect, call, perform)
+                except Rejection as refusal:
+                    self._responses[key] = refusal
+            if isinstance(response := self._responses[key], Rejection):
+                raise response.with_traceback(None)
+            self._results[key] = response
+            self._performed.append((INVOCATION.get(), call))
+        return self._results[key]
+
+    async def _respond(self, effect: Effect, call: EffectCall, perform: Perform) -> object:
+        if call.name not in self.fakes:
+            if self._real:
+                return await perform(call.idempotency_key)
+            return _placeholder(effect.result_shape or str, f"{call.name}-{call.idempotency_key[:8]}")
+        fake = self.fakes[call.name]
+        if isinstance(fake, type) and issubclass(fake, Exception):
+            fake = fake(f"Simulated failure of effect {call.name}.")
+        response = fake(call) if callable(fake) else fake
+        if isinstance(response, Exception):
+            raise response.with_traceback(None)
+        return await response if inspect.isawaitable(response) else response
+
+
+def _placeholder(shape: object, text: str) -> object:
+    """A value of the declared `result_shape`."""
+    if isinstance(shape, Mapping):
+        return {name: _placeholder(each, text) for name, each in shape.items()}
+    if isinstance(shape, list):
+        return [_placeholder(each, text) for each in shape]
+    examples: dict[object, object] = {bool: True, int: 1, float: 1.0, dict: {}, list: []}
+    return examples.get(shape, text)

@@ -1,0 +1,307 @@
+"""One run of a list of messages under one schedule.
+
+Every delivery runs until it calls the store, an external service or the broker. The schedule then picks what happens
+next. Option 0 continues the delivery that ran last, so a schedule of zeros processes the messages one at a time, and
+each other number is one race or one fault.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from functools import partial
+from typing import Any
+
+from ..idempotency import Busy, Doubtful, Outcome, Rejected, TransientFailure
+from .calls import INVOCATION, Call, CallKind, Invocation, Partition
+from .choices import Choices
+from .messages import PublishedMessage
+from .report import Step, Violation
+from .routing import Envelope
+from .sandbox import Sandbox
+
+MAX_JOBS = 100
+"""Messages in one run, including published ones. More suggests handlers that publish to each other in a cycle."""
+_MAX_FAULTS = 3
+"""In one run: enough for a fault during the recovery from another."""
+_MAX_DELIVERIES = 10
+"""Service Bus's default `MaxDeliveryCount`."""
+_MAX_STEPS = 20_000
+"""Ends a run in which a handler polls for ever."""
+_REDELIVERY_SECONDS = 60.0
+"""Before a failed delivery returns: Service Bus's default lock duration."""
+
+type Option = Callable[[], None]
+
+
+class Fault(StrEnum):
+    DUPLICATE = "duplicate"
+    CRASH_BEFORE = "crash before a call"
+    CRASH_AFTER = "crash after a call"
+    REQUEST_LOST = "lost request"
+    RESPONSE_LOST = "lost response"
+
+
+_ON_READ = (Fault.CRASH_BEFORE, Fault.REQUEST_LOST)
+_ON_WRITE = (*_ON_READ, Fault.CRASH_AFTER, Fault.RESPONSE_LOST)
+_FAULTS = {
+    CallKind.READ: _ON_READ,
+    CallKind.READ_MARKER: _ON_READ,
+    CallKind.LOOK_UP: _ON_READ,
+    CallKind.COMMIT: _ON_WRITE,
+    CallKind.EFFECT: _ON_WRITE,
+    CallKind.ACKNOWLEDGE: (Fault.CRASH_BEFORE,),
+}
+_PHRASES = {
+    None: "{}",
+    Fault.CRASH_BEFORE: "CRASHES before it {}",
+    Fault.CRASH_AFTER: "{}, then CRASHES",
+    Fault.REQUEST_LOST: "{}, but the REQUEST IS LOST",
+    Fault.RESPONSE_LOST: "{}, but the RESPONSE IS LOST",
+}
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    """One message for one consumer, over all its deliveries."""
+
+    label: str
+    envelope: Envelope
+    delayed: bool = False
+    """Whether it, or a message that caused it, was published with a delay."""
+    deliveries: list["Attempt"] = field(default_factory=list)
+    published: list[PublishedMessage] = field(default_factory=list)
+    last_read: int = 0
+    last_commit: int = 0
+
+    @property
+    def decided_at(self) -> int:
+        """The step that most likely gives its place in an equivalent serial order."""
+        return self.last_commit or self.last_read
+
+    @property
+    def outcomes(self) -> list[Outcome]:
+        return [outcome for each in self.deliveries for outcome in each.outcomes]
+
+    @property
+    def partitions(self) -> set[Partition]:
+        return {partition for each in self.deliveries for partition in each.partitions}
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class Attempt(Invocation):
+    """One delivery of a job."""
+
+    job: Job
+    label: str
+    count: int
+    """The broker's delivery count."""
+    task: asyncio.Task[None] = field(init=False)
+    pending: list[tuple[Call, asyncio.Future[Fault | None]]] = field(default_factory=list)
+    disturbed: bool = False
+    """Whether one of its calls was made to fail."""
+    ended: bool = False
+
+
+class Execution:
+    """Runs jobs in a sandbox. Unless `route` is false, published messages become further jobs."""
+
+    def __init__(self, sandbox: Sandbox, choices: Choices, *, route: bool = True) -> None:
+        self.jobs: list[Job] = []
+        self.steps: list[Step] = []
+        self.faults: Counter[str] = Counter()
+        self._sandbox = sandbox
+        self._choices = choices
+        self._route = route
+        self._phase_start = 0
+        self._queued: list[tuple[Job, int]] = []
+        """Jobs that wait for delivery, each with its delivery count."""
+        self._running: list[Attempt] = []
+        """The one that ran last comes first."""
+        self._violation: Violation | None = None
+        sandbox.gate = self._gate
+
+    def run(self, jobs: Sequence[Job]) -> None:
+        """Deliver the jobs until all have ended. Raises `Violation`."""
+        self._phase_start = len(self.jobs)
+        for job in jobs:
+            self._sandbox.clock.advance_to(job.envelope.sent_at)
+            self._enqueue(job)
+        try:
+            for _ in range(_MAX_STEPS):
+                if not self._step():
+                    return
+            raise Violation("The handlers never finish.", [f"They were still running after {_MAX_STEPS} steps."])
+        finally:
+            for attempt in list(self._running):
+                self._kill(attempt)
+            self._sandbox.loop.run_until_idle()
+
+    def _step(self) -> bool:
+        options: list[Option | None] = [*self._progress()]
+        if not options and self._running:
+            detail = f"{self._running[0].label} waits for a lock, an event or a thread that never lets it continue."
+            raise Violation("The handlers never finish.", [detail])
+        faults = self._faults() if self.faults.total() < _MAX_FAULTS else []
+        options = [*(options or [None]), *faults]
+        option = options[self._choices.pick(len(options), len(faults))]
+        if option is None:
+            return False
+        option()
+        self._sandbox.loop.run_until_idle()
+        if self._violation:
+            raise self._violation
+        self._collect_published()
+        return True
+
+    def _progress(self) -> list[Option]:
+        calls: list[Option] = [
+            partial(self._resume, attempt, future, None) for attempt in self._running for _, future in attempt.pending
+        ]
+        deliveries: list[Option] = []
+        busy = {attempt.job.envelope.lane for attempt in self._running}
+        for entry in self._queued:
+            lane = entry[0].envelope.lane
+            if lane is None or lane not in busy:
+                deliveries.append(partial(self._dequeue, entry))
+                busy.add(lane)
+        # Calls take no time, and a delivery that waits for another message does not time out before that one arrives.
+        waits = deliveries and any(each.retrying and not each.disturbed for each in self._running)
+        timer = self._sandbox.loop.next_timer()
+        if calls or waits or timer is None or not self._running:
+            return calls + deliveries
+        return [partial(self._sandbox.loop.advance_to, timer), *deliveries]
+
+    def _faults(self) -> list[Option]:
+        options: list[Option] = [
+            partial(self._resume, attempt, future, fault)
+            for attempt in self._running
+            for call, future in attempt.pending
+            for fault in _FAULTS[call.kind]
+        ]
+        busy = {attempt.job.envelope.lane for attempt in self._running} - {None}
+        return options + [
+            partial(self._duplicate, job)
+            for job in self.jobs[self._phase_start :]
+            if job.deliveries and job.envelope.lane not in busy
+        ]
+
+    def _enqueue(self, job: Job) -> None:
+        if len(self.jobs) == MAX_JOBS:
+            detail = f"There were over {MAX_JOBS}. Look for a handler that receives the messages it causes."
+            raise Violation("The handlers keep publishing messages to each other.", [detail])
+        self.jobs.append(job)
+        self._queued.append((job, 1))
+
+    def _collect_published(self) -> None:
+        for attempt, message in self._sandbox.take_published():
+            assert isinstance(attempt, Attempt)  # noqa: S101 - every invocation here is one
+            parent = attempt.job
+            parent.published.append(message)
+            # A handler that reschedules itself would never end, so only one delay in a chain is followed.
+            if self._route and not (message.due and parent.delayed):
+                for envelope in self._sandbox.router.subscribers(message.as_input(), parent.envelope.sent_at):
+                    label = f"{parent.label}.{len(parent.published)} ({envelope.target.name})"
+                    self._enqueue(Job(label, envelope, delayed=parent.delayed or message.due is not None))
+
+    def _dequeue(self, entry: tuple[Job, int]) -> None:
+        self._queued.remove(entry)
+        self._deliver(*entry, "is delivered" if entry[1] == 1 else "is redelivered")
+
+    def _duplicate(self, job: Job) -> None:
+        self.faults[Fault.DUPLICATE.value] += 1
+        self._deliver(job, 1, "arrives as a DUPLICATE")
+
+    def _deliver(self, job: Job, count: int, phrase: str) -> None:
+        label = f"{job.label} (copy {len(job.deliveries) + 1})" if job.deliveries else job.label
+        attempt = Attempt(job=job, label=label, count=count)
+        self.steps.append(Step(label, phrase))
+        job.deliveries.append(attempt)
+        self._running.insert(0, attempt)
+        attempt.task = self._sandbox.loop.create_task(self._serve(attempt))
+
+    async def _serve(self, attempt: Attempt) -> None:
+        await self._sandbox.invoke(attempt.job.envelope, attempt.count, attempt)
+        error = attempt.error
+        if attempt.ended:
+            return
+        if error and not isinstance(error, TransientFailure) and not attempt.disturbed:
+            self.steps.append(Step(attempt.label, f"raises {type(error).__name__}"))
+            self._violation = Violation.of_exception(error)
+        elif error or any(isinstance(outcome, Busy) for outcome in attempt.outcomes):
+            self.steps.append(Step(attempt.label, f"is abandoned ({type(error).__name__ if error else 'Busy'})"))
+            attempt.retrying = True
+            await asyncio.sleep(_REDELIVERY_SECONDS)
+            self._redeliver(attempt)
+        else:
+            await self._gate(Call(CallKind.ACKNOWLEDGE, partial(asyncio.sleep, 0), partial(_ending, attempt)))
+            self._end(attempt)
+
+    async def _gate(self, call: Call) -> Any:
+        attempt = INVOCATION.get()
+        if not isinstance(attempt, Attempt) or attempt.ended:
+            raise asyncio.CancelledError
+        entry = (call, self._sandbox.loop.create_future())
+        attempt.pending.append(entry)
+        try:
+            fault = await entry[1]
+        finally:
+            attempt.pending.remove(entry)
+        step = Step(attempt.label, _PHRASES[fault], call)
+        self.steps.append(step)
+        if fault not in (Fault.CRASH_BEFORE, Fault.REQUEST_LOST):
+            try:
+                step.result = await call.execute()
+            except Exception as error:
+                step.result = error
+                if fault is None:
+                    raise
+            else:
+                if call.kind is CallKind.COMMIT:
+                    attempt.job.last_commit = len(self.steps)
+                elif call.kind is CallKind.READ:
+                    attempt.job.last_read = len(self.steps)
+        if fault is None:
+            return step.result
+        if fault in (Fault.CRASH_BEFORE, Fault.CRASH_AFTER):
+            self._redeliver(attempt)
+            raise asyncio.CancelledError
+        raise (Doubtful if call.kind is CallKind.COMMIT else TransientFailure)(f"Simulated fault: {fault}.")
+
+    def _resume(self, attempt: Attempt, future: asyncio.Future[Fault | None], fault: Fault | None) -> None:
+        self._running.remove(attempt)
+        self._running.insert(0, attempt)
+        if fault:
+            self.faults[fault.value] += 1
+            attempt.disturbed = True
+        future.set_result(fault)
+
+    def _redeliver(self, attempt: Attempt) -> None:
+        if attempt.ended:
+            return
+        self._kill(attempt)
+        if attempt.count == _MAX_DELIVERIES:
+            detail = f"{attempt.job.label} failed in {_MAX_DELIVERIES} deliveries: {attempt.error or 'Busy'}"
+            self._violation = Violation("A message is never processed.", [detail], cause=attempt.error)
+        in_front = attempt.job.envelope.lane is not None or not attempt.retrying
+        self._queued.insert(0 if in_front else len(self._queued), (attempt.job, attempt.count + 1))
+
+    def _kill(self, attempt: Attempt) -> None:
+        self._end(attempt)
+        attempt.task.cancel()
+
+    def _end(self, attempt: Attempt) -> None:
+        attempt.ended = True
+        self._running.remove(attempt)
+        for _, future in attempt.pending:
+            future.cancel()
+
+
+def _ending(attempt: Attempt) -> str:
+    names = [
+        f"Rejected ({each.reason}: {each.description})" if isinstance(each, Rejected) else type(each).__name__
+        for each in attempt.outcomes
+    ]
+    status = [f"HTTP {attempt.response.status_code}"] if attempt.response else []
+    return "ends as " + ", ".join(names + status) if names or status else "ends"

@@ -1,0 +1,217 @@
+"""`Harness`: runs an app in memory, one scenario at a time."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Any, TypedDict, Unpack
+
+from ..idempotency import Outcome, Property, Rejected, TransientFailure
+from .calls import Invocation, from_user_code
+from .effects import EffectCall, FakeEffects
+from .messages import Input, Message, PublishedMessage, RejectedMessage, Request, Response, Tick
+from .routing import Envelope, known
+from .sandbox import START, Sandbox
+
+_MAX_CHAIN = 1_000
+"""Published messages routed without time passing. More suggests handlers that publish to each other in a cycle."""
+_MAX_WAIT = timedelta(days=1)
+"""Virtual time for one invocation: far beyond any function timeout."""
+_STUCK_SECONDS = 5.0
+"""Real time for which a handler may wait for the test itself, such as for an `asyncio.Event`."""
+_POLL_SECONDS = 0.001
+__tracebackhide__ = True  # pytest shows the test and the handler only
+
+
+class _MessageFields(TypedDict, total=False):
+    message_id: str | None
+    subject: str | None
+    session_id: str | None
+    partition_key: str | None
+    correlation_id: str | None
+    content_type: str | None
+    properties: Mapping[str, Property]
+    system_properties: Mapping[str, Property]
+
+
+class Harness:
+    """Runs the functions of an app or blueprint in memory, with virtual time and no Azure services.
+
+    Calls that are awaited together, as with `asyncio.gather`, interleave at every store call. An exception in a
+    handler is raised to the test at once.
+    """
+
+    def __init__(
+        self,
+        app: Any,
+        *,
+        effects: Mapping[str, object] | None = None,
+        real_effects: bool = False,
+        dependencies: Mapping[Any, object] | None = None,
+        settings: Mapping[str, str] | None = None,
+        route: bool = True,
+        now: datetime = START,
+    ) -> None:
+        """`effects`: by name, a result, an exception, or a function of the `EffectCall`. Other effects return a
+        placeholder string, or run the handler's own callable if `real_effects` is true.
+
+        `dependencies`: replacements for `app.dependency` objects. `settings`: values for `app.setting`.
+        `route`: whether published messages are delivered to the app's own consumers. `now`: where the clock starts.
+        """
+        fakes = FakeEffects(effects or {}, real=real_effects)
+        self._sandbox = Sandbox(app, fakes, dependencies, settings, now)
+        self._route = route
+        self._published: list[PublishedMessage] = []
+        self._unrouted: list[PublishedMessage] = []
+        self._sent: dict[str | None, tuple[Sequence[Envelope], int]] = {}
+        self._lanes: dict[object, asyncio.Lock] = {}
+
+    @property
+    def now(self) -> datetime:
+        """The virtual time."""
+        return self._sandbox.clock.now()
+
+    async def send(self, source: str, body: object, **fields: Unpack[_MessageFields]) -> Outcome:
+        """Deliver a `Message` with these fields, and return its outcome.
+
+        If there are several outcomes (subscriptions, or a batch of CloudEvents), returns the first rejection, or else
+        the first outcome. Raises `TransientFailure` if the broker would have to deliver the message again.
+        """
+        return _outcome(await self._submit(Message(source, body, **fields)))
+
+    async def redeliver(self, message_id: str) -> Outcome:
+        """Deliver the last message with this id again, with a higher delivery count, as after a lost lock."""
+        if message_id not in self._sent:
+            raise LookupError(f"No message with id {message_id!r} was delivered. Pass message_id= to send().")
+        envelopes, count = self._sent[message_id]
+        invocations = await self._deliver(envelopes, count + 1)
+        await self._route_published()
+        return _outcome(invocations)
+
+    async def request(
+        self,
+        method: str,
+        path: str,
+        body: object = b"",
+        *,
+        idempotency_key: str | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> Response:
+        """Send a `Request` with these fields to an HTTP route, webhook or resource."""
+        request = Request(method, path, body, idempotency_key=idempotency_key, headers=headers or {})
+        (invocation,) = await self._submit(request)
+        assert invocation.response  # noqa: S101 - an HTTP function responds or raises
+        return invocation.response
+
+    async def run_timer(self, name: str, due: datetime | None = None) -> list[Outcome]:
+        """Run a timer for a scheduled time, by default now. Returns the outcome of each occurrence."""
+        tick = Tick(name, due)
+        if due and due > self.now:
+            await self.advance(due - self.now)
+        (invocation,) = await self._submit(tick)
+        return invocation.outcomes
+
+    async def advance(self, duration: timedelta) -> None:
+        """Let time pass: markers and documents expire, and delayed messages arrive. Timers need `run_timer`."""
+        if duration < timedelta():
+            raise ValueError(f"Time only moves forward, but the duration is {duration}.")
+        end = self.now + duration
+        while times := [each.due for each in self._unrouted if each.due and each.due <= end]:
+            self._sandbox.clock.advance_to(min(times))
+            await self._route_published()
+        self._sandbox.clock.advance_to(end)
+
+    async def seed(self, container: str, partition: object, *documents: object) -> None:
+        """Create or overwrite documents, given as dicts or models."""
+        for document in documents:
+            self._sandbox.store(container).seed(partition, document)
+
+    async def get(self, container: str, partition: object, id: str) -> Any:
+        """The document as a dict, or None."""
+        return next((each for each in await self.documents(container, partition) if each["id"] == id), None)
+
+    async def documents(self, container: str, partition: object = None) -> list[dict[str, Any]]:
+        """The documents of a container or of one partition, without the library's own, such as markers."""
+        store = self._sandbox.store(container)
+        partitions = store.partitions if partition is None else [partition]
+        return [document for each in partitions for document in store.documents(each)]
+
+    def published(self, destination: str | None = None) -> list[PublishedMessage]:
+        """The messages that handlers committed, in order, including delayed ones that are not due yet."""
+        if destination is not None:
+            known("destination", destination, self._sandbox.destinations)
+        return [each for each in self._published if destination in (None, each.destination)]
+
+    def rejected(self) -> list[RejectedMessage]:
+        """Every rejected delivery, in order."""
+        return list(self._sandbox.rejected)
+
+    def calls(self, effect: str | None = None) -> list[EffectCall]:
+        """Every call of an effect, in order, including those that failed."""
+        if effect is not None:
+            known("effect", effect, self._sandbox.effect_names)
+        return [each for each in self._sandbox.effects.calls if effect in (None, each.name)]
+
+    async def close(self) -> None:
+        """Close the dependencies that handlers created. Not needed for other apps."""
+        self._sandbox.close()
+
+    async def _submit(self, sent: Input) -> list[Invocation]:
+        invocations = await self._deliver(self._sandbox.router.address(sent, self.now), 1)
+        await self._route_published()
+        return invocations
+
+    async def _route_published(self) -> None:
+        for _ in range(_MAX_CHAIN):
+            message = next((each for each in self._unrouted if not each.due or each.due <= self.now), None)
+            if message is None:
+                return
+            self._unrouted.remove(message)
+            await self._deliver(self._sandbox.router.subscribers(message.as_input(), self.now), 1)
+        raise RuntimeError(f"One message caused {_MAX_CHAIN} others. Look for a cycle, or pass route=False.")
+
+    async def _deliver(self, envelopes: Sequence[Envelope], count: int) -> list[Invocation]:
+        if envelopes and isinstance(sent := envelopes[0].input, Message):
+            self._sent[sent.message_id] = envelopes, count
+        tasks = [self._sandbox.loop.create_task(self._invoke(each, count)) for each in envelopes]
+        try:
+            await self._drive(tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
+            self._sandbox.loop.run_until_idle()
+            published = [message for _, message in self._sandbox.take_published()]
+            self._published += published
+            self._unrouted += published if self._route else []
+        invocations = [task.result() for task in tasks]
+        for each in invocations:
+            if each.error and not (each.response and isinstance(each.error, TransientFailure)):
+                raise from_user_code(each.error)
+        return invocations
+
+    async def _invoke(self, envelope: Envelope, count: int) -> Invocation:
+        invocation = Invocation()
+        async with self._lanes.setdefault(envelope.lane, asyncio.Lock()) if envelope.lane else asyncio.Lock():
+            await self._sandbox.invoke(envelope, count, invocation)
+        return invocation
+
+    async def _drive(self, tasks: Sequence[asyncio.Task[Invocation]]) -> None:
+        loop, deadline, idle = self._sandbox.loop, self.now + _MAX_WAIT, 0.0
+        while True:
+            await asyncio.sleep(0)  # calls that the test awaits together all start before any of them runs
+            loop.run_until_idle()
+            if all(task.done() for task in tasks):
+                return
+            if self.now > deadline or idle > _STUCK_SECONDS:
+                raise TimeoutError("The handler did not finish. Look for an endless loop, or a wait that nothing ends.")
+            if (timer := loop.next_timer()) is None:
+                await asyncio.sleep(_POLL_SECONDS)
+                idle += _POLL_SECONDS
+            else:
+                loop.advance_to(timer)
+
+
+def _outcome(invocations: Sequence[Invocation]) -> Outcome:
+    outcomes = [outcome for each in invocations for outcome in each.outcomes]
+    if not outcomes:
+        raise LookupError("The message has no outcome: it is an empty batch, or was resubmitted to another consumer.")
+    return next((each for each in outcomes if isinstance(each, Rejected)), outcomes[0])

@@ -1,0 +1,136 @@
+"""What a test sends to an app, and what it gets back."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass, field, replace
+from datetime import datetime
+from typing import Any
+
+from ..idempotency import Outgoing, Property, Reason
+from ..idempotency.serialization import to_json
+
+_BATCH = "application/cloudevents-batch+json"
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A Service Bus message or an Event Hubs event."""
+
+    source: str
+    """A queue, topic or event hub. `topic/subscription`, `hub/group` or a consumer's name selects one consumer."""
+    body: object
+    """`bytes` and `str` are sent as they are; a dict, list, dataclass or pydantic model is sent as JSON."""
+    _: KW_ONLY
+    message_id: str | None = None
+    """Generated if None. An empty string sends the message without an id."""
+    subject: str | None = None
+    session_id: str | None = None
+    partition_key: str | None = None
+    correlation_id: str | None = None
+    content_type: str | None = None
+    properties: Mapping[str, Property] = field(default_factory=dict)
+    system_properties: Mapping[str, Property] = field(default_factory=dict)
+    """Of an Event Hubs event, such as `iothub-connection-device-id`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """An HTTP request to a route, webhook or resource."""
+
+    method: str
+    path: str
+    """With or without the `/api/` prefix. May include a query string."""
+    body: object = b""
+    """Encoded like `Message.body`."""
+    _: KW_ONLY
+    idempotency_key: str | None = None
+    """Generated if None. An empty string omits the header."""
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Tick:
+    """One run of a timer."""
+
+    name: str
+    """The `name` given to `on_timer`."""
+    due: datetime | None = None
+    """The scheduled time; by default the current virtual time. The clock moves forward to it."""
+
+    def __post_init__(self) -> None:
+        if self.due and self.due.utcoffset() is None:
+            raise ValueError("The due time of a timer needs a time zone. Pass tzinfo=UTC.")
+
+
+type Input = Message | Request | Tick
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    """An HTTP response. Header names are case-insensitive."""
+
+    status_code: int
+    headers: Mapping[str, str]
+    body: bytes
+
+    def json(self) -> Any:
+        """The body, parsed."""
+        return json.loads(self.body)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PublishedMessage(Outgoing):
+    """A message that a handler committed to the outbox."""
+
+    destination: str
+
+    def json(self) -> Any:
+        """The body, parsed."""
+        return json.loads(self.body)
+
+    def as_input(self) -> Message:
+        """The message as a subscriber receives it."""
+        return Message(
+            self.destination,
+            self.body,
+            message_id=self.message_id,
+            subject=self.subject,
+            session_id=self.session_id,
+            partition_key=self.partition_key,
+            correlation_id=self.correlation_id,
+            content_type=self.content_type,
+            properties=self.properties,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class RejectedMessage:
+    """A delivery that was dead-lettered, parked, or refused with an HTTP error."""
+
+    consumer: str
+    message_id: str | None
+    reason: Reason
+    description: str
+    body: bytes = field(repr=False)
+
+
+def unbatched(sent: Input) -> list[Input]:
+    """One input for each event of a list of CloudEvents; any other input as it is."""
+    if isinstance(sent, Tick) or not isinstance(sent.body, list) or encode(sent.body)[1] != _BATCH:
+        return [sent]
+    return [replace(sent, body=[event]) for event in sent.body]
+
+
+def encode(body: object) -> tuple[bytes, str | None]:
+    """The bytes of a body, and the content type that a producer would declare for it."""
+    if isinstance(body, bytes | str):
+        return body.encode() if isinstance(body, str) else body, None
+    value = to_json(body)
+    match value:
+        case {"specversion": _}:
+            content_type = "application/cloudevents+json"
+        case [{"specversion": _}, *_]:
+            content_type = _BATCH
+        case _:
+            content_type = "application/json"
+    return json.dumps(value, ensure_ascii=False).encode(errors="backslashreplace"), content_type

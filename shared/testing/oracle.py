@@ -1,0 +1,167 @@
+"""Judges a run by comparing it with the same messages, processed once each and one at a time.
+
+A handler works in one partition, so messages of different partitions commute. Each group of messages that share a
+partition is therefore compared on its own, which keeps the number of serial orders small.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain, islice, permutations
+
+from ..idempotency import Duplicate, Processed, Reason, Rejected
+from .calls import Partition
+from .choices import Choices
+from .comparison import Fact, Facts, differences, document_fact, message_fact
+from .execution import Execution, Job
+from .report import Violation
+from .sandbox import Sandbox
+
+_MAX_ORDERS = 720
+"""Serial orders tried for one group: all orders of six messages. The likeliest come first."""
+
+_IGNORE = 'If a field is a generated id or a timestamp, pass ignore=["field"].'
+_NOT_REPEATABLE = (
+    "The handler depends on something other than the message and the unit of work: a global variable, a cache, "
+    f"the clock or a random value. Keep state in documents. {_IGNORE}"
+)
+_RACE = (
+    "A handler probably decided on a document that it read but did not write, and another message changed it "
+    "(write skew). Read it with work.get(id, for_update=True); to guard a query, also write one shared document. "
+    f"Otherwise look for a variable that deliveries share. {_IGNORE}"
+)
+_RERUN = (
+    "A handler can run several times for one message, and its calls can fail. Keep state in documents, and do not "
+    f"catch TransientFailure or Exception around work.get or work.effect. {_IGNORE}"
+)
+_UNACCOUNTED = (
+    "The external call happened, but the handler then refused the message, or ran again and took another branch. "
+    "Commit the decision first and make the call in a subscriber, or compensate and return a result."
+)
+_DOUBLED = "The name and key of an effect must be the same each time the handler runs. Derive them from the message."
+
+
+@dataclass(slots=True)
+class _Group:
+    partitions: set[Partition]
+    jobs: list[Job]
+
+
+class Oracle:
+    """Remembers the result of each serial order that it has run."""
+
+    def __init__(self, sandbox: Sandbox, ignore: Collection[str]) -> None:
+        self.runs = 0
+        self._sandbox = sandbox
+        self._ignore = ignore
+        self._results: dict[Hashable, Facts | None] = {}
+
+    def check(self, execution: Execution, *, undisturbed: bool) -> None:
+        """Judge the run that the sandbox has just finished. Raises `Violation`."""
+        self._check_effects(execution.jobs)
+        # A serial run resets the sandbox, so everything is read first.
+        observed = [(group, self._facts(group.jobs, group.partitions)) for group in _groups(execution.jobs)]
+        for group, actual in observed:
+            if (details := self._mismatch(group, actual)) is None:
+                continue
+            if undisturbed:
+                raise Violation("The same messages give different results in two runs.", details, _NOT_REPEATABLE)
+            advice = _RERUN if execution.faults else _RACE
+            raise Violation("The result matches no serial order of the messages.", details, advice)
+
+    def _check_effects(self, jobs: Sequence[Job]) -> None:
+        for job in jobs:
+            performed = self._sandbox.effects.performed_by(job.deliveries)
+            if not performed:
+                continue
+            names = ", ".join(repr(call.step) for call in performed)
+            if len({call.idempotency_key for call in performed}) < len(performed):
+                raise Violation("An effect is doubled.", [f"{job.label} performed {names}."], _DOUBLED)
+            committed = any(isinstance(each, Processed | Duplicate) for each in job.outcomes)
+            listed = any(isinstance(each, Rejected) and each.reason is Reason.UNACCOUNTED for each in job.outcomes)
+            if listed or not committed:
+                advice = f"{_UNACCOUNTED} {_DOUBLED}" if len(performed) > 1 else _UNACCOUNTED
+                detail = f"{job.label} performed {names}, but never committed."
+                raise Violation("An effect is unaccounted for.", [detail], advice)
+
+    def _mismatch(self, group: _Group, actual: Facts) -> list[str] | None:
+        """How the result differs from the closest serial order; None if one matches."""
+        tried: dict[tuple[Job, ...], Facts | None] = {}
+        for order in islice(_orders([job for job in group.jobs if not _is_blocked(job)]), _MAX_ORDERS):
+            tried[order] = self._serial(order, group.partitions)
+            if tried[order] == actual:
+                return None
+        found = {order: differences(actual, facts) for order, facts in tried.items() if facts is not None}
+        if not found:
+            return ["Processed again one at a time, the messages failed in every order."]
+        closest = min(found, key=lambda order: len(found[order]))
+        among = f", the closest of {len(tried)} orders tried" if len(tried) > 1 else ""
+        return [
+            *found[closest],
+            f"Expected values are from processing {' then '.join(job.label for job in closest)}{among}.",
+        ]
+
+    def _serial(self, order: Sequence[Job], partitions: set[Partition]) -> Facts | None:
+        """The result of one order; None if it cannot be completed."""
+        key = (tuple(job.envelope.identity for job in order), frozenset(partitions))
+        if key not in self._results:
+            self.runs += 1
+            self._sandbox.reset()
+            execution = Execution(self._sandbox, Choices(), route=False)
+            try:
+                for job in order:
+                    execution.run([Job(job.label, job.envelope)])
+            except Violation:
+                self._results[key] = None
+            else:
+                touched = partitions.union(*(job.partitions for job in execution.jobs))
+                self._results[key] = self._facts(execution.jobs, touched)
+        return self._results[key]
+
+    def _facts(self, jobs: Sequence[Job], partitions: set[Partition]) -> Facts:
+        facts = Counter(
+            document_fact(container, partition, document, self._ignore)
+            for container, store in self._sandbox.stores.items()
+            for partition in store.partitions
+            if _overlap({(container, partition)}, partitions)
+            for document in store.documents(partition)
+        )
+        for job in jobs:
+            facts.update(message_fact(message, self._ignore) for message in job.published)
+            performed = self._sandbox.effects.performed_by(job.deliveries)
+            facts.update(Fact.of(f"Effect {call.name!r}", {"key": call.key}) for call in performed)
+        return facts
+
+
+def _is_blocked(job: Job) -> bool:
+    """Whether it only waits, unprocessed, behind a rejected message of its session."""
+    return not any(each.reached_handler for each in job.deliveries) and any(
+        isinstance(each, Rejected) and each.reason is Reason.BLOCKED for each in job.outcomes
+    )
+
+
+def _orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
+    """The order in which the jobs were decided, then that order with one job moved, then all others."""
+    likely = sorted(jobs, key=lambda job: job.decided_at)
+    rests = ((job, [each for each in likely if each is not job]) for job in likely)
+    moved = ((*rest[:to], job, *rest[to:]) for job, rest in rests for to in range(len(likely)))
+    seen = set()
+    for order in chain([tuple(likely)], moved, permutations(likely)):
+        if order not in seen:
+            seen.add(order)
+            yield order
+
+
+def _groups(jobs: Sequence[Job]) -> list[_Group]:
+    groups: list[_Group] = []
+    for job in jobs:
+        merged = _Group(job.partitions, [job])
+        for group in [each for each in groups if _overlap(each.partitions, job.partitions)]:
+            groups.remove(group)
+            merged = _Group(group.partitions | merged.partitions, group.jobs + merged.jobs)
+        groups.append(merged)
+    return groups
+
+
+def _overlap(one: set[Partition], other: set[Partition]) -> bool:
+    return any(a[0] == b[0] and (a[1] == b[1] or None in (a[1], b[1])) for a in one for b in other)

@@ -1,0 +1,151 @@
+"""Decides which functions receive a message or request, as the brokers and the Functions host would."""
+
+import itertools
+import re
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from urllib.parse import unquote, urlsplit
+
+from ..app.declarations import ROUTE_PARAMETER, SOURCE_KINDS, Declarations, Trigger
+from .messages import Input, Message, Request, Tick, encode
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A consumer, or another generated HTTP function such as a resource."""
+
+    name: str
+    source: str
+    trigger: Trigger | None = None
+    """None if it is not a consumer."""
+    methods: Collection[str] = ()
+    group: str = ""
+    subjects: Collection[str] = ()
+    """What the subscription's rules accept; empty for everything."""
+    sessions: bool = False
+    catches_up: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Envelope:
+    """An input on its way to one function. Its body is encoded and its id is set, so every copy is the same."""
+
+    target: Target
+    input: Input
+    sent_at: datetime
+    sequence_number: int = 0
+    lane: Hashable = None
+    """Envelopes of one lane (a session, or a partition key of an event hub) are delivered in order, one at a time."""
+    route_params: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def identity(self) -> Hashable:
+        """Equal for envelopes that a handler cannot tell apart."""
+        return self.target.name, repr(self.input), self.sent_at, self.sequence_number
+
+
+class Router:
+    def __init__(self, declarations: Declarations) -> None:
+        self._targets = list(_targets(declarations))
+        self._receivers = [each for each in self._targets if each.trigger in SOURCE_KINDS]
+        self._numbers = itertools.count(1)
+
+    def address(self, sent: Input, now: datetime) -> Sequence[Envelope]:
+        """One envelope for each receiver of a test's input. Raises `LookupError` if there is none."""
+        number = next(self._numbers)
+        match sent:
+            case Message():
+                return self._message(sent, now, number)
+            case Request():
+                return [self._request(sent, now, number)]
+            case Tick():
+                timers = {each.name: each for each in self._targets if each.trigger is Trigger.TIMER}
+                due = sent.due or now
+                return [Envelope(timers[known("timer", sent.name, timers)], Tick(sent.name, due), max(now, due))]
+
+    def subscribers(self, message: Message, now: datetime) -> Sequence[Envelope]:
+        """One envelope for each of the app's own receivers of a published message."""
+        return _envelopes([each for each in self._receivers if each.source == message.source], message, now, 0)
+
+    def _message(self, message: Message, now: datetime, number: int) -> Sequence[Envelope]:
+        name = message.source
+        targets = [each for each in self._receivers if each.source == name] or [
+            each for each in self._receivers if name in (each.name, f"{each.source}/{each.group}")
+        ]
+        if not targets:
+            known("consumer of the queue, topic or event hub", name, {each.source for each in self._receivers})
+        body, content_type = encode(message.body)
+        id = f"generated-{number}" if message.message_id is None else message.message_id
+        message = replace(message, body=body, message_id=id, content_type=message.content_type or content_type)
+        if envelopes := _envelopes(targets, message, now, number):
+            return envelopes
+        subjects = sorted({subject for each in targets for subject in each.subjects})
+        raise LookupError(f"No subscription of {name!r} accepts subject={message.subject!r}. Use one of {subjects}.")
+
+    def _request(self, request: Request, now: datetime, number: int) -> Envelope:
+        method, url = request.method.upper(), urlsplit(request.path)
+        body, content_type = encode(request.body)
+        key = f"generated-{number}" if request.idempotency_key is None else request.idempotency_key
+        headers = {name: value for name, value in (("content-type", content_type), ("idempotency-key", key)) if value}
+        headers |= {name.lower(): value for name, value in request.headers.items()}
+        routes = [each for each in self._targets if method in each.methods]
+        # The host prefers a literal segment to a parameter, and a parameter to a catch-all.
+        routes.sort(key=lambda each: [("{*" in part, "{" in part) for part in each.source.split("/")])
+        given = url.path.strip("/")
+        for path, target in itertools.product((given.removeprefix("api/"), given), routes):
+            if match := re.fullmatch(_pattern(target.source), f"/{path}", re.IGNORECASE):
+                params = {name: unquote(value) for name, value in match.groupdict().items() if value}
+                full = url._replace(scheme="http", netloc="localhost", path=f"/api/{path}").geturl()
+                return Envelope(target, Request(method, full, body, headers=headers), now, route_params=params)
+        declared = [f"{method} {each.source}" for each in self._targets for method in each.methods]
+        raise LookupError(f"The app has no route for {method} {url.path}. It declares: {declared}.")
+
+
+def known(kind: str, name: str, names: Collection[str]) -> str:
+    """Return `name`. Raises `LookupError` if it is not one of `names`."""
+    if name not in names:
+        raise LookupError(f"The app has no {kind} {name!r}. It declares: {sorted(names)}.")
+    return name
+
+
+def _envelopes(targets: Sequence[Target], message: Message, now: datetime, number: int) -> list[Envelope]:
+    envelopes = []
+    for target in targets:
+        if target.subjects and message.subject not in target.subjects:
+            continue
+        key = message.partition_key if target.trigger is Trigger.EVENT_HUB else None
+        if target.sessions and not (key := message.session_id):
+            raise ValueError(f"{target.name!r} uses sessions, so each message needs a session_id.")
+        envelopes.append(Envelope(target, message, now, number, (target.name, key) if key else None))
+    return envelopes
+
+
+def _pattern(route: str) -> str:
+    """A route template as a regular expression. Constraints such as `:int` are not checked."""
+    pattern, end, route = "", 0, "/" + route.strip("/")
+    for parameter in ROUTE_PARAMETER.finditer(route):
+        pattern += re.escape(route[end : parameter.start()])
+        catch_all, end = parameter[0].startswith("{*"), parameter.end()
+        group = f"(?P<{parameter[1]}>{'.*' if catch_all else '[^/]+'})"
+        is_optional = (catch_all or parameter[0].endswith("?}")) and pattern.endswith("/")
+        pattern = f"{pattern[:-1]}(?:/{group})?" if is_optional else pattern + group
+    return pattern + re.escape(route[end:])
+
+
+def _targets(declarations: Declarations) -> Iterator[Target]:
+    topology = declarations.topology
+    for each in declarations.consumers.values():
+        target = Target(each.name, each.source, each.trigger, each.methods, each.group)
+        if each.trigger is Trigger.QUEUE:
+            target = replace(target, sessions=topology.queue(each.source).requires_session)
+        elif each.trigger is Trigger.SUBSCRIPTION:
+            subscription = topology.topic(each.source).subscriptions[each.group]
+            subjects = [rule.correlation_filter.label for rule in subscription.rules.values()]
+            target = replace(target, sessions=subscription.requires_session, subjects=subjects)
+        yield replace(target, catches_up=bool(each.options.get("due")))
+    for name, resource in declarations.resources.items():
+        for method in ("GET", "PUT") if resource.read else ("GET",):
+            yield Target(f"{method.lower()}_{name}", resource.route, methods=[method])
+    for name, endpoint in declarations.endpoints.items():
+        yield Target(name, endpoint.route, methods=["GET"])

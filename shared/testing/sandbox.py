@@ -1,0 +1,208 @@
+"""An app's runtime with every service replaced. `Harness` and `verify` both run in one."""
+
+import asyncio
+import logging
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from functools import cached_property
+from http import HTTPStatus
+from random import Random
+from typing import Any
+
+from ..app import Adapters, Runtime, declarations_of
+from ..app.consumers import Consumer
+from ..app.triggers import functions_for
+from ..idempotency import (
+    DeliveryEnded,
+    Holding,
+    IdempotentConsumer,
+    Outgoing,
+    Rejected,
+    Retrying,
+    TransientFailure,
+    UnitOfWork,
+)
+from ..idempotency.work.origin import producers_trace
+from ..transports import http_answers
+from .calls import INVOCATION, Call, Gate, Invocation
+from .effects import FakeEffects
+from .loop import Loop, VirtualClock
+from .messages import PublishedMessage, RejectedMessage, Response
+from .routing import Envelope, Router, known
+from .store import GatedStore
+from .triggers import http_request, trigger
+
+START = datetime(2026, 1, 1, 12, tzinfo=UTC)
+"""Where virtual time starts by default. It is fixed so that tests give the same result every day."""
+_FAIL_FAST = Holding(seconds=0, tries=sys.maxsize, longest=timedelta.max)
+"""A bug is raised at once, and never turned into a rejection."""
+
+
+class Sandbox:
+    def __init__(
+        self,
+        app: object,
+        effects: FakeEffects,
+        dependencies: Mapping[Any, object] | None,
+        settings: Mapping[str, str] | None,
+        now: datetime,
+        *,
+        documents: Sequence[tuple[str, object, object]] = (),
+        expire: bool = True,
+    ) -> None:
+        """`documents` exist after each reset. Without `expire`, time stands still for the stores."""
+        if now.utcoffset() is None:
+            raise ValueError("now= needs a time zone. Pass tzinfo=UTC.")
+        if not all(isinstance(each, tuple | list) and len(each) == 3 for each in documents):
+            raise TypeError("Each entry of documents= must be (container, partition, document).")
+        declarations = declarations_of(app)
+        consumers = declarations.consumers.values()
+        self.destinations = {*declarations.entities, *(to.name for each in consumers for to in each.publishes)}
+        self.effect_names = {effect.name for each in consumers for effect in each.effects}
+        for name in effects.fakes:
+            known("effect", name, self.effect_names)
+        self.effects = effects
+        self.router = Router(declarations)
+        self.loop = Loop()
+        self.clock = VirtualClock(self.loop, now.astimezone(UTC))
+        self.gate: Gate = _in_turn
+        store_clock = self.clock if expire else replace(self.clock, loop=Loop())
+        self.stores = {
+            name: GatedStore(name, each.partition_property, store_clock, self._pass_gate, self._publish)
+            for name, each in declarations.containers.items()
+        }
+        self._documents = documents
+        self._jitter = Random()  # noqa: S311 - seeded in reset
+        adapters = Adapters(
+            store=lambda container: self.stores[container.name],
+            sender=lambda _: _Sink(),
+            parking=_Sink(),
+            hook=self._observe,
+            clock=self.clock,
+            random=self._jitter.random,
+            dependencies=dependencies or {},
+            customize=lambda _, consumer: self._customize(consumer),
+        )
+        self._runtime = Runtime(declarations, settings or {}, adapters)
+        http_answers._logger.addFilter(_capture_http_error)
+        self.reset()
+
+    def reset(self) -> None:
+        """Return to the state before the first message."""
+        self.rejected: list[RejectedMessage] = []
+        self._published: list[tuple[Invocation, PublishedMessage]] = []
+        self._jitter.seed(0)
+        self.loop.reset()
+        self.effects.reset()
+        for store in self.stores.values():
+            store.reset()
+        for container, partition, document in self._documents:
+            self.store(container).seed(partition, document)
+
+    def store(self, container: str) -> GatedStore:
+        return self.stores[known("container", container, self.stores)]
+
+    def take_published(self) -> list[tuple[Invocation, PublishedMessage]]:
+        """The messages committed since the last call."""
+        taken, self._published = self._published, []
+        return taken
+
+    async def invoke(self, envelope: Envelope, count: int, invocation: Invocation) -> None:
+        """Run a function in the current task of `loop`, and record in `invocation` how it ended."""
+        INVOCATION.set(invocation)
+        try:
+            if envelope.target.trigger:
+                declared = self._runtime.consumers[envelope.target.name]
+                # A copy remembers nothing, like a consumer on another instance.
+                response = await trigger(replace(declared, consumer=replace(declared.consumer)), envelope, count)
+            else:
+                response = await self._functions[envelope.target.name](http_request(envelope))
+        except Exception as error:  # noqa: BLE001 - raised or reported by the caller
+            invocation.error = invocation.error or error
+            return
+        if response:
+            response.headers.setdefault("Content-Type", response.mimetype)
+            invocation.response = Response(response.status_code, response.headers, response.get_body())
+            if response.status_code == HTTPStatus.SERVICE_UNAVAILABLE:
+                invocation.error = invocation.error or TransientFailure("The route responded with 503.")
+
+    def close(self) -> None:
+        """Close the dependencies that handlers created, on the loop that created them."""
+        self.loop.reset()
+        closing = self.loop.create_task(self._runtime.close())
+        self.loop.run_until_idle()
+        while not closing.done() and (timer := self.loop.next_timer()) is not None:
+            self.loop.advance_to(timer)
+            self.loop.run_until_idle()
+        if closing.done():
+            closing.result()
+
+    @cached_property
+    def _functions(self) -> Mapping[str, Callable[..., Any]]:
+        functions = [builder._function.get_user_function() for builder in functions_for(self._runtime)]
+        return {each.__name__: each for each in functions}
+
+    def _customize(self, consumer: Consumer) -> Consumer:
+        if not isinstance(consumer, IdempotentConsumer):
+            return replace(consumer, holding=_FAIL_FAST)
+        faked = self.effects.install(consumer, self._pass_gate)
+
+        async def handler(message: object, work: UnitOfWork) -> Any:
+            INVOCATION.get().reached_handler = True
+            return await faked.handler(message, work)
+
+        return replace(faked, handler=handler, holding=_FAIL_FAST, cache=None, traceparent=producers_trace)
+
+    async def _pass_gate(self, call: Call) -> Any:
+        return await self.gate(call)
+
+    def _publish(self, message: PublishedMessage) -> None:
+        self._published.append((INVOCATION.get(), message))
+
+    def _observe(self, event: object) -> None:
+        invocation = INVOCATION.get(None)
+        if invocation is None:
+            return
+        match event:
+            case Retrying():
+                invocation.retrying = True
+            case DeliveryEnded(error=Exception() as error):
+                invocation.error = invocation.error or error
+            case DeliveryEnded(outcome=outcome, delivery=delivery) if outcome:
+                invocation.outcomes.append(outcome)
+                if isinstance(outcome, Rejected):
+                    self.rejected.append(
+                        RejectedMessage(
+                            event.consumer, delivery.message_id, outcome.reason, outcome.description, delivery.body
+                        )
+                    )
+
+
+class _Sink:
+    """A parking lot and a sender that keep nothing: the sandbox records rejections and messages at their source."""
+
+    async def park(self, event: object) -> bool:  # noqa: ARG002 - the port's signature
+        return True
+
+    async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
+        return messages
+
+    async def close(self) -> None:
+        pass
+
+
+async def _in_turn(call: Call) -> Any:
+    """Let every other invocation reach its next call first."""
+    await asyncio.sleep(0)
+    return await call.execute()
+
+
+def _capture_http_error(record: logging.LogRecord) -> bool:
+    """A route logs a bug and responds with 500. In a sandbox, the test gets the exception instead."""
+    invocation = INVOCATION.get(None)
+    if invocation and record.exc_info and isinstance(error := record.exc_info[1], Exception):
+        invocation.error = error
+        return False
+    return True

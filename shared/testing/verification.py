@@ -1,0 +1,226 @@
+"""`verify`: searches the schedules of a few messages for one that breaks the guarantee."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any
+
+from ..idempotency import Reason, Rejected
+from .choices import Choices, seeded
+from .effects import FakeEffects
+from .execution import Execution, Job
+from .messages import Input, Message, Request, Tick, unbatched
+from .oracle import Oracle
+from .report import Step, Violation, report
+from .routing import Envelope
+from .sandbox import START, Sandbox
+from .shrink import Numbers, shortest
+
+_LABELS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+"""Name the messages in a report, and limit their number. Races rarely need more than three."""
+_MAX_SYSTEMATIC = 2_000
+"""Schedules with one race or fault: all of them for about ten messages, and a seeded sample beyond that."""
+_SHRINK_RUNS = 1_000
+"""Spent on shortening a failure."""
+_UNUSABLE = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
+
+type _Plan = Mapping[str, Mapping[str, Envelope]]
+"""For the label of each message, the labels and envelopes of its jobs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Verification:
+    """What a successful `verify` covered."""
+
+    schedules: int
+    faults: Mapping[str, int]
+    """How often each kind of fault was injected."""
+
+
+async def verify(
+    app: Any,
+    messages: Iterable[tuple[str, object] | Message | Request | Tick],
+    *,
+    documents: Iterable[tuple[str, object, object]] = (),
+    ignore: Collection[str] = (),
+    effects: Mapping[str, object] | None = None,
+    dependencies: Mapping[Any, object] | None = None,
+    settings: Mapping[str, str] | None = None,
+    now: datetime = START,
+    schedules: int = 200,
+    seed: int = 0,
+) -> Verification:
+    """Run the app's handlers under duplicates, concurrent delivery, crashes and lost responses.
+
+    Raises `AssertionError`, with the shortest failing schedule found, if the documents and published messages match
+    no serial order, an effect is doubled or unaccounted for, or a handler raises. A declared effect's call and look-up
+    are never made.
+
+    `messages`: at most 26; a tuple is `(source, body)`. `documents`: `(container, partition, document)` for each
+    document that exists at the start. `ignore`: names or dotted paths of fields that may differ between runs.
+    `schedules`: how many random schedules follow those with a single race or fault; `seed` selects them.
+    The other arguments are those of `Harness`.
+    """
+    __tracebackhide__ = True
+    inputs = [_input(each) for each in messages]
+    if not 0 < len(inputs) <= len(_LABELS):
+        raise ValueError(f"verify takes 1 to {len(_LABELS)} messages, but got {len(inputs)}.")
+    if isinstance(ignore, str):
+        raise TypeError(f"ignore takes a list of field names. Pass ignore=[{ignore!r}].")
+    if schedules < 0:
+        raise ValueError(f"schedules must be 0 or more, but is {schedules}.")
+    fakes = FakeEffects(effects or {}, repeatable=True)
+    sandbox = Sandbox(app, fakes, dependencies, settings, now, documents=list(documents), expire=False)
+    labelled = dict(zip(_LABELS, inputs, strict=False))
+    plan = {label: dict(_address(sandbox, label, each, now)) for label, each in labelled.items()}
+    search = _Search(sandbox, ignore, seed)
+    with closing(sandbox):
+        for failure in search.explore(plan, schedules):
+            if failure:
+                short = await search.shorten(failure)
+                text = report(short.violation, {label: labelled[label] for label in short.plan}, short.steps, seed)
+                raise AssertionError(text) from short.violation.cause
+            await asyncio.sleep(0)  # lets the caller's timeout fire
+    return Verification(search.runs, dict(search.faults))
+
+
+def _input(given: object) -> Input:
+    match given:
+        case Message() | Request() | Tick():
+            return given
+        case (str(source), body):
+            return Message(source, body)
+    raise TypeError(f"Each message must be (source, body), a Message, a Request or a Tick, not {type(given).__name__}.")
+
+
+def _address(sandbox: Sandbox, label: str, sent: Input, now: datetime) -> Iterator[tuple[str, Envelope]]:
+    """A batch is not one transaction, so its events are verified as messages that keep their order."""
+    parts = unbatched(sent)
+    for index, part in enumerate(parts):
+        envelopes = sandbox.router.address(part, now)
+        for each in envelopes:
+            receiver = f" ({each.target.name})" if len(envelopes) > 1 else ""
+            if len(parts) == 1:
+                yield f"{label}{receiver}", each
+            else:
+                yield f"{label}[{index}]{receiver}", replace(each, lane=each.lane or f"{label}{receiver}")
+
+
+@dataclass(frozen=True, slots=True)
+class _Failure:
+    violation: Violation
+    plan: _Plan
+    schedule: Numbers
+    steps: Sequence[Step]
+    faults: int
+
+    def improves_on(self, other: "_Failure") -> bool:
+        """Whether it is a simpler case of the same failure, and not a new one caused by leaving out a message."""
+        same = self.violation.headline == other.violation.headline and bool(self.schedule) == bool(other.schedule)
+        return same and self._size <= other._size
+
+    @property
+    def _size(self) -> tuple[int, int, int]:
+        return self.faults, len(self.plan), len(self.steps)
+
+
+class _Search:
+    def __init__(self, sandbox: Sandbox, ignore: Collection[str], seed: int) -> None:
+        self.runs = 0
+        self.faults: Counter[str] = Counter()
+        self._sandbox = sandbox
+        self._oracle = Oracle(sandbox, ignore)
+        self._seed = seed
+
+    def explore(self, plan: _Plan, schedules: int) -> Iterator[_Failure | None]:
+        """The undisturbed schedule, each one that departs from it once, and then random ones."""
+        plain = Choices()
+        yield (failure := self._run(plan, plain))
+        if failure:
+            return
+        departures = [(at, choice) for at, count in enumerate(plain.counts) for choice in range(1, count)]
+        if len(departures) > _MAX_SYSTEMATIC:
+            departures = sorted(seeded(self._seed).sample(departures, _MAX_SYSTEMATIC))
+        for at, choice in departures:
+            yield self._run(plan, Choices([0] * at + [choice]))
+        for number in range(schedules):
+            yield self._run(plan, Choices(random=seeded(self._seed, number)))
+
+    async def shorten(self, best: _Failure) -> _Failure:
+        """Leave out messages, and then choices, for as long as the same failure remains."""
+        limit = self._spent + _SHRINK_RUNS
+        for left_out in [*reversed(list(best.plan)), None]:
+            plan = {label: each for label, each in best.plan.items() if label != left_out}
+            for failure in self.explore(plan, 0) if plan else ():
+                improved = failure is not None and failure.improves_on(best)
+                if failure and improved:
+                    best = failure
+                if (improved and left_out) or not best.schedule or self._spent > limit:
+                    break
+                await asyncio.sleep(0)
+        limit = self._spent + _SHRINK_RUNS
+
+        def fails(_: Numbers, schedule: Numbers) -> bool:
+            nonlocal best
+            failure = self._run(best.plan, Choices(schedule)) if self._spent < limit else None
+            if failure and failure.improves_on(best):
+                best = failure
+            return best is failure
+
+        shortest((), best.schedule, fails)
+        return best
+
+    @property
+    def _spent(self) -> int:
+        return self.runs + self._oracle.runs
+
+    def _run(self, plan: _Plan, choices: Choices) -> _Failure | None:
+        self._sandbox.reset()
+        execution = Execution(self._sandbox, choices)
+        try:
+            for phase in _phases(plan):
+                execution.run(phase)
+            _check_usable(execution.jobs)
+            self._oracle.check(execution, undisturbed=not choices.short)
+        except Violation as violation:
+            return _Failure(violation, plan, choices.short, execution.steps, execution.faults.total())
+        finally:
+            self.runs += 1
+            self.faults += execution.faults
+        return None
+
+
+def _phases(plan: _Plan) -> Iterator[list[Job]]:
+    """Jobs that may overlap. A catch-up timer makes many commits, so it runs alone, at its position in the list."""
+    phases: list[list[Job]] = [[]]
+    for envelopes in plan.values():
+        for label, envelope in envelopes.items():
+            job = Job(label, envelope)
+            if envelope.target.catches_up:
+                phases += [[job], []]
+            else:
+                phases[-1].append(job)
+    times: list[datetime] = []
+    for phase in filter(None, phases):
+        times += [job.envelope.sent_at for job in phase]
+        yield [Job(job.label, replace(job.envelope, sent_at=max(times))) for job in phase]
+
+
+def _check_usable(jobs: Sequence[Job]) -> None:
+    """A typo in a test's message must not make the test pass."""
+    for job in jobs:
+        if any(each.reached_handler for each in job.deliveries):
+            continue
+        causes = [
+            f"{each.reason}: {each.description}"
+            for each in job.outcomes
+            if isinstance(each, Rejected) and each.reason in _UNUSABLE
+        ]
+        if not job.outcomes and not job.partitions:
+            causes += [f"HTTP {each.response.status_code}" for each in job.deliveries if each.response]
+        if causes:
+            advice = "Correct the message. Use Harness to test how invalid messages are rejected."
+            raise Violation("A message never reaches its handler.", [f"{job.label} ends as {causes[0]}"], advice)

@@ -1,0 +1,14 @@
+"""docs/testing.md shows what `verify` really prints."""
+
+import pytest
+
+from .pages import path_of, source_of
+
+
+async def test_the_report_of_write_skew():
+    page = {"__name__": __name__}
+    exec(source_of("testing.md").replace(", for_update=True", ""), page)  # noqa: S102
+    with pytest.raises(AssertionError) as raised:
+        await page["test_survives_crashes_and_races"]()
+    shown = path_of("testing.md").read_text(encoding="utf-8").split("```text\n")[1].split("```")[0]
+    assert str(raised.value).startswith(shown)

@@ -1,0 +1,224 @@
+"""`Harness` runs an app in memory."""
+
+import asyncio
+from datetime import timedelta
+from decimal import Decimal
+
+import pytest
+from idempotent_consumers.testing import Harness
+from pydantic import BaseModel
+
+from idempotent_consumers import Duplicate, Effect, Occurrence, Processed, Reason, Refused, TransientFailure
+
+from .apps import add, bank, body, cloud_event, deposit, queue_app, real_call
+
+
+async def test_copies_are_duplicates_until_the_marker_expires():
+    harness = Harness(queue_app(deposit))
+    assert await harness.send("in", body(), message_id="m1") == Processed(5)
+    assert await harness.redeliver("m1") == Duplicate(5, harness.now)
+    assert await harness.documents("accounts") == [{"id": "balance", "account": "a", "cents": 5}]
+    await harness.advance(timedelta(days=400))
+    assert await harness.send("in", body(), message_id="m1") == Processed(10)
+
+
+async def test_harnesses_share_nothing():
+    app = queue_app(deposit)
+    assert [await Harness(app).send("in", body(), message_id="m1") for _ in range(2)] == [Processed(5)] * 2
+
+
+@pytest.mark.parametrize(("session", "first_runs"), [(None, [5, 5, 5]), ("a", [5, 10, 15])])
+async def test_gathered_sends_race_unless_they_share_a_session(session, first_runs):
+    runs = []
+
+    async def handler(message: dict, work):
+        runs.append(await deposit(message, work))
+
+    harness = Harness(queue_app(handler, sessions=bool(session)))
+    await asyncio.gather(*(harness.send("in", body(), session_id=session) for _ in range(3)))
+    assert runs[:3] == first_runs
+    assert (await harness.get("accounts", "a", "balance"))["cents"] == 15
+
+
+async def test_models_and_decimals():
+    class Price(BaseModel):
+        id: str
+        account: str
+        amount: Decimal
+
+    async def handler(message: Price, work):
+        return message.amount + Decimal((await work.get("p"))["amount"])
+
+    harness, price = Harness(queue_app(handler)), Price(id="p", account="a", amount=Decimal("0.10"))
+    await harness.seed("accounts", "a", price)
+    assert await harness.send("in", price) == Processed("0.20")
+
+
+@pytest.mark.parametrize("decorator", ["on_queue", "on_event_hub", "on_http"])
+async def test_a_bug_is_raised_at_once_with_its_traceback(decorator):
+    app, home = bank()
+    runs = []
+
+    @getattr(app, decorator)("in", **home)
+    async def buggy(message: dict, work):
+        runs.append(message)
+        return message["typo"]
+
+    harness = Harness(app)
+    with pytest.raises(KeyError, match="typo") as raised:
+        await (harness.request("POST", "in", body()) if decorator == "on_http" else harness.send("in", body()))
+    assert (raised.traceback[-1].name, len(runs)) == ("buggy", 1)
+
+
+async def test_a_bug_in_building_a_response_is_raised():
+    app, home = bank()
+    app.on_http("in", **home, respond=lambda result: 1 / 0)(deposit)
+    with pytest.raises(ZeroDivisionError):
+        await Harness(app).request("POST", "in", body())
+
+
+@pytest.mark.parametrize("decorator", ["on_queue", "on_event_hub"])
+async def test_rejections_are_listed(decorator):
+    app, home = bank()
+    getattr(app, decorator)("in", **home)(deposit)
+    harness = Harness(app)
+    await harness.send("in", b"{", message_id="bad")
+    await harness.send("in", body(), message_id="")
+    assert [each.reason for each in harness.rejected()] == [Reason.MALFORMED, Reason.NO_STABLE_KEY]
+
+
+async def test_waiting_takes_virtual_time():
+    async def handler(message: dict, work):
+        await asyncio.sleep(100)
+        raise TransientFailure("Down.")
+
+    harness = Harness(queue_app(handler))
+    start = harness.now
+    with pytest.raises(TransientFailure):
+        await harness.send("in", body())
+    assert harness.now - start >= timedelta(seconds=200)
+
+
+async def test_a_test_can_hold_a_handler():
+    entered, release = asyncio.Event(), asyncio.Event()
+
+    async def handler(message: dict, work):
+        entered.set()
+        return await release.wait()
+
+    sending = asyncio.create_task(Harness(queue_app(handler)).send("in", body()))
+    await entered.wait()
+    release.set()
+    assert await sending == Processed(True)
+
+
+async def test_network_calls_are_refused(unused_tcp_port):
+    async def handler(message: dict, work):
+        await asyncio.open_connection("127.0.0.1", unused_tcp_port)
+
+    with pytest.raises(RuntimeError, match="mock a call"):
+        await Harness(queue_app(handler)).send("in", body())
+
+
+@pytest.mark.parametrize(("route", "balances"), [(True, [[1], [101]]), (False, [[], []])])
+async def test_published_messages_reach_matching_subscribers_when_due(route, balances):
+    app, home = bank()
+    events = app.topic("events")
+    app.on_subscription("events", "credits", subject="Credit", **home)(deposit)
+
+    @app.on_queue("in", **home, publishes=[events])
+    async def announce(message: dict, work):
+        work.publish(events.message(body(1), subject="Credit"))
+        work.publish(events.message(body(10), subject="Other"))
+        work.publish(events.message(body(100), subject="Credit", delay=timedelta(hours=1)))
+
+    harness = Harness(app, route=route)
+    await harness.send("in", body())
+    assert [each.json()["cents"] for each in harness.published("events")] == [1, 10, 100]
+    for expected in balances:
+        assert [each["cents"] for each in await harness.documents("accounts", "a")] == expected
+        await harness.advance(timedelta(hours=1))
+
+
+async def test_http_routes_webhooks_and_health():
+    app, home = bank()
+    app.on_http("accounts/{account}/deposits", **home, status=201)(deposit)
+    app.on_webhook("hook", allowed_origins=["bank"], **home, function_name="hook")(deposit)
+    app.health()
+    harness = Harness(app)
+    for replayed in (None, "true"):
+        response = await harness.request("POST", "/api/accounts/a/deposits", body(), idempotency_key="k")
+        assert (response.status_code, response.json(), response.headers.get("Idempotent-Replayed")) == (
+            201,
+            5,
+            replayed,
+        )
+        assert (await harness.request("POST", "hook", cloud_event("1", body(7)))).status_code == 204
+    assert (await harness.request("POST", "accounts/a/deposits", body(), idempotency_key="")).status_code == 400
+    assert (await harness.get("accounts", "a", "balance"))["cents"] == 12
+    assert (await harness.request("GET", "health")).status_code == 200
+
+
+async def test_a_timer_runs_once_for_each_due_time():
+    app, home = bank()
+
+    @app.on_timer("0 0 12 * * *", name="daily", container=home["container"])
+    async def daily(message: Occurrence, work):
+        return await add(work, 1)
+
+    harness = Harness(app)
+    assert await harness.run_timer("daily") == [Processed(1)]
+    assert await harness.run_timer("daily") == [Duplicate(1, harness.now)]
+    assert await harness.run_timer("daily", harness.now + timedelta(days=1)) == [Processed(2)]
+
+
+async def pay(message: dict, work):
+    try:
+        return await work.effect("charge", real_call)
+    except Refused:
+        return "declined"
+
+
+@pytest.mark.parametrize(
+    ("effects", "result"),
+    [
+        ({}, {"paid": True}),
+        ({"charge": {"paid": False}}, {"paid": False}),
+        ({"charge": lambda call: asyncio.sleep(1, {"paid": call.message["cents"] > 9})}, {"paid": False}),
+        ({"charge": Refused("No.")}, "declined"),
+        ({"charge": Refused}, "declined"),
+    ],
+)
+async def test_fake_effects(effects, result):
+    harness = Harness(queue_app(pay, effects=[Effect(name="charge", result_shape={"paid": bool})]), effects=effects)
+    assert await harness.send("in", body(), message_id="m1") == Processed(result)
+    await harness.redeliver("m1")
+    assert [call.message for call in harness.calls("charge")] == [body()]
+
+
+async def test_real_effects_with_a_replaced_dependency_and_a_setting():
+    app, home = bank()
+    client, region = app.dependency(lambda: real_call), app.setting("Region")
+
+    @app.on_queue("in", **home, effects=[Effect(name="charge")])
+    async def handler(message: dict, work):
+        return await work.effect("charge", client.value)
+
+    fakes = {client: lambda key: asyncio.sleep(0, region.value)}
+    harness = Harness(app, real_effects=True, dependencies=fakes, settings={"Region": "west"})
+    assert await harness.send("in", body()) == Processed("west")
+
+
+async def test_a_misspelt_name_is_an_error():
+    harness = Harness(queue_app(deposit))
+    for call in (harness.published, harness.calls):
+        with pytest.raises(LookupError, match="typo"):
+            call("typo")
+    for call in (harness.documents, harness.redeliver, harness.run_timer, lambda path: harness.request("GET", path)):
+        with pytest.raises(LookupError, match="typo"):
+            await call("typo")
+
+
+async def test_a_session_queue_needs_a_session_id():
+    with pytest.raises(ValueError, match="session_id"):
+        await Harness(queue_app(deposit, sessions=True)).send("in", body())
