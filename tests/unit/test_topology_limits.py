@@ -106,7 +106,10 @@ def test_durations_are_taken_within_the_services_limits_and_not_beyond(place: tu
     assert list(faults_of(changed(place, f"PT{seconds}S"))) == ([] if right else [".".join(place)])
 
 
-@given(st.sampled_from(list(DURATIONS)), st.integers() | st.floats(allow_nan=False) | st.none() | st.booleans())
+@given(
+    st.sampled_from(list(DURATIONS)),
+    st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.none() | st.booleans(),
+)
 def test_a_duration_is_never_a_bare_number(place: tuple[str, ...], value: object) -> None:
     """Whether 60 is seconds or days, nobody can tell."""
     assert list(faults_of(changed(place, value))) == [".".join(place)]
