@@ -108,7 +108,7 @@ class Held:
     seconds: float
     """Since it failed first in this process."""
     others_got_through: bool
-    """Whether this code has processed other messages in this process; if not, the code is at fault."""
+    """Whether another message has succeeded in this process since this one first failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -188,7 +188,7 @@ class OutboxSent:
     message_id: str
     """Its own id."""
     by: str
-    """`feed` or `sweep`."""
+    """`feed`, `sweep`, or `consumer` for a send right after the commit."""
     again: bool
     """Whether it is known that somebody else has sent it, too."""
     seconds: float

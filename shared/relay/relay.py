@@ -109,7 +109,7 @@ class OutboxRelay:
         """The feed cannot pass a failing page without losing order, so other destinations are served from the index."""
         failing = {entry.destination for entry in stuck}
         stalled = any(entry.staged_at <= self.clock.now() - _STALLED for entry in stuck)
-        if stalled and self.outlets.keys() - failing and not self._bypassing.locked():
+        if stalled and self.outlets.keys() - failing and self._bypass.rested and not self._bypassing.locked():
             async with self._bypassing:
                 with suppress(TransientFailure):  # the next round tries again
                     await self._bypass.run(skip=failing)

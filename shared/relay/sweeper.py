@@ -3,6 +3,7 @@
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from math import inf
 
 from ..idempotency import TransientFailure
 from .backlog import EPOCH, Backlog
@@ -32,9 +33,15 @@ class Sweeper:
         """`age`: younger messages are left alone."""
         self._rounds = rounds
         self._age = age
+        self._started = -inf
         self._position = EPOCH
         self._behind: dict[str, datetime] = {}
         """The positions of destinations that have failed."""
+
+    @property
+    def rested(self) -> bool:
+        """Whether the last run started at least `age` ago."""
+        return self._rounds.clock.monotonic() - self._started >= self._age.total_seconds()
 
     def rewind(self) -> None:
         """Start the next run from the oldest message."""
@@ -44,13 +51,14 @@ class Sweeper:
         """Try each message once, except those for the destinations in `skip`. Raises `TransientFailure`."""
         clock, result = self._rounds.clock, Sweep()
         now, deadline = clock.now(), clock.monotonic() + _SWEEPS_FOR
+        self._started = clock.monotonic()
         backlog = Backlog(self._rounds.store, now - self._age)
         position, behind = self._position, dict(self._behind)
         held = {name: behind.pop(name, position) for name in skip}
         while clock.monotonic() < deadline:
             start = backlog.position = max(backlog.position, min([position, *behind.values()]))
             if not (page := await backlog.next_page()):
-                result.complete = True
+                result.complete, backlog.position = True, now - self._age
                 break
             result.oldest = max(result.oldest, (now - page[0].staged_at).total_seconds())
             began = clock.monotonic()

@@ -137,7 +137,7 @@ def test_values_of_attributes_are_those_of_the_page() -> None:
     refused = relay_retrying(OSError(), SendRefusal.NOT_ALLOWED)
     assert values["cause"] == {*(cause_of(event) for event in causes), cause_of(refused)}
     assert values["refusal"] == {refusal.value for refusal in SendRefusal}
-    assert values["sentBy"] == {"feed", "sweep"}
+    assert values["sentBy"] == {"feed", "sweep", "consumer"}
     assert values["fault"] == {fault_in(held(others_got_through=others)) for others in (False, True)}
     assert values["operation"] == {
         *("read", "read_many", "commit", "unsent", "claimedUntil", "lowest", "highest", "having")
