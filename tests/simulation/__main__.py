@@ -42,6 +42,8 @@ def _search(family: str, schedules: int, seed: int) -> int:
     search = Search(family, seed)
     found = search.search(schedules)
     _say(f"{family}, seed {seed}: {search.runs} schedules" + (f"\n\n{story(found)}\n" if found else ", nothing found"))
+    if sent := search.told["outbox: messages"]:
+        _say(f"  {search.told['outbox: messages sent twice']} of {sent} outgoing messages were sent more than once")
     return 1 if found else 0
 
 

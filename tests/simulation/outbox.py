@@ -8,7 +8,7 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -16,9 +16,12 @@ from shared.idempotency import (
     CommitConflict,
     Document,
     Doubtful,
+    Event,
     Operation,
+    OutboxSent,
     Outgoing,
     TransientFailure,
+    Unsent,
 )
 from shared.relay import feed
 from shared.relay.outlet import Outlet
@@ -65,7 +68,8 @@ class Relay:
             container="simulation",
             partition_property="partition",
             store=self,
-            outlets={DESTINATION.name: Outlet(DESTINATION, self)},
+            outlets={DESTINATION.name: Outlet(replace(DESTINATION, send_immediately=outbox.immediate), self)},
+            hook=outbox.listen,
             clock=self,
             random=lambda: 0.5,
         )
@@ -116,7 +120,12 @@ class Relay:
 class Outbox:
     """The feed, its relays, the destination, and what must hold of them."""
 
-    def __init__(self, database: Database, time: Time, loop: Loop, told: Counter[str]) -> None:
+    def __init__(
+        self, database: Database, time: Time, loop: Loop, told: Counter[str], *, immediate: bool = False
+    ) -> None:
+        self.immediate = immediate
+        self._senders: dict[int, Relay] = {}
+        """By worker: the relay in its process, which sends right after a commit."""
         self.database, self.time = database, time
         self.steps: list[Step] = []
         self._loop = loop
@@ -132,8 +141,8 @@ class Outbox:
         """By partition: message ids in the order in which they have to arrive first."""
         self._partitions: dict[str, str] = {}
         """Of everything that was ever committed."""
-        self._taken: set[str] = set()
-        self._in_order = True
+        self._taken: Counter[str] = Counter()
+        self._in_order = not immediate
         """Whether the feed has brought everything so far: a sweep goes by the clocks of the workers."""
 
     # What may happen next
@@ -167,6 +176,29 @@ class Outbox:
         return True
 
     # What happens
+
+    def dispatch(self, worker: int, entries: Sequence[Unsent]) -> None:
+        """A worker has committed messages."""
+        if worker not in self._senders:
+            self._senders[worker] = self._relay()
+        self._senders[worker].real.dispatch(entries)
+
+    def worker_died(self, worker: int) -> None:
+        """Its sends die with it."""
+        if worker in self._senders:
+            self._stop(self._senders[worker])
+
+    def listen(self, event: Event) -> None:
+        if isinstance(event, OutboxSent):
+            self._told[f"outbox: sent by {event.by}"] += 1
+
+    def _stop(self, relay: Relay) -> None:
+        for step in [each for each in self.steps if each.relay is relay]:
+            self.steps.remove(step)
+            step.future.cancel()
+        self._senders = {worker: each for worker, each in self._senders.items() if each is not relay}
+        if relay.task:
+            relay.task.cancel()
 
     def _relay(self) -> Relay:
         self._relays += 1
@@ -222,8 +254,7 @@ class Outbox:
 
     def crash(self, step: Step) -> None:
         """Nothing of a relay runs on; whoever has its lease next begins at the checkpoint."""
-        self.steps = [each for each in self.steps if each.relay is not step.relay]
-        _close(step.relay)
+        self._stop(step.relay)
         if step.relay is self._owner:
             self._owner = self._relay()
 
@@ -239,8 +270,9 @@ class Outbox:
 
     def end(self) -> None:
         """Nothing runs on."""
-        for step in self.steps:
-            _close(step.relay)
+        while self.steps:
+            self._stop(self.steps[0].relay)
+            self._loop.run_until_idle()
 
     # What must hold
 
@@ -277,17 +309,14 @@ class Outbox:
                 if self._in_order and line[0] != id:
                     raise Violation(f"message {id} has overtaken {line[0]}")
                 line.remove(id)
-            self._taken.add(id)
+            self._taken[id] += 1
+            self._told["outbox: messages"] += self._taken[id] == 1
+            self._told["outbox: messages sent twice"] += self._taken[id] == 2
 
     def finished(self) -> None:
         """Everything that was committed has arrived."""
-        if lost := self._partitions.keys() - self._taken:
+        if lost := self._partitions.keys() - self._taken.keys():
             raise Violation(f"messages {sorted(lost)} were committed and never sent")
-
-
-def _close(relay: Relay) -> None:
-    if relay.task:
-        relay.task.get_context().run(relay.task.get_coro().close)  # type: ignore[union-attr]
 
 
 def _lost(outbox: Outbox, step: Step) -> None:

@@ -13,7 +13,18 @@ from .steps import STEPS
 WINDOW = 10 * 86_400
 """Seconds that a marker lives: longer than any run, unless the plan closes the window."""
 SOURCE = "simulation"
-FAMILIES = ("inbox", "entity", "batches", "entity batches", "consumers", "windows", "outbox", "effects", "order")
+FAMILIES = (
+    "inbox",
+    "entity",
+    "batches",
+    "entity batches",
+    "consumers",
+    "windows",
+    "outbox",
+    "immediate",
+    "effects",
+    "order",
+)
 """Kinds of plans; each lets other things vary."""
 
 
@@ -126,6 +137,8 @@ class Plan:
     """Whether all is sent once more after the retention window has closed."""
     provider: Provider | None = None
     """Who charges for messages, if anybody does."""
+    immediate: bool = False
+    """Whether workers send what they publish right after the commit."""
 
     def __str__(self) -> str:
         lines = [
@@ -146,10 +159,11 @@ class Plan:
 def draw(family: str, choices: Choices) -> Plan:
     """A plan of a family."""
     several = family in ("consumers", "windows")
-    publishes, charges = family == "outbox", family == "effects"
+    publishes, charges = family in ("outbox", "immediate"), family == "effects"
     placements = {"inbox": (False,), "batches": (False,), "entity": (True,), "entity batches": (True,)}
     placements |= {"effects": (False,), "order": (False,)}
     batches = {"batches": (4, 2, 3), "entity batches": (4, 2, 3), "outbox": (1, 3), "effects": (1, 3), "order": (1, 3)}
+    batches["immediate"] = batches["outbox"]
     sizes, shared = (0, 8, 1), bool(choices.pick(2))
 
     def among[T](options: Sequence[T]) -> T:
@@ -195,6 +209,7 @@ def draw(family: str, choices: Choices) -> Plan:
         slots=1 + choices.pick(2),
         patience=among((0.0, 5.0, 60.0)),
         faults=among((2, 1, 3, 5)),
+        immediate=family == "immediate",
         window=family == "windows",
         provider=among((Provider(True, True), Provider(False, True), Provider(True, False), Provider(False, False)))
         if charges

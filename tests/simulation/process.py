@@ -29,6 +29,7 @@ from shared.idempotency import (
     State,
     Superseded,
     UnitOfWork,
+    Unsent,
     Versions,
 )
 
@@ -142,6 +143,7 @@ class Process:
         self._consumers: dict[str, IdempotentConsumer[Any] | LatestStateConsumer[Any]] = {}
         self._cache: CompletedMarkers | None = None
         self.dead = False
+        self.dispatch: Callable[[Sequence[Unsent]], None] | None = None
 
     def die(self) -> None:
         """Nothing of it reaches the world any more. Its tasks end where they stand, as soon as the loop runs."""
@@ -175,6 +177,7 @@ class Process:
             partition=lambda delivery: delivery.partition_key,
             handler=self._handle,
             publishes=(steps.DESTINATION,),
+            dispatch=self.dispatch,
             effects=self._effects(),
             versions=Versions(lambda delivery: version_of(str(delivery.message_id))) if declared.versions else None,
             store=self,

@@ -7,9 +7,9 @@ from .outbox import FAULTS as OUTBOX_FAULTS
 
 SHARES = {
     "inbox": 3, "entity": 3, "batches": 3, "entity batches": 3, "consumers": 3,
-    "windows": 1, "outbox": 1, "effects": 2, "order": 1,
+    "windows": 1, "outbox": 1, "immediate": 1, "effects": 2, "order": 1,
 }  # fmt: skip
-"""Of every 20 schedules, by family: those whose runs are long have fewer."""
+"""Of every 21 schedules, by family: those whose runs are long have fewer."""
 _AT_LEAST = 2
 """How often each of these has to occur in 1,000 schedules of a family."""
 _ALWAYS = (
@@ -38,5 +38,6 @@ def missing(family: str, told: Counter[str], schedules: int) -> Sequence[str]:
     names += ["end: IdentityMismatch"] if family.startswith("entity") else []
     names += EFFECTS if family == "effects" else []
     names += ["order: came late", "order: skipped"] if family == "order" else []
-    names += ["outbox: sent again", "outbox: swept", *OUTBOX_FAULTS] if family == "outbox" else []
+    names += ["outbox: sent again", "outbox: swept", *OUTBOX_FAULTS] if family in ("outbox", "immediate") else []
+    names += ["outbox: sent by consumer", "outbox: sent by feed"] if family == "immediate" else []
     return [f"{name}: {told[name]}" for name in names if told[name] < _AT_LEAST * schedules / 1000]

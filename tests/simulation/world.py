@@ -71,7 +71,7 @@ class World:
         self._choices = choices
         self._tell = tell
         self._loop = Loop()
-        self.outbox = Outbox(self.database, self.time, self._loop, self.told)
+        self.outbox = Outbox(self.database, self.time, self._loop, self.told, immediate=plan.immediate)
         self._points: list[Point] = []
         self._resting: list[list[Copy]] = []
         """What was given back because another worker had claimed it."""
@@ -149,7 +149,10 @@ class World:
         ] + self.outbox.faults()
 
     def _process(self, number: int) -> Process:
-        return Process(number, self.plan.skews[number], self.time, self._wait, self.told, self.plan.provider)
+        process = Process(number, self.plan.skews[number], self.time, self._wait, self.told, self.plan.provider)
+        if self.plan.immediate:
+            process.dispatch = lambda entries: self.outbox.dispatch(number, entries)
+        return process
 
     def _wait(self, point: Point) -> None:
         if point.kind == "settle":
@@ -309,6 +312,7 @@ class World:
             if not call.lock_lost:
                 self.broker.give_back(call.copies)
         process.die()
+        self.outbox.worker_died(process.number)
         self.processes[process.number] = self._process(process.number)
 
     def _close_window(self) -> None:
