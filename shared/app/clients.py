@@ -14,10 +14,11 @@ from ..parking.storage_account import KeyedAccount, KeylessAccount
 from ..relay.brokers import Brokers
 from ..relay.namespace import KeyedNamespace, KeylessNamespace, Namespace
 from ..stores.cosmos import CosmosStore
-from ..stores.cosmos_account import Account, ContainerUnusable, open_client, open_container
+from ..stores.cosmos_account import Account, check_contents, open_client, open_container
 from .declarations import Declarations
 from .errors import SettingsError
 from .handles import Container
+from .partitioning import stores_library_documents
 from .settings import (
     ConnectionSettings,
     CosmosSettings,
@@ -73,14 +74,12 @@ class AzureClients:
             return self._cosmos
 
     async def open_store(self, container: Container, hook: Hook) -> CosmosStore:
-        """Check a container's configuration and return it as a store."""
+        """Check a container's configuration and return it as a store. Raises `ContainerUnusable`."""
         database = self._declarations.topology.database
-        try:
-            proxy = await open_container(
-                await self.cosmos(), database, container.name, partition_key_path=container.partition_key
-            )
-        except ContainerUnusable as error:
-            raise TransientFailure(str(error)) from error
+        key = container.partition_key
+        proxy = await open_container(await self.cosmos(), database, container.name, partition_key_path=key)
+        consumers = [each for each in self._declarations.consumers.values() if each.container == container]
+        await check_contents(proxy, key, library_documents=any(map(stores_library_documents, consumers)))
         return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook)
 
     def storage(self, container: str = storage_account.CONTAINER) -> storage_account.Clients:

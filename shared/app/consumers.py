@@ -81,7 +81,7 @@ class ConsumerFactory:
             **options,
             "name": declaration.name,
             "parse": reader.parse,
-            "partition": select(options.get("partition", lambda _: declaration.name)),
+            "partition": _partition(select, options.get("partition", lambda _: declaration.name)),
             "store": self.scope.stores[declaration.container.name],
             "hook": self.hook,
             "clock": self.clock,
@@ -200,6 +200,13 @@ def _selector(declaration: ConsumerDeclaration, reader: MessageReader, given: Se
     if given in declaration.route_parameters:
         return lambda delivery: delivery.properties.get(given)
     return reader.field(given)
+
+
+def _partition(
+    select: Callable[[Selector], Callable[[Delivery], object]], given: Selector | tuple[Selector, ...]
+) -> Callable[[Delivery], object]:
+    levels = [select(each) for each in (given if isinstance(given, tuple | list) else (given,))]
+    return levels[0] if len(levels) == 1 else lambda delivery: tuple(level(delivery) for level in levels)
 
 
 def _returning_json(handler: Callable[..., Any]) -> Callable[..., Any]:

@@ -8,6 +8,7 @@ import azure.functions as func
 from pydantic import BaseModel
 
 from ..idempotency import Body, DestinationKind, WhenRefused
+from ..idempotency.partition_key import PartitionKey
 from .declarations import ROUTE_PARAMETER, Declarations, Endpoint, ResourceDeclaration, Trigger
 from .errors import DeclarationError
 from .handles import Container, Dependency, Entity, Setting
@@ -28,9 +29,13 @@ class ConsumerApi(ABC):
     @abstractmethod
     def _declare(self, addition: Declarations) -> None: ...
 
-    def container(self, name: str, *, partition_key: str, indexed: Sequence[str] = ()) -> Container:
-        """Declare a Cosmos DB container. `indexed` lists paths, such as `/day/?`, that your own queries need."""
-        container = Container(name, partition_key, tuple(indexed))
+    def container(self, name: str, *, partition_key: str | Sequence[str], indexed: Sequence[str] = ()) -> Container:
+        """Declare a Cosmos DB container. `indexed` lists paths, such as `/day/?`, that your own queries need.
+
+        `partition_key` is `/accountId`, `/hotel/code`, `/hotelId:number`, or a list of paths for a hierarchical key.
+        """
+        definition = partition_key if isinstance(partition_key, str) else ",".join(partition_key)
+        container = Container(name, definition, tuple(indexed))
         self._declare(Declarations(containers={name: container}))
         return container
 
@@ -104,6 +109,8 @@ class ConsumerApi(ABC):
         """
         if ROUTE_PARAMETER.findall(route) != ["id"]:
             raise DeclarationError(f"The route of resource {name!r} needs exactly one parameter, named {{id}}.")
+        if len(PartitionKey.parse(container.partition_key).levels) > 1:
+            raise DeclarationError(f"Resource {name!r} uses {{id}} as its partition, so the key needs a single path.")
         resource = ResourceDeclaration(
             name=name,
             route=route,

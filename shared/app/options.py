@@ -24,8 +24,8 @@ class ConsumerOptions(TypedDict, total=False):
 
     container: Required[Container]
     """Where documents and markers are committed."""
-    partition: Selector
-    """The partition key value. Required, except for timers, which default to their name."""
+    partition: Selector | tuple[Selector, ...]
+    """The partition key value; a tuple for a hierarchical key. Required, but a timer defaults to its name."""
     name: str
     """Part of every deduplication key: after a change, old messages are processed again. Defaults to the source."""
     function_name: str

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from pydantic import BaseModel
 
 from ..idempotency import Body, Json, Malformed, Rejection
+from ..idempotency.partition_key import PartitionKey
 from ..idempotency.proof.document_ids import document_id
 from ..idempotency.serialization import to_json
 from .handles import Container
@@ -28,13 +29,18 @@ def projection(model: type[BaseModel]) -> Callable[[Body], Json]:
 
 def document_reader(model: type[BaseModel], container: Container) -> Callable[[str, bytes], Body]:
     """Return a function that turns a PUT body into the document with the given id."""
+    key = PartitionKey.parse(container.partition_key)
 
     def read(name: str, body: bytes) -> Body:
         document = dict(to_json(body_parser(model)(body)))
-        for key in ("id", container.partition_property):
-            if document.get(key) not in (None, name):
-                raise Malformed(f"{key}: Input should equal the id in the URL")
-            document[key] = name
-        return document
+        # An optional id or key that the client left out is None in the model.
+        own = {"id", *(level.names[0] for level in key.levels)}
+        document = {field: value for field, value in document.items() if value is not None or field not in own}
+        if document.setdefault("id", name) != name:
+            raise Malformed("id: Input should equal the id in the URL")
+        try:
+            return key.fill(document, name)
+        except ValueError:
+            raise Malformed(f"{'.'.join(key.levels[0].names)}: Input should equal the id in the URL") from None
 
     return read

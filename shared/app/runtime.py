@@ -10,6 +10,7 @@ from functools import cache, partial
 from typing import Any
 
 from ..idempotency import Clock, Destination, Hook, IdempotentConsumer, SystemClock, TransientFailure, reconcile
+from ..idempotency.partition_key import PartitionKey
 from ..parking.table import TableParkingLot
 from ..relay.outlet import Outlet
 from ..relay.relay import OutboxRelay
@@ -110,7 +111,7 @@ class Runtime:
             if self._adapters.store is None:
                 self.clients.check_settings()
             async with asyncio.timeout(_HEALTH_TIMEOUT):
-                await asyncio.gather(*(store.read("health", "health") for store in self.stores.values()))
+                await asyncio.gather(*(self._probe(each) for each in self.declarations.containers.values()))
         except Exception as failure:  # noqa: BLE001 - any failure means unhealthy
             reason = type(failure.__cause__ or failure).__name__
             _logger.error("Health check failed (%s). %s", reason, _safe_cause(failure))
@@ -124,6 +125,10 @@ class Runtime:
     async def close(self) -> None:
         """Close everything that was opened."""
         await self._opened.aclose()
+
+    async def _probe(self, container: Container) -> None:
+        partition = PartitionKey.parse(container.partition_key).placeholder("health")
+        await self.stores[container.name].read(partition, "health")
 
     def _cosmos_store(self, container: Container) -> SearchedStore:
         return LateStore(partial(self.clients.open_store, container, self._hook), container.partition_property)

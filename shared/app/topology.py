@@ -176,7 +176,7 @@ class Container:
     __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
 
     partition_key_path: PartitionKeyPath
-    """`/orderId`: the property that decides the partition, of the document's first level."""
+    """`/orderId`, `/hotel/code`, `/hotelId:number`, or `/tenantId,/userId` for a hierarchical key."""
     indexed_paths: tuple[IndexedPath, ...] = ()
     """`/unsent/?`: what is asked for across partitions. Every write pays for each; ids and partition keys are indexed
     anyway."""

@@ -14,6 +14,7 @@ from typing import Annotated, Any
 from pydantic import AfterValidator, BeforeValidator, Field, PlainSerializer
 from pydantic_core import PydanticCustomError
 
+from ..idempotency.partition_key import PartitionKey
 from .json_reader import read_json
 
 _DURATION = re.compile(
@@ -21,8 +22,8 @@ _DURATION = re.compile(
     r"(?:T(?=[0-9])(?:([0-9]{1,9})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,9}(?:\.[0-9]{1,7})?)S)?)?"
 )
 """ISO 8601 as Azure Resource Manager writes it. Months and years have no fixed length; none is a duration here."""
-_RESERVED = frozenset({"id", "ttl", "type", "marker"})
-"""Members that the database or our markers give a meaning of their own; so have all that begin with an underscore."""
+_RESERVED = frozenset({"id", "ttl", "type", "marker", "_rid", "_self", "_etag", "_ts", "_attachments", "_lsn"})
+"""Members that the database or our markers give a meaning of their own."""
 _MOST_CONSUMER_GROUPS = 20
 _DEFAULT = "$Default"
 """What the broker names the first rule of a subscription, and the first consumer group of a hub."""
@@ -134,12 +135,15 @@ type DatabaseName = Annotated[
 
 
 def _partition_key_path(path: str) -> str:
-    """One level deep, for the store writes the member at a document's top; a name that needs no quotes in a path."""
-    if not re.fullmatch(r"/[A-Za-z][A-Za-z0-9_]{0,99}", path):
-        raise PydanticCustomError("path", "Input should be / and a member's name of letters, digits and underscores")
-    if path.removeprefix("/") in _RESERVED:
+    """As `PartitionKey.parse` reads it, with names that need no quotes in an indexing policy."""
+    level = r"(/[A-Za-z_][A-Za-z0-9_]{0,99})+(:number)?"
+    if not re.fullmatch(rf"{level}(,{level}){{0,2}}", path):
         raise PydanticCustomError(
-            "path", f"Input should be none of {', '.join(sorted(_RESERVED))}: they have a meaning"
+            "path", "Input should be /name, /outer/inner or /name:number, or up to three of those joined by commas"
+        )
+    if any(each.names[0] in _RESERVED and each.path != "/id" for each in PartitionKey.parse(path).levels):
+        raise PydanticCustomError(
+            "path", f"Field {path} is reserved by the library or Cosmos DB. Use a container with another partition key"
         )
     return path
 

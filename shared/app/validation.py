@@ -17,6 +17,7 @@ from .errors import DeclarationError
 from .fields import field_types
 from .handles import Container
 from .parsing import body_parser
+from .partitioning import check_partitioning
 
 _OPTIONS: Mapping[Trigger, type] = {
     Trigger.QUEUE: accepted.QueueOptions,
@@ -30,9 +31,8 @@ _FUNCTION_NAME = re.compile(r"(?!host\Z)[a-z][a-z0-9_-]{0,127}", re.IGNORECASE |
 """The names that the Functions host accepts."""
 _LISTS = {"publishes": Destination, "effects": Effect, "methods": object, "allowed_origins": str}
 _SELECTORS = {
-    "partition": ("a string", (int, float, bool, bytes, list, dict)),
     "entity_id": ("a string", (int, float, bool, bytes, list, dict)),
-    "versions": ("an integer", (str, float, bool, bytes, list, dict)),
+    "versions": ("an integer", (float, bool, bytes, list, dict)),
 }
 """Options that can name a field: the type they need, and field types for which every message would be rejected."""
 
@@ -65,6 +65,7 @@ def declare(
     )
     _check_source(declaration)
     _check_message(declaration)
+    check_partitioning(declaration)
     return declaration
 
 
@@ -108,7 +109,7 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
         items = {"publishes": "app.topic(...)", "effects": "Effect(...)"}.get(name, '"..."')
         is_list = isinstance(value, Collection) and not isinstance(value, str)
         _require(is_list and all(isinstance(each, kind) for each in value), f"Pass a list: {name}=[{items}].")
-    for name in ("parse", "identity", "meaning", "respond", *_SELECTORS):
+    for name in ("parse", "identity", "meaning", "respond", "partition", *_SELECTORS):
         _require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
     _require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
     _require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")

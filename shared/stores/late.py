@@ -23,7 +23,7 @@ from ..idempotency import (
 from ..idempotency.store import Where
 from .errors import ContainerUnusable
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("idempotency.store")
 
 
 class SearchedStore(OutboxStore, ClaimStore, IndexedStore, Protocol):
@@ -124,7 +124,7 @@ class LateStore:
             if str(error) != self._logged:
                 self._logged = str(error)
                 _log.error("The container cannot be used: %s", error)
-            raise TransientFailure(f"The store could not be opened: {error}") from error
+            raise TransientFailure(str(error)) from error
         except Exception as error:
             raise TransientFailure(f"The store could not be opened: {type(error).__name__}.") from error
 

@@ -78,7 +78,22 @@ NO_DURATIONS = [
     *("pt1m", "PT1M ", "PT1M\n", "PT1S1M", "P1D1M", "P١D", "P999999999D", "P7D/P1D"),
 ]
 NO_PATHS = [
-    *("", "/", "orderId", "/order/id", "/id", "/ttl", "/type", "/marker", "/_ts", "/_etag", "/_own", "/order-id"),
+    *(
+        "",
+        "/",
+        "orderId",
+        "/a,/a",
+        "/a,/b,/c,/d",
+        "/a:int",
+        "/id/x",
+        "/id:number",
+        "/ttl",
+        "/type",
+        "/marker",
+        "/_ts",
+        "/_etag",
+        "/order-id",
+    ),
     *(
         "/1order",
         "/orderId/",
@@ -171,7 +186,9 @@ def test_a_partition_is_decided_by_one_member_of_the_documents_own(path: object)
     ]
 
 
-@pytest.mark.parametrize("path", ["/orderId", "/customer_id", "/SKU", "/a1"])
+@pytest.mark.parametrize(
+    "path", ["/orderId", "/customer_id", "/SKU", "/a1", "/_pk", "/id", "/order/id", "/a,/b:number"]
+)
 def test_a_member_of_its_own_is_taken(path: str) -> None:
     """The property is its name."""
     container = read(changed(("containers", "orders", "partitionKeyPath"), path)).container("orders")
@@ -304,7 +321,7 @@ def test_all_faults_are_told_at_once_by_their_places() -> None:
     """One look at the log is enough to mend the file."""
     content = changed((*ORDERS, "lockDuration"), 60)
     content["queues"]["customers"] |= {"maxDeliveryCount": -5, "defaultMessageTimeToLive": "PT0S"}
-    content["containers"]["stock"]["partitionKeyPath"] = "/id"
+    content["containers"]["stock"]["partitionKeyPath"] = "/ttl"
     content["eventHubs"]["stock-movements"]["partitionCount"] = 33
     assert set(faults_of(content)) == {
         "queues.orders.lockDuration",

@@ -1,0 +1,59 @@
+"""Checks at import that a consumer fits the partition key of its container."""
+
+from ..idempotency.partition_key import Level, PartitionKey
+from .declarations import ConsumerDeclaration
+from .errors import DeclarationError
+from .fields import field_types
+
+_FIELDS = {
+    "publishes": {"unsent", "message", "sequence", "stagedAt", "sentAt", "parked", "refused", "waitsFor"},
+    "effects": {"claimedUntil"},
+    "versions": {"consumer", "entity", "version", "fingerprint"},
+    "sessions": {"consumer", "awaited", "passedOver"},
+    "latest_state": {"version"},
+    "entity_id": {"deleted"},
+}
+"""The top-level fields that the library writes because of an option. A partition key cannot share one."""
+_ADD_DOCUMENTS = ("publishes", "effects", "versions", "sessions")
+_NEVER_A_KEY = (bool, bytes, list, dict)
+
+
+def stores_library_documents(declaration: ConsumerDeclaration) -> bool:
+    """Whether the consumer stores markers or other documents of the library beside the business documents."""
+    options = declaration.options
+    return not options.get("latest_state") and (not options.get("entity_id") or any(map(options.get, _ADD_DOCUMENTS)))
+
+
+def check_partitioning(declaration: ConsumerDeclaration) -> None:
+    """Raise `DeclarationError` if no message could be committed."""
+    key, options = PartitionKey.parse(declaration.container.partition_key), declaration.options
+    container = f"Container {declaration.container.name!r} is partitioned by {key}"
+    if key.includes_id and stores_library_documents(declaration):
+        raise DeclarationError(
+            f"{container}, so a transaction holds only one document. Pass entity_id= and none of "
+            f"{', '.join(_ADD_DOCUMENTS)}; or pass latest_state=True; or use a container with another key."
+        )
+    for option, fields in _FIELDS.items():
+        if options.get(option) and any(level.names[0] in fields for level in key.levels):
+            raise DeclarationError(f"{container}, a field that {option}= also writes. Use another container.")
+    given = options.get("partition")
+    if callable(given) or (given is None and key.is_string):
+        return
+    selectors = given if isinstance(given, tuple | list) else [given]
+    if given is None or len(selectors) != len(key.levels):
+        raise DeclarationError(f"{container}. Pass partition= with one field for each path, or a function.")
+    for selector, level in zip(selectors, key.levels, strict=True):
+        if isinstance(selector, str) and selector not in declaration.route_parameters:
+            _check_field(declaration.message_type, selector, level)
+
+
+def _check_field(message_type: object, path: str, level: Level) -> None:
+    if path.startswith("/"):
+        raise DeclarationError("partition= names a field of the message. Remove the leading slash.")
+    unusable = _NEVER_A_KEY if level.numeric else (*_NEVER_A_KEY, int, float)
+    if all(found in unusable for found in field_types(message_type, path)):
+        raise DeclarationError(
+            f"partition={path!r} must be a {'number' if level.numeric else 'string'}. "
+            "Change the field's type, or name a property that converts it."
+            + ("" if level.numeric else f' If the container stores numbers, declare "{level.path}:number".')
+        )
