@@ -2,20 +2,51 @@
 
 import base64
 import json
+import subprocess
 import sys
+import venv
 from datetime import UTC, date, datetime
 from http import HTTPStatus
+from pathlib import Path
 from urllib.error import HTTPError
 
 import azd
 
 _BUDGET = "Microsoft.Consumption/budgets/monthly?api-version=2023-11-01"
+_TOOLS = Path(".idempotent-consumers/provision")
+_PROBE = "import idempotent_consumers.cli.topology"
+
+
+def python_with_cli() -> str:
+    """Return this Python if it has the command line. In a fresh clone or a pipeline, install it aside."""
+    if subprocess.run([sys.executable, "-c", _PROBE], capture_output=True).returncode == 0:
+        return sys.executable
+    print(f"Installing requirements-dev.txt into {_TOOLS} to check topology.json.", flush=True)
+    builder = venv.EnvBuilder(with_pip=True, symlinks=sys.platform != "win32")
+    builder.create(_TOOLS)
+    python: str = builder.ensure_directories(_TOOLS).env_exe
+    install = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
+    install += ["--requirement=requirements.txt", "--requirement=requirements-dev.txt"]
+    if Path("constraints.txt").exists():
+        install += ["--constraint=constraints.txt"]
+    if subprocess.run(install).returncode or subprocess.run([python, "-c", _PROBE]).returncode:
+        sys.exit("Cannot check topology.json: requirements-dev.txt must install idempotent-consumers[cli].")
+    return python
+
+
+def check_topology() -> None:
+    """Stop if the app declares anything that would not be provisioned."""
+    script = "import sys; from idempotent_consumers.cli.main import main; sys.exit(main())"
+    if code := subprocess.run([python_with_cli(), "-c", script, "topology", "--check"]).returncode:
+        sys.exit(code)
 
 
 def app_variables() -> str:
     """Return the app settings that azd variables provide. In base64, as azd pastes it into a JSON file."""
     settings = azd.deployment().get("appSettings", {})
     values = {name: azd.value(setting["variable"]) for name, setting in settings.items() if "variable" in setting}
+    if unset := [settings[name]["variable"] for name in values if not values[name] and "default" not in settings[name]]:
+        sys.exit(f"Set {', '.join(unset)} with `azd env set`, or add a default to appSettings in topology.json.")
     return base64.b64encode(json.dumps({name: value for name, value in values.items() if value}).encode()).decode()
 
 
@@ -47,6 +78,7 @@ def set_variables(today: date) -> None:
 
 if __name__ == "__main__":
     try:
+        check_topology()
         set_variables(datetime.now(UTC).date())
     except OSError as failure:
         sys.exit(str(failure))

@@ -10,6 +10,8 @@ from .invocation import ExitCode, Invocation, common_options
 from .output import Output
 
 COMMANDS = {
+    "init": "Create a project, or add the missing files to one.",
+    "topology": "Update topology.json from the declarations, or check it.",
     "completion": "Print the shell completion script.",
 }
 """Summaries, in the order of `--help`. Command `a-b` is the attribute `command` of the module `a_b`."""

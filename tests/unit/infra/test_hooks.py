@@ -113,6 +113,21 @@ def test_a_budget_keeps_its_start(resource_manager, response, stored, start):
     assert Path("variables/BUDGET_START").read_text() == start
 
 
+def test_a_setting_without_value_or_default_stops_provisioning(resource_manager):
+    Path("topology.json").write_text(json.dumps({"deployment": {"appSettings": {"Url": {"variable": "MAIL_URL"}}}}))
+    with pytest.raises(SystemExit, match="Set MAIL_URL with `azd env set`"):
+        import_module("preprovision").set_variables(date(2027, 1, 9))
+
+
+def test_drift_stops_provisioning(project):
+    source = "from idempotent_consumers.app import IdempotentApp\napp = IdempotentApp()\napp.queue('deposits')\n"
+    Path("function_app.py").write_text(source)
+    ended = hook("preprovision", PYTHONPATH=str(ROOT), PIP_NO_INDEX="1")
+    assert ended.returncode == 1
+    assert "add queues.deposits" in ended.stdout
+    assert not Path("variables/APP_VARIABLES").exists()
+
+
 def wheel(version, platform):
     with zipfile.ZipFile(f"demo-{version}-py3-none-{platform}.whl", "w") as archive:
         archive.writestr("demo.py", f"version = {version}")

@@ -1,0 +1,94 @@
+"""The `deployment` section of topology.json: what the templates need to know about the app besides its entities."""
+
+import re
+from collections.abc import Iterator
+from datetime import timedelta
+from typing import Annotated, Any
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from pydantic.alias_generators import to_camel, to_snake
+
+from ..app.declarations import Declarations, Trigger
+from ..app.settings import Service
+from .errors import InvalidRequest
+
+VERSION = 1
+
+
+class _Section(BaseModel):
+    model_config = ConfigDict(alias_generator=to_camel, extra="forbid", strict=True)
+
+
+class _AppSetting(_Section):
+    variable: Annotated[str, Field(pattern=r"^[A-Za-z_][A-Za-z0-9_]*$")] = ""
+    default: str = ""
+    required_by: list[str] = []
+
+
+class _SmokeTest(_Section):
+    queue: str
+    body: Any
+
+
+class _UserEntries(_Section):
+    app_settings: dict[str, _AppSetting] = {}
+    smoke_test: _SmokeTest | None = None
+
+
+def deployment_section(declarations: Declarations) -> dict[str, Any]:
+    """The section as it should be: derived entries replaced, the user's kept. Raises `InvalidRequest`."""
+    written = declarations.topology.deployment
+    if written.get("version", VERSION) != VERSION:
+        raise InvalidRequest(
+            f"topology.json has deployment.version {written['version']!r}; this release reads {VERSION}."
+        )
+    derived = _derived(declarations)
+    own = {key: value for key, value in written.items() if key not in derived}
+    try:
+        faults = list(_faults(_UserEntries.model_validate(own), declarations))
+    except ValidationError as error:
+        faults = [f"deployment.{'.'.join(map(str, each['loc']))}: {each['msg']}." for each in error.errors()]
+    if faults:
+        raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(faults)}")
+    settings = own.get("appSettings", {})
+    if missing := [name for name in declarations.settings if name not in settings]:
+        own["appSettings"] = settings | {name: {"variable": _variable(name)} for name in missing}
+    return derived | own
+
+
+def _variable(setting: str) -> str:
+    return re.sub(r"[^A-Z0-9_]|^(?=\d)", "_", setting if setting.isupper() else to_snake(setting).upper())
+
+
+def _derived(declarations: Declarations) -> dict[str, Any]:
+    consumers = declarations.consumers.values()
+    queues = {each.name: {"queue": each.source} for each in consumers if each.trigger is Trigger.QUEUE}
+    subscriptions = {
+        each.name: {"topic": each.source, "subscription": each.group}
+        for each in consumers
+        if each.trigger is Trigger.SUBSCRIPTION
+    }
+    return {
+        "version": VERSION,
+        "connections": {to_camel(service.value): [declarations.connections[service]] for service in Service},
+        "relays": sorted(declarations.relay_functions.values()),
+        "httpConsumers": sorted(each.name for each in consumers if each.trigger is Trigger.HTTP),
+        "serviceBusConsumers": queues | subscriptions,
+    }
+
+
+def _faults(entries: _UserEntries, declarations: Declarations) -> Iterator[str]:
+    consumers = declarations.consumers.values()
+    functions = sorted(each.function_name for each in consumers)
+    for name, setting in entries.app_settings.items():
+        if unknown := [each for each in setting.required_by if each not in functions]:
+            yield f"deployment.appSettings.{name}.requiredBy: {unknown} is not among the functions {functions}."
+    if test := entries.smoke_test:
+        readers = [each for each in consumers if each.trigger is Trigger.QUEUE and each.source == test.queue]
+        if not readers:
+            yield f"deployment.smokeTest.queue: the app does not consume {test.queue!r}."
+        if any(each.effects for each in readers):
+            yield f"deployment.smokeTest.queue: the consumer of {test.queue!r} makes external calls. Choose another."
+    for name, hub in declarations.topology.event_hubs.items():
+        if hub.message_retention % timedelta(days=1):
+            yield f"eventHubs.{name}.messageRetention: the templates need whole days, such as P1D."

@@ -1,0 +1,111 @@
+"""Brings topology.json up to date with an app's declarations, keeping what the user wrote."""
+
+import json
+import re
+import shutil
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from ..app import DeclarationError, declarations_of
+from ..app.declarations import Declarations
+from ..app.topology import Topology
+from .deployment import deployment_section
+from .errors import InvalidRequest
+
+FILE_NAME = "topology.json"
+
+
+@dataclass(frozen=True, slots=True)
+class TopologyUpdate:
+    """The file as it should be."""
+
+    path: Path
+    text: str
+    changes: list[str]
+    """Empty if the file is up to date."""
+    undeclared: list[str]
+    """Entities that only the file has. They are kept: other functions or apps may use them."""
+
+    def write(self) -> None:
+        """Replace the file in one step, so that an interruption loses none of the user's values."""
+        path = self.path.resolve()
+        draft = path.with_name(f".{path.name}.new")
+        try:
+            draft.write_bytes(self.text.encode())
+            if path.exists():
+                shutil.copymode(path, draft)
+            draft.replace(path)
+        finally:
+            draft.unlink(missing_ok=True)
+
+
+def plan_update(app: object, folder: Path) -> TopologyUpdate:
+    """Compare the file in `folder` with the app. Raises `InvalidRequest`."""
+    path = folder / FILE_NAME
+    declarations = _with_file(app, path)
+    before = path.read_bytes() if path.exists() else b"{}"
+    encoding = json.detect_encoding(before)
+    content = json.loads(before)
+    wanted = declarations.topology.to_json()
+    wanted.pop("deployment", None)
+    changes = list(_add_missing(content, wanted))
+    for name, hub in declarations.topology.event_hubs.items():
+        if content["eventHubs"][name]["messageRetention"] != (days := f"P{hub.message_retention.days}D"):
+            content["eventHubs"][name]["messageRetention"] = days  # PT48H: the templates read only days
+            changes.append(f"write eventHubs.{name}.messageRetention as {days}")
+    written, content["deployment"] = content.get("deployment", {}), deployment_section(declarations)
+    changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
+    if not encoding.startswith("utf-8"):
+        changes.append("convert to UTF-8, which Bicep reads")
+    declared = set(_entities(replace(declarations, configured=None).topology))
+    undeclared = [entity for entity in _entities(declarations.topology) if entity not in declared]
+    return TopologyUpdate(path, _formatted_like(before.decode(encoding), content), changes, undeclared)
+
+
+def _with_file(app: object, path: Path) -> Declarations:
+    try:
+        declarations = declarations_of(app)
+        used = declarations.topology_file
+        if declarations.configured and (used is None or used.resolve() != path.resolve()):
+            raise InvalidRequest(
+                f"The app takes its topology from {used or 'code'}, but the templates read {path}. "
+                "Move the settings there and remove topology=."
+            )
+        declarations = replace(declarations, configured=Topology.read(path) if path.exists() else None)
+        _ = declarations.topology  # raises if file and code contradict each other
+    except (DeclarationError, ValueError) as error:
+        raise InvalidRequest(" ".join(str(error).split())) from error
+    return declarations
+
+
+def _add_missing(content: dict[str, Any], wanted: dict[str, Any], prefix: str = "") -> Iterator[str]:
+    """Defaults are written out, so that the broker gets the numbers from which the app computes retention."""
+    for key, value in wanted.items():
+        if value is False or value == {}:
+            continue
+        if isinstance(value, dict) and (key in content or not prefix):
+            yield from _add_missing(content.setdefault(key, {}), value, f"{prefix}{key}.")
+        elif key not in content:
+            content[key] = value
+            yield f"add {prefix}{key}"
+        elif isinstance(value, list):
+            missing = [item for item in value if item not in content[key]]
+            content[key] += missing
+            yield from (f"add {item} to {prefix}{key}" for item in missing)
+
+
+def _entities(topology: Topology) -> Iterator[str]:
+    yield from (f"queues.{name}" for name in topology.queues)
+    yield from (f"eventHubs.{name}" for name in topology.event_hubs)
+    yield from (f"containers.{name}" for name in topology.containers)
+    for name, topic in topology.topics.items():
+        yield f"topics.{name}"
+        yield from (f"topics.{name}.subscriptions.{each}" for each in topic.subscriptions)
+
+
+def _formatted_like(before: str, content: object) -> str:
+    indent = re.search(r'(?m)^[ \t]+(?=")', before)
+    text = json.dumps(content, indent=indent[0] if indent else 2, ensure_ascii=False) + "\n"
+    return text.replace("\n", "\r\n") if "\r\n" in before else text
