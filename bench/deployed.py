@@ -61,7 +61,7 @@ type Send = Callable[[str, int], Awaitable[None]]
 
 def topology() -> dict[str, Any]:
     """The deployed one, and a queue and a hub for each stage."""
-    deployed: dict[str, Any] = json.loads((ROOT / "shared/topology.json").read_text())
+    deployed: dict[str, Any] = json.loads((ROOT / "topology.json").read_text())
     for stage in STAGES:
         deployed["queues"][f"orders-{stage}"] = deployed["queues"]["orders"]
         deployed["eventHubs"][f"movements-{stage}"] = deployed["eventHubs"]["stock-movements"] | {"partitionCount": 1}

@@ -26,7 +26,7 @@ from azure.eventhub.aio import EventHubConsumerClient, PartitionContext
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
-from function_app import FEED_POLL_MILLISECONDS
+from shared.app.triggers import FEED_POLL_MILLISECONDS
 from local.stack import EMULATOR_KEY, Stack
 
 LONGEST_PAUSE = 2 * FEED_POLL_MILLISECONDS / 1000

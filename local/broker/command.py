@@ -14,7 +14,7 @@ from ..amqp import LOOPBACK
 from .service import Service
 from .topology import TopologyError
 
-DEFAULT_TOPOLOGY = Path("shared/topology.json")
+DEFAULT_TOPOLOGY = Path("topology.json")
 
 
 class Serving(Protocol):

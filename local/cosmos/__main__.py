@@ -8,7 +8,7 @@ import sys
 from .service import IN_MEMORY, Cosmos
 
 DEFAULT_PORT = 8081  # the port of Microsoft's emulator
-DEFAULT_TOPOLOGY = "shared/topology.json"
+DEFAULT_TOPOLOGY = "topology.json"
 NO_TOPOLOGY = ""
 
 

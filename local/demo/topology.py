@@ -9,7 +9,7 @@ from local.service_bus.topology import parse_topology
 
 @dataclass(frozen=True, slots=True)
 class Topology:
-    """The parts of shared/topology.json that the demo needs."""
+    """The parts of topology.json that the demo needs."""
 
     consumer_groups: dict[str, tuple[str, ...]]
     """By event hub: the names of those who read it."""

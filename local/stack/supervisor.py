@@ -21,7 +21,7 @@ from .ports import FREE, Ports
 from .service_bus import ServiceBus, start_service_bus
 
 LOGS = ROOT / "local/.run"
-TOPOLOGY = ROOT / "shared/topology.json"
+TOPOLOGY = ROOT / "topology.json"
 
 
 @dataclass(frozen=True, slots=True)

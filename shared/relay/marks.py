@@ -144,7 +144,7 @@ def _is_as_read(entry: Unsent, found: Mapping[str, Document]) -> bool:
 
 def _commits(marks: Sequence[Mark]) -> Iterator[list[Mark]]:
     """What shares a commit: those that were sent. One that was refused is kept whole, and may fill a commit alone."""
-    for part in batched([mark for mark in marks if not mark.refusal], _MOST_IN_A_COMMIT, strict=False):
+    for part in batched([mark for mark in marks if not mark.refusal], _MOST_IN_A_COMMIT):
         yield list(part)
     for mark in marks:
         if mark.refusal and not (mark.key_waits and mark.entry.refused):  # else it is written already

@@ -140,7 +140,7 @@ class OutboxRelay:
         unsent: dict[tuple[str, str], Unsent] = {}
 
         async def look(partition: str, those: Sequence[str]) -> None:
-            for some in batched(those, _MOST_IDS, strict=False):
+            for some in batched(those, _MOST_IDS):
                 documents = await self.store.read_many(partition, some)
                 found = entries_of([(partition, document) for document in documents.values()])
                 unsent.update({(partition, entry.id): entry for entry in found})

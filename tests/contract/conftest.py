@@ -17,7 +17,7 @@ from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 from shared.stores.memory import MemoryStore
 
-TOPOLOGY = Path(__file__).parents[2] / "shared" / "topology.json"
+TOPOLOGY = Path(__file__).parents[2] / "topology.json"
 
 
 class ShiftedClock(SystemClock):

@@ -24,7 +24,7 @@ from shared.idempotency import (
     TransientFailure,
     UnitOfWork,
 )
-from shared.retail.stock import StockMovement, record_movement, sku_of
+from tests.handlers import StockMovement, record_movement, sku_of
 from shared.stores.memory import MemoryStore
 from shared.transports.event_batch import MetadataMismatch
 from shared.transports.event_hubs import PATIENCE, EventsAreLost, StreamConsumer, consume

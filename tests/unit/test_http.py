@@ -23,7 +23,7 @@ from shared.idempotency import (
     Uncertain,
     UnitOfWork,
 )
-from shared.retail.orders import OrderForm
+from tests.handlers import OrderForm
 from shared.transports import http_answers
 from shared.transports.http import caller_of, key_in, response_to
 from shared.transports.http_answers import created

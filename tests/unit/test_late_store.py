@@ -13,7 +13,7 @@ from shared.idempotency import (
     Store,
     TransientFailure,
 )
-from shared.retail.orders import PlaceOrder, order_id_of, place_order
+from tests.handlers import PlaceOrder, order_id_of, place_order
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
 from tests import examples

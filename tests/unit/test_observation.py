@@ -22,8 +22,8 @@ from shared.idempotency import (
 from shared.relay import feed
 from shared.relay.relay import OutboxRelay
 from shared.relay.sender import SendingRefused
-from shared.retail.orders import PlaceOrder, order_id_of, place_order
-from shared.retail.stock import StockMovement, record_movement, sku_of
+from tests.handlers import PlaceOrder, order_id_of, place_order
+from tests.handlers import StockMovement, record_movement, sku_of
 from shared.stores.memory import MemoryStore
 from shared.transports import event_hubs, service_bus
 from shared.transports.parking import ParkedEvent

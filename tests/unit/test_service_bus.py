@@ -22,7 +22,7 @@ from shared.idempotency import (
     Superseded,
     TransientFailure,
 )
-from shared.retail.orders import PlaceOrder, order_id_of, place_order
+from tests.handlers import PlaceOrder, order_id_of, place_order
 from shared.stores.memory import MemoryStore
 from shared.transports.service_bus import PATIENCE, MessageRejected, QueueConsumer, consume
 from shared.transports.settlement import Settlement

@@ -5,7 +5,7 @@ from datetime import timedelta
 from typing import Any
 
 from shared.idempotency import IdempotentConsumer, InboxMarker, RetentionWindow, UnitOfWork
-from shared.retail.orders import order_id_of
+from tests.handlers import order_id_of
 from shared.stores.memory import MemoryStore
 from shared.transports.service_bus import QueueConsumer, consume
 from shared.transports.sessions import kept_locked

@@ -16,7 +16,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 
 from shared.idempotency import Duplicate, IdempotentConsumer, InboxMarker, Processed, RetentionWindow
-from shared.retail.orders import PlaceOrder, order_id_of, place_order
+from tests.handlers import PlaceOrder, order_id_of, place_order
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
 from tests import examples

@@ -24,7 +24,7 @@ _MESSAGE, _COPY, _KEYLESS, _BATCH, _FAILED_BATCH = range(len(INVOCATIONS))
 
 async def run() -> dict[str, Any]:
     """What `tests.telemetry_in_worker` reports."""
-    async with Cosmos.serving(topology=ROOT / "shared" / "topology.json") as cosmos, serving() as service:
+    async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
         service.locked = AlwaysLocked()
         host, port = service.address.split(":")
         settings = {

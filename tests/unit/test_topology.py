@@ -10,7 +10,7 @@ from pydantic import ValidationError
 from shared.idempotency import Destination, DestinationKind, WhenRefused
 from shared.topology import Topology
 
-FILE = Path(__file__).parents[2] / "shared" / "topology.json"
+FILE = Path(__file__).parents[2] / "topology.json"
 
 
 def test_queues_are_read_with_their_limits() -> None:

@@ -130,7 +130,7 @@ async def test_a_rejected_message_is_never_acknowledged_by_a_plain_app(python: P
     """The README's app, whose trigger completes what returns: a good message returns; one without an id is raised, or
     dead-lettered where there is a settlement."""
     (tmp_path / "function_app.py").write_text(APP + SETTLING)
-    async with Cosmos.serving(topology=ROOT / "shared" / "topology.json") as cosmos, serving() as service:
+    async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
         host, port = service.address.split(":")
 
         async def failure(function: str, *arguments: str) -> str | None:

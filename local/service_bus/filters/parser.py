@@ -4,7 +4,7 @@ Source of grammar and length: Microsoft, "Subscription rule SQL filter syntax", 
 """
 
 import math
-from typing import Any, TypeIs
+from typing import Any, TypeGuard
 
 from .expressions import (
     COMPARISONS,
@@ -207,7 +207,7 @@ class _Parser:
             raise self.unexpected()
 
 
-def _is_predicate(node: Operand | Predicate) -> TypeIs[Predicate]:
+def _is_predicate(node: Operand | Predicate) -> TypeGuard[Predicate]:
     return isinstance(node, PREDICATES)
 
 

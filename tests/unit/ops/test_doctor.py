@@ -17,7 +17,7 @@ from ops.doctor.checks import Check, verdict
 from shared.relay.administration import administration
 from shared.relay.namespace import KeyedNamespace
 
-TOPOLOGY = Path(__file__).parents[3] / "shared/topology.json"
+TOPOLOGY = Path(__file__).parents[3] / "topology.json"
 
 
 async def lines(checks: Iterator[Check], about: str) -> list[str]:

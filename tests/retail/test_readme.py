@@ -225,7 +225,7 @@ def pasted(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for file in ROOT.iterdir():
         if file.is_file() and file.name != ".git":
             shutil.copy(file, copy)
-    topology = copy / "shared" / "topology.json"
+    topology = copy / "topology.json"
     members = json.loads(topology.read_text())
     for entry in ENTRIES:
         members = merged(members, entry)

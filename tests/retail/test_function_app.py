@@ -27,7 +27,7 @@ from tests.settlement_service import serving
 ROOT = Path(__file__).parents[2]
 CONSUMERS = app().consumers
 OF_SERVICE_BUS = [name for name, each in CONSUMERS.items() if isinstance(each, QueueConsumer | SubscriptionConsumer)]
-TOPOLOGY = json.loads((ROOT / "shared" / "topology.json").read_text())
+TOPOLOGY = json.loads((ROOT / "topology.json").read_text())
 
 
 async def worker(*arguments: str) -> Any:
