@@ -26,8 +26,8 @@ from azure.eventhub.aio import EventHubConsumerClient, PartitionContext
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
-from shared.app.triggers import FEED_POLL_MILLISECONDS
 from local.stack import EMULATOR_KEY, Stack
+from shared.app.triggers import FEED_POLL_MILLISECONDS
 
 LONGEST_PAUSE = 2 * FEED_POLL_MILLISECONDS / 1000
 """Seconds between two messages, at most: every moment between two looks at the feed is met."""

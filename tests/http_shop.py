@@ -1,23 +1,20 @@
-"""The app's own declarations over stores in memory, with time and faults in a test's hands."""
+"""The app of `tests.handlers` over stores in memory, with time and faults in a test's hands."""
 
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 import azure.functions as func
 
-from shared.consumers import declared
-from shared.idempotency import DeliveryEnded, Event, IdempotentConsumer
-from shared.payments.http import HttpPayments
-from shared.resources import resources
+from shared.app import Adapters, Runtime
+from shared.idempotency import DeliveryEnded, Event
 from shared.stores.memory import MemoryStore
-from shared.telemetry import Telemetry
 from shared.transports import http, http_resource, webhooks
 from shared.transports.http import HttpConsumer
 from shared.transports.parking import ParkedEvent
 from shared.transports.webhooks import WebhookConsumer
-from shared.wiring import TOPOLOGY
 from tests.clock import ManualClock
 from tests.faulty_store import FaultyStore
+from tests.handlers import app
 
 
 @dataclass
@@ -30,19 +27,15 @@ class Shop:
     parking_failure: Exception | None = None
 
     def __post_init__(self) -> None:
-        self.stores = {
-            name: FaultyStore(MemoryStore(partition_property=TOPOLOGY.container(name).partition_property))
-            for name in TOPOLOGY.containers
-        }
+        adapters = Adapters(
+            store=lambda container: FaultyStore(MemoryStore(partition_property=container.partition_property)),
+            parking=self,
+            clock=self.clock,
+            hook=self.events.append,
+        )
+        runtime = Runtime(app, {}, adapters)
+        self.stores, self._consumers, self._resources = runtime.stores, runtime.consumers, runtime.resources
         self.orders, self.customers = self.stores["orders"], self.stores["customers"]
-        self._consumers = {
-            each.consumer.name: replace(
-                each, consumer=replace(each.consumer, clock=self.clock, hook=self.events.append)
-            )
-            for each in declared(TOPOLOGY, self.stores, self, HttpPayments(str), Telemetry.of_process())
-            if isinstance(each.consumer, IdempotentConsumer)
-        }
-        self._resources = resources(self.stores)
 
     def consumer(self, name: str) -> Any:
         """A consumer by its name."""

@@ -144,7 +144,7 @@ class IdempotentBlueprint(_Registry, func.Blueprint):
         topology: Topology | Path | str | None = None,
         connections: Connections | None = None,
     ) -> None:
-        func.Blueprint.__init__(self)
+        func.Blueprint.__init__(self)  # type: ignore[no-untyped-call]
         self._configure(database, topology, connections)
         self._function_builders = _Builders(self._standalone_functions)
 

@@ -185,5 +185,5 @@ def _standard(schema: Any, arrays: set[str]) -> Any:
         elif name in ("default", "const", "enum", "examples", "discriminator"):  # data, not schemas
             result[name] = value
         elif name not in _DROPPED:
-            result[keywords.get(name, name)] = _standard(value, arrays)
+            result[keywords.get(name) or name] = _standard(value, arrays)
     return result

@@ -4,12 +4,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from shared.app import IdempotentApp, Runtime, SettingsError
+from shared.app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings
 from shared.parking.storage_account import KeyedAccount, connect
-from shared.settings import CosmosSettings, Settings, SettingsError, StorageSettings
-from tests.examples import SERVICES
 
 KEY = "c2VjcmV0LWtleQ=="
 CONNECTION = f"AccountEndpoint=http://127.0.0.1:8081/;AccountKey={KEY};"
+NAMESPACE = f"Endpoint=sb://shop.example/;SharedAccessKeyName=app;SharedAccessKey={KEY}"
 URL = "https://shop.documents.azure.com:443/"
 PLACES = f"AccountName=shop;AccountKey={KEY};TableEndpoint=http://127.0.0.1:1/shop;BlobEndpoint=http://127.0.0.1:1/shop"
 STORAGE = f"DefaultEndpointsProtocol=https;AccountName=shop;AccountKey={KEY};EndpointSuffix=core.windows.net"
@@ -20,14 +21,23 @@ def clients(connection_string: str) -> object:
     return connect(KeyedAccount(connection_string))
 
 
-def cosmos(environment: dict[str, str]) -> CosmosSettings:
-    """Read beside others that are right."""
-    return Settings.read(SERVICES | {"AzureWebJobsStorage": STORAGE} | environment, clients).cosmos
+cosmos = CosmosSettings.read
 
 
 def storage(environment: dict[str, str]) -> StorageSettings:
-    """Read beside others that are right."""
-    return Settings.read(SERVICES | {"CosmosConnection": CONNECTION} | environment, clients).storage
+    return StorageSettings.read(environment).accepted_by(clients, "AzureWebJobsStorage")
+
+
+def check_all(environment: dict[str, str]) -> None:
+    """Validate the settings of an app that uses every service."""
+    app = IdempotentApp(database="d")
+
+    @app.on_event_hub(
+        "hub", container=app.container("c", partition_key="/p"), partition="p", publishes=[app.topic("t")]
+    )
+    async def handle(message: dict, work: object) -> None: ...
+
+    Runtime(app, environment).clients.check_settings()
 
 
 def test_a_connection_string_is_enough() -> None:
@@ -58,7 +68,7 @@ def test_a_user_assigned_identity_is_named_by_its_client_id() -> None:
 def test_all_faults_are_told_at_once() -> None:
     """Those of every service: one deployment is enough to mend them all."""
     with pytest.raises(SettingsError) as fault:
-        Settings.read(
+        check_all(
             {
                 "CosmosConnection": "AccountKey=secret",
                 "CosmosConnection__accountEndpoint": "shop.documents.azure.com",
@@ -67,8 +77,7 @@ def test_all_faults_are_told_at_once() -> None:
                 "AzureWebJobsStorage__clientId": "id",
                 "ServiceBusConnection": "Endpoint=http://shop/;SharedAccessKeyName=app;SharedAccessKey=secret",
                 "EventHubConnection__fullyQualifiedNamespace": "https://shop",
-            },
-            clients,
+            }
         )
     told = str(fault.value)
     assert "CosmosConnection, CosmosConnection__accountEndpoint: Expected one of them, not both." in told
@@ -186,6 +195,9 @@ def test_an_endpoint_that_no_client_can_go_to_is_refused(host: str) -> None:
         (cosmos, "CosmosConnection__accountEndpoint", f"https://{host}/"),
         (storage, "AzureWebJobsStorage", f"{PLACES};QueueEndpoint=https://{host}/shop"),
         (storage, "AzureWebJobsStorage", f"AccountName=shop;AccountKey={KEY};EndpointSuffix={host}"),
+        (ServiceBusSettings.read, "ServiceBusConnection", NAMESPACE.replace("shop.example", host)),
+        (EventHubsSettings.read, "EventHubConnection", NAMESPACE.replace("shop.example", host)),
+        (ServiceBusSettings.read, "ServiceBusConnection__fullyQualifiedNamespace", host or "."),
     ):
         with pytest.raises(SettingsError, match=rf"\A{name}: Expected") as fault:
             read({name: value})
@@ -260,13 +272,11 @@ def test_what_is_more_or_less_than_a_connection_to_the_database_is_refused(text:
 
 
 def test_what_only_the_sdk_refuses_is_refused() -> None:
-    """Its own parser has the last word, and its text is not told."""
-
     def choosy(connection_string: str) -> object:
         raise ValueError(connection_string)
 
     with pytest.raises(SettingsError, match="Expected a connection string that the Azure SDK takes"):
-        Settings.read(SERVICES | {"CosmosConnection": CONNECTION, "AzureWebJobsStorage": STORAGE}, choosy)
+        storage({"AzureWebJobsStorage": STORAGE}).accepted_by(choosy, "AzureWebJobsStorage")
 
 
 @given(st.sampled_from([STORAGE, PLACES]), st.integers(0, 200), st.text(max_size=3), st.integers(0, 3))
@@ -281,18 +291,38 @@ def test_whatever_is_taken_the_sdk_takes(connection: str, at: int, inserted: str
     assert clients(settings.connection_string.get_secret_value())
 
 
-@pytest.mark.parametrize("url", ["https://payments.example.com/v1", "http://127.0.0.1:8088", "https://a.example/"])
-def test_payments_are_made_wherever_a_client_can_go(url: str) -> None:
-    """With a path or without."""
-    environment = SERVICES | {"CosmosConnection": CONNECTION, "AzureWebJobsStorage": STORAGE, "PaymentsUrl": url}
-    assert Settings.read(environment, clients).payments.url == url
-
-
 @pytest.mark.parametrize(
-    "url", ["", " ", "payments", "ftp://a.example", "https://hunter2@a.example", "https://a.example?key=hunter2"]
+    "text",
+    [
+        NAMESPACE,
+        NAMESPACE.lower(),
+        f"{NAMESPACE};EntityPath=orders",
+        f"{NAMESPACE};UseDevelopmentEmulator=true;",
+        "Endpoint=sb://shop.example/;SharedAccessSignature=SharedAccessSignature sr=a&sig=b&se=1&skn=app",
+    ],
 )
-def test_no_payments_are_made_where_no_client_can_go(url: str) -> None:
-    """Told with the faults of all others."""
-    with pytest.raises(SettingsError, match=r"CosmosConnection: .* PaymentsUrl: Expected a URL") as fault:
-        Settings.read(SERVICES | {"AzureWebJobsStorage": STORAGE, "PaymentsUrl": url}, clients)
-    assert "hunter2" not in str(fault.value)
+def test_a_namespace_accepts_the_forms_that_azure_issues(text: str) -> None:
+    assert ServiceBusSettings.read({"Bus": text}, "Bus").connection_string.get_secret_value() == text
+
+
+@pytest.mark.parametrize("text", [text for text in spoilt(NAMESPACE) if "hunter2!" not in text])
+def test_a_damaged_namespace_string_is_reported_under_its_own_name(text: str) -> None:
+    """Any key is accepted: the emulator's is not base64."""
+    with pytest.raises(SettingsError, match=r"\ABus: Expected Endpoint"):
+        ServiceBusSettings.read({"Bus": text}, "Bus")
+
+
+def test_names_ignore_case() -> None:
+    """Python upper-cases the environment on Windows."""
+    settings = cosmos({"COSMOSCONNECTION__ACCOUNTENDPOINT": URL, "COSMOSCONNECTION__CREDENTIAL": "ManagedIdentity"})
+    assert (settings.endpoint, settings.credential) == (URL, "managedidentity")
+
+
+async def test_keyless_storage_can_be_given_by_service_uris() -> None:
+    environment = {
+        f"AzureWebJobsStorage__{name}ServiceUri": f"https://shop.{name}.example" for name in ("blob", "table")
+    }
+    opened = Runtime(IdempotentApp(), environment).clients.storage()
+    assert opened.table.url.startswith("https://shop.table.example")
+    assert opened.container.url == "https://shop.blob.example/parked-events"
+    await opened.close()

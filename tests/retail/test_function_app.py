@@ -1,20 +1,17 @@
 """The app as Microsoft's worker sees it, in a clean process without any setting."""
 
-import ast
 import asyncio
 import json
 import os
 import shutil
 import sys
 from pathlib import Path
-from typing import Any, get_args, get_origin
+from typing import Any
 
 import pytest
 
 import function_app
 from shared import openapi
-from shared.consumers import Declared
-from shared.relay.relay import OutboxRelay
 from shared.transports.event_hubs import StreamConsumer
 from shared.transports.http import HttpConsumer
 from shared.transports.service_bus import QueueConsumer, SubscriptionConsumer
@@ -82,7 +79,6 @@ def test_a_consumer_is_handed_to_by_the_function_of_its_name(
             assert trigger["route"] == route
         case CatchUpConsumer():
             assert trigger["type"] == "timerTrigger"
-    assert handed_to()[name] == {name}
 
 
 def test_each_container_that_something_is_published_from_has_its_relay(
@@ -90,34 +86,31 @@ def test_each_container_that_something_is_published_from_has_its_relay(
 ) -> None:
     """From the beginning of the feed, with leases that are deployed and that no other function takes."""
     feeds = triggers(functions, "cosmosDBTrigger")
-    relays = {name: handed_to()[name] for name in feeds}
-    assert sorted(relays.values(), key=str) == [{container} for container in sorted(app().relays)]
+    assert sorted(trigger["containerName"] for trigger in feeds.values()) == sorted(app().relays)
     for name, trigger in feeds.items():
-        assert {trigger["containerName"]} == relays[name]
+        container = trigger["containerName"]
+        assert (name, trigger["leaseContainerPrefix"]) == (f"relay_{container}_outbox", f"relay-{container}")
         assert (trigger["databaseName"], trigger["connection"]) == (TOPOLOGY["database"], "CosmosConnection")
         assert (trigger["leaseContainerName"], trigger["startFromBeginning"]) == (TOPOLOGY["leaseContainer"], True)
         assert trigger["createLeaseContainerIfNotExists"] is False
     assert len({trigger["leaseContainerPrefix"] for trigger in feeds.values()}) == len(feeds)
 
 
-def handed_to() -> dict[str, set[str]]:
-    """Function -> the consumers, by name, and the relays, by container, whose constants stand in its body."""
-    tree = ast.parse((ROOT / "function_app.py").read_text())
-    constants = {
-        name: value.container if isinstance(value, OutboxRelay) else value.consumer.name
-        for name, value in vars(function_app).items()
-        if isinstance(value, (*map(get_origin, get_args(Declared.__value__)), OutboxRelay))
+def test_the_released_names_are_kept(functions: dict[str, list[dict[str, Any]]]) -> None:
+    """Function names appear in alerts and scale settings, consumer names in every key."""
+    consumers = {
+        *("place_order", "register_customer", "advance_order", "notify_customer", "charge_payment"),
+        *("record_movement", "price_changed", "accept_order", "note_shipment", "close_of_day"),
     }
-    return {
-        function.name: {
-            constants[node.id]
-            for statement in function.body
-            for node in ast.walk(statement)
-            if isinstance(node, ast.Name) and node.id in constants
-        }
-        for function in tree.body
-        if isinstance(function, ast.AsyncFunctionDef)
+    assert set(CONSUMERS) == consumers
+    assert set(functions) - consumers == {
+        *("get_order", "get_customer", "put_customer", "openapi", "health"),
+        *("relay_orders_outbox", "relay_customers_outbox", "sweep_outbox", "reconcile_effects"),
     }
+    routes = {trigger["route"] for trigger in triggers(functions, "httpTrigger").values()}
+    assert routes == {"orders", "orders/{id}", "customers/{id}", "webhooks/parcels", "openapi.json", "health"}
+    assert all(callable(getattr(function_app, name)) for name in functions)
+    assert (function_app.PLACE_ORDER.queue, function_app.RELAY_ORDERS.container) == ("orders", "orders")
 
 
 def test_triggers_read_the_queues_and_subscriptions_of_the_topology(functions: dict[str, list[dict[str, Any]]]) -> None:
@@ -226,7 +219,7 @@ async def test_health_tells_what_ails_the_app_by_class_alone() -> None:
     ("file", "right", "mistyped", "told"),
     [
         ("shared/retail/steps.py", '"order-steps"', '"order-stps"', "no queue 'order-stps'"),
-        ("topology.json", ', "/claimedUntil/?"', "", "no index path /claimedUntil/?"),
+        ("topology.json", "/claimedUntil/?", "/other/?", "no index path /claimedUntil/?"),
     ],
 )
 async def test_a_slip_is_found_before_any_message_is_taken(

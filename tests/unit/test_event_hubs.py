@@ -24,7 +24,6 @@ from shared.idempotency import (
     TransientFailure,
     UnitOfWork,
 )
-from tests.handlers import StockMovement, record_movement, sku_of
 from shared.stores.memory import MemoryStore
 from shared.transports.event_batch import MetadataMismatch
 from shared.transports.event_hubs import PATIENCE, EventsAreLost, StreamConsumer, consume
@@ -33,6 +32,7 @@ from tests import examples
 from tests.clock import ManualClock
 from tests.event_batches import FIRST, HUB, PARTITION, Sent, batch, context, movement, movement_body
 from tests.faulty_store import FaultyStore
+from tests.handlers import StockMovement, record_movement, sku_of
 
 
 @dataclass

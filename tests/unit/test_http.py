@@ -23,10 +23,10 @@ from shared.idempotency import (
     Uncertain,
     UnitOfWork,
 )
-from tests.handlers import OrderForm
 from shared.transports import http_answers
 from shared.transports.http import caller_of, key_in, response_to
 from shared.transports.http_answers import created
+from tests.handlers import OrderForm
 from tests.http_requests import KEY, form, problem_in, request
 from tests.http_shop import Shop
 

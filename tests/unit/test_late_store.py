@@ -13,11 +13,11 @@ from shared.idempotency import (
     Store,
     TransientFailure,
 )
-from tests.handlers import PlaceOrder, order_id_of, place_order
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
 from tests import examples
 from tests.clock import ManualClock
+from tests.handlers import PlaceOrder, order_id_of, place_order
 
 
 class Opening:

@@ -22,14 +22,13 @@ from shared.idempotency import (
 from shared.relay import feed
 from shared.relay.relay import OutboxRelay
 from shared.relay.sender import SendingRefused
-from tests.handlers import PlaceOrder, order_id_of, place_order
-from tests.handlers import StockMovement, record_movement, sku_of
 from shared.stores.memory import MemoryStore
 from shared.transports import event_hubs, service_bus
 from shared.transports.parking import ParkedEvent
 from tests import examples
 from tests.clock import ManualClock
 from tests.event_batches import HUB, Sent, batch, context, movement
+from tests.handlers import PlaceOrder, StockMovement, order_id_of, place_order, record_movement, sku_of
 from tests.listening import unsent_members
 from tests.settlement_service import client_of, serving
 

@@ -22,7 +22,6 @@ from shared.idempotency import (
     Superseded,
     TransientFailure,
 )
-from tests.handlers import PlaceOrder, order_id_of, place_order
 from shared.stores.memory import MemoryStore
 from shared.transports.service_bus import PATIENCE, MessageRejected, QueueConsumer, consume
 from shared.transports.settlement import Settlement
@@ -30,6 +29,7 @@ from shared.transports.settling import SettlementError
 from tests import examples
 from tests.clock import ManualClock
 from tests.faulty_store import FaultyStore
+from tests.handlers import PlaceOrder, order_id_of, place_order
 from tests.settlement_service import SettlementService, client_of, serving
 
 

@@ -5,11 +5,11 @@ from datetime import timedelta
 from typing import Any
 
 from shared.idempotency import IdempotentConsumer, InboxMarker, RetentionWindow, UnitOfWork
-from tests.handlers import order_id_of
 from shared.stores.memory import MemoryStore
 from shared.transports.service_bus import QueueConsumer, consume
 from shared.transports.sessions import kept_locked
 from tests import examples
+from tests.handlers import order_id_of
 from tests.settlement_service import SettlementService, client_of, serving
 
 LOCK = timedelta(seconds=0.03)

@@ -16,10 +16,10 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 
 from shared.idempotency import Duplicate, IdempotentConsumer, InboxMarker, Processed, RetentionWindow
-from tests.handlers import PlaceOrder, order_id_of, place_order
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
 from tests import examples
+from tests.handlers import PlaceOrder, order_id_of, place_order
 from tests.listening import Listener, everything
 
 
