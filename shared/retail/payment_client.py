@@ -1,7 +1,7 @@
 """The shop's payment provider over HTTP: what it is asked, and what its answers mean.
 
-Only an answer that was read says what became of a charge. After everything else, whether nothing was sent or an answer
-was lost, the library asks `find` before the same key is used again.
+A failed connection or status 429 means that nothing was charged. After any other failure the charge is in doubt, and
+the library calls `find` before it uses the same key again.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ import aiohttp
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel
 
-from ..idempotency import CannotSay, Json, Origin, Refused, TransientFailure, downstream_headers
+from ..idempotency import CannotSay, Json, NotPerformed, Origin, Refused, TransientFailure, downstream_headers
 from .events import OrderPlaced
 
 _DEADLINE = aiohttp.ClientTimeout(total=10.0)
@@ -93,7 +93,10 @@ class HttpPayments:
         self, method: str, path: str, headers: Mapping[str, str], body: Mapping[str, str] | None
     ) -> tuple[int, bytes]:
         """Status and body of an answer that says something. Raises `TransientFailure` where there is none."""
-        url = self._url().removesuffix("/") + path
+        try:
+            url = self._url().removesuffix("/") + path
+        except TransientFailure as failure:
+            raise NotPerformed(str(failure)) from failure
         if self._session is None:
             self._session = aiohttp.ClientSession(timeout=_DEADLINE)
         try:
@@ -102,9 +105,11 @@ class HttpPayments:
             ) as response:
                 answer = await _read(response)
         except (aiohttp.ClientError, OSError) as error:  # TimeoutError is one
-            raise TransientFailure(f"The payment provider gave no answer: {type(error).__name__}.") from error
+            kind = NotPerformed if isinstance(error, aiohttp.ClientConnectorError) else TransientFailure
+            raise kind(f"The payment provider did not respond: {type(error).__name__}.") from error
         if response.status == 429 or (response.status >= 500 and response.status != 501):
-            raise TransientFailure(_unwell(response.status), retry_after=_retry_after(response.headers))
+            kind = NotPerformed if response.status == 429 else TransientFailure
+            raise kind(_unwell(response.status), retry_after=_retry_after(response.headers))
         return response.status, answer
 
 
@@ -114,7 +119,7 @@ async def _read(response: aiohttp.ClientResponse) -> bytes:
         await response.content.readexactly(_LARGEST_ANSWER + 1)
     except asyncio.IncompleteReadError as whole:
         return whole.partial
-    raise TransientFailure("The payment provider answers more than can be read.")
+    raise TransientFailure("The payment provider sent a response that is too large to read.")
 
 
 def _receipt(status: int, answer: bytes) -> Receipt:
@@ -123,12 +128,12 @@ def _receipt(status: int, answer: bytes) -> Receipt:
     try:
         told = _Answer.model_validate_json(answer)
     except ValidationError:
-        raise TransientFailure("The payment provider's answer cannot be read.") from None
+        raise TransientFailure("The payment provider's response cannot be read.") from None
     return Receipt(told.id, told.status == "taken")
 
 
 def _unwell(status: int) -> str:
-    return f"The payment provider answers with status {status}."
+    return f"The payment provider returned status {status}."
 
 
 def _retry_after(headers: Mapping[str, str]) -> float | None:

@@ -80,7 +80,14 @@ async def find_charge(key: str) -> Done | None:
     partition=order_of,
     parse=OrderPlaced.from_delivery,
     publishes=[order_events],
-    effects=[Effect(name=CHARGE, look_up=find_charge, keys_honoured_for=timedelta(days=1))],
+    effects=[
+        Effect(
+            name=CHARGE,
+            look_up=find_charge,
+            keys_honoured_for=timedelta(days=1),
+            result_shape={"chargeId": str, "isTaken": bool},
+        )
+    ],
     claims=_CLAIMS,
 )
 async def charge_payment(placed: OrderPlaced, work: UnitOfWork) -> dict[str, Any]:

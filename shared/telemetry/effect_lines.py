@@ -10,8 +10,8 @@ from .ends import waits_for
 type EffectEvent = EffectDone | ClaimLeft
 
 _TO_DO = {
-    "person": "Nobody knows what became of an effect: find out, say so, and send the message again (docs/effects.md).",
-    "message": "Nothing is to be done unless it lasts: then find the message, and send it again (docs/effects.md).",
+    "person": "An external call is in doubt or part of no commit. Run `effects list` (docs/effects.md).",
+    "message": "If it is not redelivered, resubmit it. Completed calls are not repeated (docs/effects.md).",
 }
 
 
@@ -31,7 +31,7 @@ def sentence(event: EffectEvent) -> str:
             return f"{event.consumer}: effect {event.effect} {event.how} in {event.seconds:.2f} s (key {event.key})"
         case ClaimLeft():
             which, key = (json.dumps(bounded_id(text)) for text in (event.message_id, event.key))
-            left = f"{which} (key {key}) was begun, and has not come back for {event.seconds:.0f} s"
+            left = f"{which} (key {key}) started its effects and has been unfinished for {event.seconds:.0f} s"
             return f"{event.consumer}: {left}. {_TO_DO[waits_for(event)]}"
 
 

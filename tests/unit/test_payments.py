@@ -20,6 +20,7 @@ from shared.idempotency import (
     Effect,
     IdempotentConsumer,
     InboxMarker,
+    NotPerformed,
     Origin,
     Processed,
     Refused,
@@ -159,6 +160,7 @@ async def test_any_other_status_says_nothing_of_the_charge(status: int) -> None:
             await payments.charge(ORDER, "k1", CAUSE)
         assert len(asked) == 1
     assert failure.value.retry_after == (7.0 if status in (429, 500, 503) else None)
+    assert isinstance(failure.value, NotPerformed) == (status == 429)
 
 
 @pytest.mark.parametrize(
@@ -196,6 +198,6 @@ async def test_a_provider_that_is_not_there_or_silent_is_an_outage(
     for url in ("http://127.0.0.1:1", provider.endpoint):
         payments = HttpPayments(lambda url=url: url)
         async with asyncio.timeout(10):
-            with pytest.raises(TransientFailure, match="no answer"):
+            with pytest.raises(TransientFailure, match="did not respond"):
                 await payments.charge(ORDER, "k1", CAUSE)
         await payments.close()
