@@ -156,7 +156,7 @@ def test_an_effect_is_told_with_the_message_it_was_for(caplog: pytest.LogCapture
 
 @pytest.mark.parametrize(
     ("needed", "level", "whom", "advice"),
-    [(False, logging.WARNING, "message", "unless it lasts"), (True, logging.ERROR, "person", "find out, say so")],
+    [(False, logging.WARNING, "message", "not redelivered"), (True, logging.ERROR, "person", "effects list")],
 )
 def test_a_claim_that_is_left_says_whose_turn_it_is(
     needed: bool, level: int, whom: str, advice: str, caplog: pytest.LogCaptureFixture
