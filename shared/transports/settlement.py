@@ -10,12 +10,12 @@ import functools
 import sys
 from collections.abc import Callable
 from typing import Any
+from urllib.parse import urlsplit
 
 import grpc.aio  # type: ignore[import-untyped]
 from azurefunctions.extensions.base import GrpcClientType, InConverter  # type: ignore[import-untyped]
-from google.protobuf import empty_pb2  # type: ignore[import-untyped]
 
-from .settlement_messages import AbandonRequest, CompleteRequest, DeadletterRequest, RenewSessionLockRequest
+from .settlement_messages import dead_letter_request, token_request
 from .settling import SettlementError
 
 DEADLINE = 10.0
@@ -35,22 +35,19 @@ class Settlement(GrpcClientType):  # type: ignore[misc]
 
     async def complete(self, lock_token: str) -> None:
         """Remove the message from its queue. Raises `SettlementError`."""
-        await self._call("Complete", CompleteRequest(locktoken=lock_token))
+        await self._call("Complete", token_request(lock_token))
 
     async def dead_letter(self, lock_token: str, reason: str, description: str) -> None:
         """Move the message to the dead-letter queue. Raises `SettlementError`."""
-        request = DeadletterRequest(locktoken=lock_token)
-        request.deadletterReason.value = reason
-        request.deadletterErrorDescription.value = description
-        await self._call("Deadletter", request)
+        await self._call("Deadletter", dead_letter_request(lock_token, reason, description))
 
     async def abandon(self, lock_token: str) -> None:
         """Give the message back: it is delivered again. Raises `SettlementError`."""
-        await self._call("Abandon", AbandonRequest(locktoken=lock_token))
+        await self._call("Abandon", token_request(lock_token))
 
     async def renew_session(self, session_id: str) -> None:
         """Keep the session locked for another lock's time. Raises `SettlementError`."""
-        await self._call("RenewSessionLock", RenewSessionLockRequest(sessionId=session_id))
+        await self._call("RenewSessionLock", token_request(session_id))
 
     async def close(self) -> None:
         """Give the connection back. A worker keeps it for life; a test does not."""
@@ -58,7 +55,7 @@ class Settlement(GrpcClientType):  # type: ignore[misc]
             await self._channel.close()
             self._channel = None
 
-    async def _call(self, method: str, request: Any) -> None:
+    async def _call(self, method: str, request: bytes) -> None:
         try:
             await self._method(method)(request, timeout=self._deadline)
         except grpc.RpcError as error:
@@ -68,11 +65,7 @@ class Settlement(GrpcClientType):  # type: ignore[misc]
         if self._channel is None:
             # Requests and answers stay under 10 KB: the length limit that the host announces never matters here.
             self._channel = grpc.aio.insecure_channel(self._address)
-        call: Callable[..., Any] = self._channel.unary_unary(
-            f"/Settlement/{name}",
-            request_serializer=lambda message: message.SerializeToString(),
-            response_deserializer=empty_pb2.Empty.FromString,
-        )
+        call: Callable[..., Any] = self._channel.unary_unary(f"/Settlement/{name}")  # bytes in, bytes out
         return call
 
 
@@ -96,9 +89,12 @@ def _client_of_this_worker() -> Settlement:
 def address_in(arguments: list[str]) -> str:
     """The host's address in the worker's command line. Raises `SettlementError` when it is not there."""
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False, exit_on_error=False)
+    parser.add_argument("--functions-uri", default="")
     parser.add_argument("--host")
     parser.add_argument("--port", type=int)
     known, _ = parser.parse_known_args(arguments)
+    if address := urlsplit(str(known.functions_uri)).netloc:  # the host may stop passing the other two
+        return address
     if not known.host or not known.port:
-        raise SettlementError("The worker was started without --host and --port: there is no host to settle with.")
+        raise SettlementError("Cannot settle: the worker was started without --functions-uri, or --host and --port.")
     return f"{known.host}:{known.port}"

@@ -1,8 +1,13 @@
 """The settlement client against the host's service over real gRPC."""
 
+import subprocess
+import sys
+
 import pytest
 
+from local.host.settlement import messages as host_messages
 from shared.transports.settlement import Settlement, SettlementError, address_in
+from shared.transports.settlement_messages import dead_letter_request
 from tests.examples import LOCK_TOKEN
 from tests.settlement_service import client_of, serving
 
@@ -57,8 +62,26 @@ def test_the_address_is_read_from_the_workers_command_line() -> None:
     assert address_in(f"{line} {more}".split()) == "127.0.0.1:50821"
 
 
-@pytest.mark.parametrize("line", ["", "--host 127.0.0.1", "--port 1", "--functions-uri http://127.0.0.1:1/"])
+@pytest.mark.parametrize("line", ["", "--host 127.0.0.1", "--port 1", "--functions-uri nowhere"])
 def test_a_process_that_is_no_worker_says_so(line: str) -> None:
     """Without a host on the command line there is nobody to settle with, and the error tells why."""
     with pytest.raises(SettlementError, match="--host and --port"):
         address_in(line.split())
+
+
+@pytest.mark.parametrize("older", ["", "--host 127.0.0.1 --port 1"])
+def test_functions_uri_is_preferred(older: str) -> None:
+    assert address_in(f"{older} --functions-uri http://127.0.0.1:50821/".split()) == "127.0.0.1:50821"
+
+
+@pytest.mark.parametrize("length", [0, 62, 63, 64, 2048, 9000])
+def test_protobuf_reads_the_requests_that_are_encoded_by_hand(length: int) -> None:
+    request = host_messages.request_parsers()["Deadletter"](dead_letter_request(LOCK_TOKEN, "Malformed", "é" * length))
+    assert (request.locktoken, request.deadletterReason.value) == (LOCK_TOKEN, "Malformed")
+    assert request.deadletterErrorDescription.value == "é" * length
+
+
+def test_the_client_needs_no_protobuf() -> None:
+    """A second import of it can crash the worker."""
+    code = "import sys, shared.transports.settlement; sys.exit('google.protobuf' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0  # noqa: S603

@@ -11,13 +11,18 @@ from .. import wire
 from . import runtime
 from .channel import Channel
 
+try:
+    from uvloop import new_event_loop  # the loop of the deployed worker
+except ImportError:  # there is no build for Windows
+    from asyncio import new_event_loop
+
 # What the process ends with when a function called sys.exit(): the invocation is lost, and the host starts another.
 EXITED_BY_FUNCTION = 1
 
 
 def main() -> None:
     """Serves the app in the current directory until the host closes the socket on standard input."""
-    asyncio.run(_serve(_take_standard_input(), str(Path.cwd())))
+    asyncio.run(_serve(_take_standard_input(), str(Path.cwd())), loop_factory=new_event_loop)
 
 
 async def _serve(connection: socket.socket, app_dir: str) -> None:
