@@ -75,7 +75,7 @@ class WebServer:
         self._prefix = "/"
         self._routes: list[HttpRoute] = []
         self._controls = Controls()
-        application = web.Application()
+        application = web.Application(client_max_size=100 * 1024 * 1024)  # the real host's default limit
         application.router.add_get("/admin/host/status", self._answer_status)
         application.router.add_post("/admin/functions/{name}", self._run_by_hand)
         application.router.add_post("/_local/clock", self._advance_clock)

@@ -92,8 +92,7 @@ def _keys(event: ParkedEvent) -> tuple[str, str]:
     identity = json.dumps(
         [*names, position.sequence_number, position.part, event.delivery.source, event.delivery.message_id]
     )
-    if request := {**event.delivery.headers, **event.delivery.query} if event.delivery.message_id is None else None:
-        identity += json.dumps(request, sort_keys=True)  # the id may be a header, and two events may have one body
+    identity += event.discriminator
     digest = hashlib.sha256(identity.encode() + b"\n" + event.delivery.body).hexdigest()[:_DIGEST_DIGITS]
     return partition_key, f"{position.sequence_number:020d}-{position.part:05d}-{digest}"
 

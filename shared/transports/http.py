@@ -5,16 +5,20 @@ have got (IETF draft "The Idempotency-Key HTTP Header Field", 07).
 """
 
 import hashlib
+import inspect
+import json
 import re
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import assert_never
 from urllib.parse import urlsplit
 
 import azure.functions as func
 
-from ..idempotency import Busy, Delivery, Duplicate, IdempotentConsumer, Outcome, Processed, Property, Rejected, Stale
-from .http_answers import OF_REASON, Problem, Respond, answered, granted, refused
+from ..idempotency import Busy, Delivery, Duplicate, IdempotentConsumer, Outcome, Processed, Rejected, Stale
+from .http_answers import OF_REASON, Problem, ProblemError, Respond, answered, granted, refused
+from .http_requests import body_of, declared_headers, headers_of, properties_of, query_of
 from .observation import Observe, unobserved
 
 PATIENCE = 5.0
@@ -24,7 +28,6 @@ LONGEST_KEY = 255
 _KEY = re.compile(r'"(?P<quoted>(?:[!#-\[\]-~]|\\["\\])+)"|(?P<bare>[!#-+\--~]+)')
 """A string of a structured field (RFC 9651, section 3.3.3) of visible characters, or the same without quotes, as most
 clients send it; there without commas, which is how a proxy joins two headers."""
-_TRACE = ("traceparent", "tracestate")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,18 +39,34 @@ class HttpConsumer[M]:
     consumer: IdempotentConsumer[M]
     """What happens to the requests."""
     respond: Respond
-    """What a client is told of the handler's result."""
+    """Builds the response from the handler's result."""
     observe: Observe = unobserved
     """Sees every request."""
+    caller: Callable[[func.HttpRequest], str | Awaitable[str | None] | None] | None = None
+    """Names the client, within which keys are unique; no name gives 401. Only a digest is stored. See `caller_of`."""
+    headers: Collection[str] = ()
+    """The headers to pass on in `Delivery.headers`."""
+    credential_parameters: Collection[str] = ()
+    """Query parameters that hold credentials, besides the well-known ones."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "headers", declared_headers(self.headers, self.consumer))
 
 
 async def consume[M](exposed: HttpConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
-    """Process a request, and answer it as `http_answers` says. Raises nothing that time or a client could mend."""
+    """Process a request. Every failure becomes a problem response: see `http_answers`."""
     return await answered(_consume(exposed, request))
 
 
 async def _consume[M](exposed: HttpConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
-    came = delivery(request, exposed.route)
+    body_of(request)
+    came = delivery(
+        request,
+        exposed.route,
+        caller=await _declared_caller(exposed.caller(request)) if exposed.caller else None,
+        headers=exposed.headers,
+        credential_parameters=exposed.credential_parameters,
+    )
     with exposed.observe(exposed.consumer.name, exposed.route, (came,)):
         return response_to(await exposed.consumer.consume(came, patience=PATIENCE), exposed.respond)
 
@@ -69,22 +88,32 @@ def response_to(outcome: Outcome, respond: Respond) -> func.HttpResponse:
             assert_never(outcome)
 
 
-def delivery(request: func.HttpRequest, route: str) -> Delivery:
+def delivery(
+    request: func.HttpRequest,
+    route: str,
+    *,
+    caller: str | None = None,
+    headers: Collection[str] = (),
+    credential_parameters: Collection[str] = (),
+) -> Delivery:
     """A request as a delivery: its key is unique among the requests of one caller to one route.
 
-    Method and path are part of what it means. Its properties are the route's parameters and the client's trace.
+    Method, path and query count in its fingerprint. Its properties are the route's parameters and the client's trace.
     """
-    properties: dict[str, Property] = dict(request.route_params)
-    properties |= {name: value for name in _TRACE if (value := request.headers.get(name))}
-    return Delivery(
-        source=f"http/{route}/{caller_of(request)}",
+    came = Delivery(
+        source=f"http/{route}/{caller or caller_of(request)}",
         message_id=key_in(request.headers.get("idempotency-key")),
         body=request.get_body(),
         content_type=request.headers.get("content-type"),
         correlation_id=request.headers.get("x-correlation-id"),
         meaning=(request.method, urlsplit(request.url).path),
-        properties=MappingProxyType(properties),
+        properties=MappingProxyType(properties_of(request)),
+        headers=headers_of(request, headers),
+        query=query_of(request, credential_parameters),
     )
+    if not came.query:
+        return came
+    return replace(came, meaning=(*came.meaning, json.dumps(came.query)), legacy=((came,),))  # 69464a0 ignored it
 
 
 def key_in(header: str | None) -> str | None:
@@ -108,5 +137,16 @@ def caller_of(request: func.HttpRequest) -> str:
         return f"principal:{principal}"
     # The host looks at both in this order (Functions host, `AuthenticationLevelHandler`).
     if key := request.headers.get("x-functions-key") or request.params.get("code"):
-        return f"key:{hashlib.sha256(key.encode(errors='surrogatepass')).hexdigest()[:32]}"
+        return f"key:{_digest(key)}"
     return "anonymous"
+
+
+async def _declared_caller(found: str | Awaitable[str | None] | None) -> str:
+    name = await found if inspect.isawaitable(found) else found
+    if not name:
+        raise ProblemError(Problem.UNAUTHORIZED)
+    return f"caller:{_digest(name)}"
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()[:32]

@@ -29,33 +29,40 @@ class Problem(Enum):
     """Why a request was not granted: name, status, title, and seconds until another try may help."""
 
     KEY_UNUSABLE = "key-unusable", 400, "The request needs one Idempotency-Key of 1 to 255 visible characters.", None
-    MALFORMED = "malformed", 400, "The body is not what is read here.", None
-    NOT_FOUND = "not-found", 404, "There is no such thing.", None
-    BUSY = "busy", 409, "A request with this key is being worked on.", 1
-    ALREADY_EXISTS = "already-exists", 409, "It is there already, and another request made it.", None
-    BLOCKED = "blocked", 409, "A request before this one was refused, and this one builds on it.", None
-    SUPERSEDED = "superseded", 409, "A later request has overtaken this one.", None
-    CHANGED = "changed", 412, "It is not, or no longer, as the request's condition says.", None
-    TOO_LARGE = "too-large", 413, "The request is larger than what is taken here.", None
-    KEY_REUSED = "key-reused", 422, "This key came before, with another request.", None
-    IDENTITY_MISMATCH = "identity-mismatch", 422, "The request speaks of two different things.", None
-    REFUSED = "refused", 422, "The request is understood and refused.", None
-    CONDITION_MISSING = (
-        "condition-missing",
-        428,
-        "It is there: say with If-Match which version is to be replaced.",
-        None,
-    )
-    FAILED = "failed", 500, "Something went wrong here.", None
+    MALFORMED = "malformed", 400, "The request body is invalid.", None
+    UNAUTHORIZED = "unauthorized", 401, "The signature or the caller could not be verified.", None
+    ORIGIN_NOT_ALLOWED = "origin-not-allowed", 403, "The sender is not among the webhook's allowed_origins.", None
+    NOT_FOUND = "not-found", 404, "The resource does not exist.", None
+    BUSY = "busy", 409, "A request with this key is in progress. Retry later.", 1
+    ALREADY_EXISTS = "already-exists", 409, "Another request has already created the resource.", None
+    BLOCKED = "blocked", 409, "An earlier request that this one depends on was rejected.", None
+    SUPERSEDED = "superseded", 409, "A newer request has superseded this one.", None
+    LENGTH_REQUIRED = "length-required", 411, "No body arrived. Send it with Content-Length, not chunked.", None
+    CHANGED = "changed", 412, "The resource does not meet the If-Match or If-None-Match condition.", None
+    TOO_LARGE = "too-large", 413, "The request is too large.", None
+    KEY_REUSED = "key-reused", 422, "This key was already used for a different request.", None
+    IDENTITY_MISMATCH = "identity-mismatch", 422, "The request's id and content refer to different resources.", None
+    REFUSED = "refused", 422, "A business rule rejected the request.", None
+    CONDITION_MISSING = "condition-missing", 428, "The resource exists. Send its ETag in If-Match to replace it.", None
+    FAILED = "failed", 500, "An internal error occurred. It is safe to retry with the same key.", None
     UNCERTAIN = "uncertain", 500, "The outcome of an external call is unknown. Do not retry with a new key.", None
     UNACCOUNTED = "unaccounted", 500, "The request failed after an external call. Do not retry with a new key.", None
-    UNAVAILABLE = "unavailable", 503, "Not possible now. Send the same request again.", 5
+    UNAVAILABLE = "unavailable", 503, "The service is temporarily unavailable. Retry the same request.", 5
 
     def __init__(self, slug: str, status: int, title: str, retry_after: int | None) -> None:
         self.type = PROBLEM_TYPE + slug
         self.status = status
         self.title = title
         self.retry_after = retry_after
+
+
+class ProblemError(Exception):
+    """Ends a request with a problem response before it reaches a consumer."""
+
+    def __init__(self, problem: Problem, detail: str | None = None) -> None:
+        super().__init__(detail or problem.title)
+        self.problem = problem
+        self.detail = detail
 
 
 OF_REASON: Mapping[Reason, Problem] = {
@@ -75,7 +82,7 @@ OF_REASON: Mapping[Reason, Problem] = {
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What a client gets for a request that was granted."""
+    """The response to a successful request."""
 
     status: int
     """2xx."""
@@ -86,7 +93,7 @@ class Answer:
 
 
 type Respond = Callable[[Json], Answer]
-"""Makes the answer from what the handler returned and from nothing else: each repetition is answered alike."""
+"""Builds the response from the handler's result alone, so that every retry gets the same one."""
 
 
 def created(location: str) -> Respond:
@@ -127,6 +134,8 @@ async def answered(answering: Coroutine[Any, Any, func.HttpResponse]) -> func.Ht
     try:
         async with deadline:
             return await answering
+    except ProblemError as error:
+        return refused(error.problem, error.detail)
     except Rejection as rejection:
         return refused(OF_REASON[rejection.reason], rejection.description)
     except TransientFailure as failure:

@@ -2,18 +2,37 @@
 
 No key and no marker is needed for that. What two clients need is to notice each other: a version that was read is
 named when it is replaced (RFC 9110, section 13, "Conditional Requests"). A marker that a message has left in the
-document stays there. Nothing is published: what has to cause messages is an `HttpConsumer`.
+document stays there. A replacement publishes nothing: use an `HttpConsumer` for that.
 """
 
+import json
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
 import azure.functions as func
 
-from ..idempotency import Body, CommitConflict, Create, Document, Json, Operation, Replace, Store, TooLarge
+from ..idempotency import (
+    Body,
+    CommitConflict,
+    Create,
+    Delivery,
+    Document,
+    IdempotentConsumer,
+    Json,
+    Operation,
+    Processed,
+    Replace,
+    Store,
+    TooLarge,
+)
+from ..idempotency.identity.fields import json_of
 from ..idempotency.proof.tombstones import existing, recreate
 from ..idempotency.store_features import latest_bookmark, partition_key_of
+from .http import PATIENCE, response_to
 from .http_answers import Answer, Problem, answered, granted, refused
+from .http_requests import body_of, properties_of
+from .service_bus import Subscribed
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +52,9 @@ class HttpResource:
     look."""
     max_body_bytes: int = 64 * 1024
     """Larger bodies are refused unread."""
+    created_by: Subscribed[IdempotentConsumer[Any]] | None = None
+    """The consumer whose messages create these documents, with the document's id as their message id. A PUT then
+    creates through it, so both ways publish the same events and the message is a duplicate when it arrives."""
 
 
 async def get(resource: HttpResource, request: func.HttpRequest) -> func.HttpResponse:
@@ -62,7 +84,7 @@ async def _get(resource: HttpResource, name: str) -> func.HttpResponse:
 async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpResponse:
     if resource.read is None:
         raise LookupError(f"Clients only look at {resource.route}: it declares nothing that reads what they write.")
-    name, body = request.route_params["id"], request.get_body()
+    name, body = request.route_params["id"], body_of(request)
     if not _is_name(resource, name):
         return refused(Problem.NOT_FOUND)
     if len(body) > resource.max_body_bytes:
@@ -78,6 +100,8 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
             if bookmark is None and (bookmark := await latest_bookmark(resource.store, name)):
                 continue
             return response
+        if stored is None and resource.created_by:
+            return await _create(resource, resource.created_by, request, shown)
         try:
             etags = await resource.store.commit(name, [_write(name, stored, members)])
         except CommitConflict as conflict:
@@ -85,6 +109,23 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
             continue
         answer = Answer(200 if there else 201, shown)
         return granted(answer, ETag=_etag(etags[0])) if etags else granted(answer)
+
+
+async def _create(
+    resource: HttpResource, creator: Subscribed[IdempotentConsumer[Any]], request: func.HttpRequest, shown: Json
+) -> func.HttpResponse:
+    """The message is the request's body, with the id in the field of the partition key."""
+    name, body, field = request.route_params["id"], request.get_body(), resource.store.partition_property
+    if field not in (fields := json_of(body)):  # inserted as text, so that numbers keep their digits
+        body = body.replace(b"{", json.dumps({field: name})[:-1].encode() + (b"," if fields else b""), 1)
+    delivery = Delivery(source=creator.source, message_id=name, body=body, properties=properties_of(request))
+    outcome = await creator.consumer.consume(delivery, patience=PATIENCE)
+    there = existing(await resource.store.read(name, name, bookmark=await latest_bookmark(resource.store, name)))
+    if there is None:
+        return response_to(outcome, lambda _: Answer(200, shown))
+    if isinstance(outcome, Processed):
+        return granted(Answer(201, resource.show(there.body)), ETag=_etag(there.etag))
+    return _without_writing(resource, request, there, shown) or refused(Problem.CHANGED)  # another request was first
 
 
 def _is_name(resource: HttpResource, name: str) -> bool:

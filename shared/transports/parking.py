@@ -36,6 +36,8 @@ class ParkedEvent:
     """Why it was rejected, from the library's closed list."""
     description: str
     """What a person needs to act."""
+    discriminator: str = ""
+    """Tells events apart that have the same position, id and body: a webhook's URL parameters and headers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

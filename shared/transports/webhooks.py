@@ -1,4 +1,4 @@
-"""CloudEvents that others send over HTTP, into any consumer: an event is known by its source and id.
+"""Events pushed over HTTP: CloudEvents, Event Grid's own schema, or any body with a declared identity.
 
 Sources: CloudEvents 1.0.2, "HTTP Protocol Binding" (binary, structured, batched) and "HTTP 1.1 Web Hooks" (the
 handshake); Microsoft Learn, "Event Grid message delivery and retry". Event Grid never repeats what is answered with
@@ -6,11 +6,15 @@ handshake); Microsoft Learn, "Event Grid message delivery and retry". Event Grid
 answered with 503. A batch is repeated whole: what of it was done is a duplicate then.
 """
 
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass
-from types import MappingProxyType
+import asyncio
+import inspect
+import json
+import logging
+import re
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import assert_never
-from urllib.parse import unquote
+from urllib.parse import unquote, unquote_to_bytes
 
 import azure.functions as func
 
@@ -25,10 +29,15 @@ from ..idempotency import (
     Property,
     Rejected,
     Stale,
+    TooLarge,
     TransientFailure,
 )
+from ..idempotency.consumer import message_id
+from ..idempotency.identity.fingerprint import INLINE_BYTES
+from . import event_grid
 from .cloud_events import deliveries_in
-from .http_answers import answered
+from .http_answers import Answer, Problem, ProblemError, answered, granted
+from .http_requests import body_of, declared_headers, headers_of, properties_of, query_of
 from .observation import Observe, unobserved
 from .parking import ParkedEvent, ParkingLot, Position
 
@@ -36,7 +45,14 @@ PATIENCE = 10.0
 """Seconds for which something transient is waited out, of the 30 for which Event Grid waits."""
 _ATTRIBUTE = "ce-"
 """What headers begin with that are attributes of a binary event."""
-_TRACE = ("traceparent", "tracestate")
+MAX_REQUEST_BYTES = 2 * 1024 * 1024
+"""Twice the largest batch of Event Grid. A larger `max_body_bytes` of the consumer raises it."""
+_PARKED_AT_ONCE = 32
+"""Concurrent writes, so that a full batch of rejected events is parked before the sender times out."""
+_QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
+_logger = logging.getLogger(__name__)
+
+type Verify = Callable[[func.HttpRequest], bool | Awaitable[bool]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,10 +69,19 @@ class WebhookConsumer[M]:
     """Who may send, by the name that it gives in the handshake; Event Grid's is `eventgrid.azure.net`."""
     observe: Observe = unobserved
     """Sees every request."""
+    verify: Verify | None = None
+    """Checks the signature. Unless it returns True, the response is 401 and nothing is stored."""
+    headers: Collection[str] = ()
+    """The headers to pass on in `Delivery.headers`. They are stored with a parked event."""
+    credential_parameters: Collection[str] = ()
+    """Query parameters that hold credentials, besides the well-known ones."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "headers", declared_headers(self.headers, self.consumer))
 
 
 async def consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
-    """Agree to a sender, or process what it sends: 204 when every event is done or durably parked."""
+    """Respond to a handshake, or process the events: 204 when every event is done or durably parked."""
     if request.method == "OPTIONS":
         return _handshake(exposed.allowed_origins, request.headers)
     return await answered(_consume(exposed, request))
@@ -71,37 +96,105 @@ def _handshake(allowed_origins: Collection[str], headers: Mapping[str, str]) -> 
     return func.HttpResponse(status_code=200, headers=said)
 
 
+def parked_deliveries[M](exposed: WebhookConsumer[M], parked: Delivery) -> tuple[Delivery, ...]:
+    """What to give the consumer to process a parked event again. Its signature was checked before it was parked."""
+    return (parked,) if parked.meaning else _events(exposed, parked)  # only an unwrapped event has a meaning
+
+
 async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
     consumer = exposed.consumer
-    came = deliveries_in(_carrier(request, exposed.route), consumer.max_body_bytes)
+    try:
+        body = await _verified_body(exposed, request)
+        if request.headers.get("aeg-event-type") == "SubscriptionValidation":
+            return _validation(exposed.allowed_origins, body)
+        came = await asyncio.to_thread(_read, exposed, request) if len(body) > INLINE_BYTES else _read(exposed, request)
+    except (ProblemError, TransientFailure) as error:  # the consumer's hook never hears of these
+        _logger.warning("Webhook %s refused a request: %s", consumer.name, error)
+        raise
+    context = [dict(request.route_params), came[0].query, came[0].headers] if came else []
+    discriminator = json.dumps(context) if any(context) else ""
     with exposed.observe(consumer.name, exposed.route, came):
         outcomes = await consumer.consume_all(came, patience=PATIENCE)
-        parked = [_parked(exposed, *ended) for ended in zip(came, outcomes, strict=True)]
-        for event in filter(None, parked):
-            if await exposed.parking.park(event):
-                consumer.hook(Parked(consumer=consumer.name, delivery=event.delivery, reason=event.reason))
+        parked = [_parked(exposed, *ended, discriminator) for ended in zip(came, outcomes, strict=True)]
+        await _park(exposed, [event for event in parked if event])
     return func.HttpResponse(status_code=204)
 
 
-def _carrier(request: func.HttpRequest, route: str) -> Delivery:
-    """The request as a plain message, which has no id of its own: what is no event cannot be told from its copies."""
-    properties: dict[str, Property] = {
-        # Attributes are percent-encoded in headers (HTTP Protocol Binding, section 3.1.3.2).
-        name: unquote(value)
-        for name, value in request.headers.items()
-        if name.casefold().startswith(_ATTRIBUTE)
-    }
-    properties |= {name: value for name in _TRACE if (value := request.headers.get(name))}
-    return Delivery(
-        source=f"http/{route}",
+async def _verified_body[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> bytes:
+    body, limit = body_of(request), max(MAX_REQUEST_BYTES, exposed.consumer.max_body_bytes)
+    if len(body) > limit:
+        raise ProblemError(Problem.TOO_LARGE, f"The request has {len(body)} bytes; the limit is {limit}.")
+    verdict = exposed.verify(request) if exposed.verify else True
+    if (await verdict if inspect.isawaitable(verdict) else verdict) is not True:
+        raise ProblemError(Problem.UNAUTHORIZED)
+    return body
+
+
+def _validation(allowed_origins: Collection[str], body: bytes) -> func.HttpResponse:
+    """The handshake of Event Grid's own schema names no origin, so that of any Azure cloud allows it."""
+    if not any(origin.casefold().startswith("eventgrid.") for origin in allowed_origins):
+        raise ProblemError(Problem.ORIGIN_NOT_ALLOWED)
+    return granted(Answer(200, {"validationResponse": event_grid.validation_code(body)}))
+
+
+def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[Delivery, ...]:
+    """The request's events. The request itself has no id: its consumer must declare one if it carries no events."""
+    attributes = {name: value for name, value in request.headers.items() if name.casefold().startswith(_ATTRIBUTE)}
+    undecoded = Delivery(
+        source=f"http/{exposed.route}",
         message_id=None,
         body=request.get_body(),
         content_type=request.headers.get("content-type"),
-        properties=MappingProxyType(properties),
+        headers=headers_of(request, exposed.headers),
+        query=query_of(request, exposed.credential_parameters),
     )
+    carrier, legacy = (
+        replace(
+            undecoded, properties=properties_of(request) | {name: decode(text) for name, text in attributes.items()}
+        )
+        for decode in (_decoded, unquote)
+    )
+    came = _events(exposed, carrier)
+    if came and isinstance(came[0].rejection, TooLarge):
+        raise ProblemError(Problem.TOO_LARGE, came[0].rejection.description)
+    if len(came) == 1 and carrier.properties != legacy.properties:  # 69464a0 kept quotes and replaced invalid UTF-8
+        return (replace(came[0], legacy=(deliveries_in(legacy),)),)
+    return came
 
 
-def _parked[M](exposed: WebhookConsumer[M], delivery: Delivery, outcome: Outcome) -> ParkedEvent | None:
+def _decoded(header: str) -> Property:
+    """HTTP Protocol Binding, section 3.1.3.2. Invalid UTF-8 stays bytes, which is no usable attribute."""
+    if quoted := _QUOTED.fullmatch(header):
+        header = re.sub(r"\\(.)", r"\1", quoted[1])
+    try:
+        return unquote(header, errors="strict")
+    except UnicodeDecodeError:
+        return unquote_to_bytes(header)
+
+
+def _events[M](exposed: WebhookConsumer[M], carrier: Delivery) -> tuple[Delivery, ...]:
+    came = deliveries_in(carrier)
+    is_plain = came == (carrier,) and not came[0].rejection
+    # A consumer with its own identity gets the body as it is.
+    if is_plain and b'"eventTime"' in carrier.body and getattr(exposed.consumer, "identity", None) is message_id:
+        return event_grid.deliveries_in(carrier)
+    return came
+
+
+async def _park[M](exposed: WebhookConsumer[M], events: Sequence[ParkedEvent]) -> None:
+    async def park(event: ParkedEvent) -> None:
+        if await exposed.parking.park(event):
+            exposed.consumer.hook(Parked(consumer=event.consumer, delivery=event.delivery, reason=event.reason))
+
+    for start in range(0, len(events), _PARKED_AT_ONCE):
+        results = await asyncio.gather(*map(park, events[start : start + _PARKED_AT_ONCE]), return_exceptions=True)
+        for failure in filter(None, results):
+            raise failure
+
+
+def _parked[M](
+    exposed: WebhookConsumer[M], delivery: Delivery, outcome: Outcome, discriminator: str
+) -> ParkedEvent | None:
     """What is parked of an event that ended so; None when it is done. Raises `TransientFailure` for one that another
     worker is at."""
     match outcome:
@@ -118,6 +211,7 @@ def _parked[M](exposed: WebhookConsumer[M], delivery: Delivery, outcome: Outcome
                 delivery=delivery,
                 reason=reason,
                 description=description,
+                discriminator=discriminator,
             )
         case _:
             assert_never(outcome)

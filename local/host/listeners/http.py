@@ -46,13 +46,14 @@ class HttpRoute:
 
     async def answer(self, request: web.Request, parameters: dict[str, str], invoker: Invoker) -> web.Response:
         """Runs the function. Its exception becomes an empty 500, the death of its worker an empty 502."""
+        body = await request.read()
         value = HttpData(
             method=request.method,
             url=str(request.url),
             headers={name.lower(): text for name, text in request.headers.items()},
             query=dict(request.query),
             params=parameters,
-            body=TypedData(binary=await request.read()),
+            body=TypedData(binary=body if request.content_length else b""),  # the real host drops a chunked body
         )
         target = self.function
         try:

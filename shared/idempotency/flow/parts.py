@@ -108,7 +108,7 @@ async def handle[M](parts: Parts[M], intake: Intake, message: M, work: UnitOfWor
         if parts.line:
             await keep_in_line(parts.line, parts.name, intake.key.digest, work)
         if parts.versions:
-            await advance(parts.versions, parts.name, delivery, intake.fingerprint, work)
+            await advance(parts.versions, parts.name, delivery, intake.selected_fingerprint or intake.fingerprint, work)
         writes = work.writes
         result = await parts.handler(message, work)
     except Exception as error:  # noqa: BLE001 - raised below, where a group does not become its own member's context

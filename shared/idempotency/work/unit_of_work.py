@@ -6,6 +6,7 @@ The writes are committed together with the marker, in one partition, or not at a
 from collections.abc import Awaitable, Sequence
 
 from ..errors import TransientFailure
+from ..identity.delivery import Delivery
 from ..outcome import Json
 from ..proof.document_ids import OUTBOX_PREFIX
 from ..store import Store, Upsert
@@ -46,6 +47,11 @@ class UnitOfWork(Documents):
         if self._origin is None:
             raise LookupError("This unit of work belongs to no message: give it an origin.")
         return self._origin
+
+    @property
+    def delivery(self) -> Delivery:
+        """The message as it arrived: its properties, system properties, declared headers and query string."""
+        return self.origin.delivery
 
     def begin(self, origin: Origin) -> None:
         """From now on a handler works on this message."""

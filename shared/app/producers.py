@@ -1,0 +1,74 @@
+"""Checks and translates the options that describe a producer: `identity`, `fingerprint`, `verify` and `caller`."""
+
+import inspect
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import azure.functions as func
+
+from ..idempotency import ApplicationProperty, BodyField, Delivery, Header, SystemProperty
+from ..idempotency.identity.selectors import Composite, Selector
+from .context import Scope
+from .declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
+from .errors import DeclarationError
+from .fields import field_types
+
+type _Select = Callable[[Delivery], object]
+
+_ROUTES = {Trigger.HTTP, Trigger.WEBHOOK}
+_TRIGGERS: Mapping[type, set[Trigger]] = {
+    BodyField: {*SOURCE_KINDS, *_ROUTES},
+    ApplicationProperty: set(SOURCE_KINDS),
+    SystemProperty: set(SOURCE_KINDS),
+    Header: _ROUTES,
+}
+_FUNCTIONS = {
+    "fingerprint": 'Ignore("field") or Include("field")',
+    "verify": "a function of the request, such as GitHubSignature(secret)",
+    "caller": "a function of the request",
+}
+
+
+def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _Select]) -> dict[str, Any]:
+    """Values for the consumer's fields. Raises `DeclarationError` for options that would reject every message."""
+    options = declaration.options
+    for selector in _selectors(declaration):
+        if declaration.trigger not in _TRIGGERS.get(type(selector), set(Trigger)):
+            usable = [kind.__name__ for kind, triggers in _TRIGGERS.items() if declaration.trigger in triggers]
+            raise DeclarationError(f"This trigger has no {selector}. Use {' or '.join(usable) or 'a function'}.")
+    for name, example in _FUNCTIONS.items():
+        if name in options and (not callable(options[name]) or inspect.isclass(options[name])):
+            raise DeclarationError(f"Pass {name}= as {example}.")
+    if "identity" not in options:
+        return {}
+    parts = _parts(options["identity"])
+    if not parts:
+        raise DeclarationError("identity= is empty. Name at least one part.")
+    for part in parts:
+        if isinstance(part, str) and part not in declaration.route_parameters:
+            list(field_types(declaration.message_type, part))  # raises for an unknown field
+    return {"identity": select(parts[0]) if len(parts) == 1 else Composite(tuple(map(select, parts)))}
+
+
+def transport_values(declaration: ConsumerDeclaration, scope: Scope) -> dict[str, Any]:
+    """Values for the fields of a route. Its callbacks can read settings and dependencies."""
+    options = declaration.options
+    selected = [each.name for each in _selectors(declaration) if isinstance(each, Header)]
+    callbacks = {name: scope.bind(_awaitable(options[name])) for name in ("verify", "caller") if name in options}
+    return {"headers": [*options.get("headers", ()), *selected], **callbacks}
+
+
+def _awaitable(callback: Callable[[func.HttpRequest], Any]) -> Callable[[func.HttpRequest], Any]:
+    async def call(request: func.HttpRequest) -> Any:
+        result = callback(request)
+        return await result if inspect.isawaitable(result) else result
+
+    return call
+
+
+def _parts(option: object) -> list[Any]:
+    return list(option) if isinstance(option, tuple | list) else [option]
+
+
+def _selectors(declaration: ConsumerDeclaration) -> list[Selector]:
+    return [part for option in declaration.options.values() for part in _parts(option) if isinstance(part, Selector)]

@@ -1,0 +1,43 @@
+"""Event Grid's own event schema, read as the equivalent CloudEvents: an event has the same key in both.
+
+Sources: Microsoft Learn, "Azure Event Grid event schema" and "Endpoint validation with Event Grid event schema".
+"""
+
+from dataclasses import replace
+
+from ..idempotency import Delivery, Malformed, Rejection
+from ..idempotency.identity.fields import json_of
+from .cloud_events import elements_in, split_batch
+from .event_format import CloudEvent
+from .json_slices import Element
+
+_ATTRIBUTES = {"id": "id", "topic": "source", "eventType": "type", "subject": "subject"}
+_REQUIRED = frozenset({"id", "eventType", "eventTime"})
+
+
+def validation_code(body: bytes) -> str:
+    """The code to echo in the handshake. Raises `Malformed`."""
+    match json_of(body):
+        case [{"data": {"validationCode": str(code)}}]:
+            return code
+    raise Malformed("The subscription validation event has no data.validationCode.")
+
+
+def deliveries_in(carrier: Delivery) -> tuple[Delivery, ...]:
+    """One delivery for each event, identified by topic and id; the carrier itself if it is not in this schema."""
+    try:
+        elements = elements_in(carrier.body)
+        if not any(each.values.keys() >= _REQUIRED for each in elements):
+            return (carrier,)
+        batch = split_batch(carrier, elements, lambda each: _event(each, carrier.source), carrier.content_type)
+        return tuple(delivery for delivery, _ in batch)
+    except Rejection as rejection:
+        return (replace(carrier, rejection=rejection),)
+
+
+def _event(element: Element, default_source: str) -> CloudEvent:
+    if element.repeated or not element.values.keys() >= _REQUIRED:
+        raise Malformed("An Event Grid event needs id, eventType and eventTime, each once.")
+    attributes = {attribute: element.values.get(name) for name, attribute in _ATTRIBUTES.items()}
+    attributes["source"] = attributes["source"] or default_source
+    return CloudEvent.of(attributes, element.texts.get("data", "").encode())

@@ -1,0 +1,61 @@
+"""What routes and webhooks take from a request: its body, its declared headers and its query string."""
+
+from collections.abc import Collection
+from urllib.parse import parse_qsl, urlsplit
+
+import azure.functions as func
+
+from ..idempotency import IdempotentConsumer, Property
+from ..idempotency.identity.selectors import Header, header_name, selectors_in
+from .http_answers import Problem, ProblemError
+
+CREDENTIAL_PARAMETERS = frozenset(
+    {"code", "sig", "signature", "token", "accesstoken", "idtoken", "apikey", "subscriptionkey", "aegsaskey"}
+    | {"secret", "clientsecret", "password"}
+)
+"""Query parameters that are never compared, stored or passed to a handler. Case, `-` and `_` are ignored."""
+_TRACE = ("traceparent", "tracestate")
+
+
+def body_of(request: func.HttpRequest) -> bytes:
+    """The body. Raises `ProblemError` (411) if the host may have dropped it.
+
+    The host passes a body on only if Content-Length is above 0 (Functions host, `ToRpcHttp`), so a chunked one arrives
+    empty.
+    """
+    body, headers = request.get_body(), request.headers
+    length = headers.get("content-length", "0" if request.method in ("GET", "DELETE") else "")
+    if not body and (length.strip() != "0" or "transfer-encoding" in headers):
+        raise ProblemError(Problem.LENGTH_REQUIRED)
+    return body
+
+
+def properties_of(request: func.HttpRequest) -> dict[str, Property]:
+    """The route parameters and the client's trace context."""
+    return {**request.route_params, **{name: value for name in _TRACE if (value := request.headers.get(name))}}
+
+
+def declared_headers[M](names: Collection[str], consumer: IdempotentConsumer[M]) -> frozenset[str]:
+    """The listed headers and those of the identity and partition. Raises `ValueError` for a credential."""
+    selectors = selectors_in(getattr(consumer, "identity", None), consumer.partition)
+    return frozenset(map(header_name, [*names, *(each.name for each in selectors if isinstance(each, Header))]))
+
+
+def headers_of(request: func.HttpRequest, names: Collection[str]) -> dict[str, str]:
+    """Those of the named headers that the request has."""
+    return {name: request.headers[name] for name in sorted(names) if name in request.headers}
+
+
+def query_of(request: func.HttpRequest, credentials: Collection[str] = ()) -> dict[str, tuple[str, ...]]:
+    """The query string without credentials, sorted by name. `request.params` would lose repeated parameters."""
+    hidden = CREDENTIAL_PARAMETERS.union(map(_folded, credentials))
+    pairs = parse_qsl(urlsplit(request.url).query, keep_blank_values=True, errors="surrogateescape")
+    query: dict[str, list[str]] = {}
+    for name, value in pairs or request.params.items():
+        if _folded(name) not in hidden:
+            query.setdefault(name, []).append(value)
+    return {name: tuple(query[name]) for name in sorted(query)}
+
+
+def _folded(name: str) -> str:
+    return name.lower().replace("-", "").replace("_", "")

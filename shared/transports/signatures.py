@@ -1,0 +1,63 @@
+"""Signature checks for a webhook's `verify=`.
+
+Sources: GitHub Docs, "Validating webhook deliveries"; Stripe Docs, "Verify webhook signatures manually".
+"""
+
+import hmac
+import re
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Protocol
+
+import azure.functions as func
+
+from ..idempotency import Clock, SystemClock, TransientFailure
+
+
+class Secret(Protocol):
+    """A signing secret that is read when a request arrives, such as `app.setting("StripeSecret")`."""
+
+    @property
+    def value(self) -> str: ...
+
+
+@dataclass(frozen=True, slots=True)
+class GitHubSignature:
+    """Checks `X-Hub-Signature-256`. It covers the body only, not `X-GitHub-Delivery` or the time."""
+
+    secret: Secret | str = field(repr=False)
+
+    def __call__(self, request: func.HttpRequest) -> bool:
+        expected = "sha256=" + _signature(self.secret, request.get_body())
+        return _equal(expected, request.headers.get("x-hub-signature-256", ""))
+
+
+@dataclass(frozen=True, slots=True)
+class StripeSignature:
+    """Checks `Stripe-Signature`: a recent timestamp and any of its `v1` signatures, so that secrets can be rolled."""
+
+    secret: Secret | str = field(repr=False)
+    tolerance: timedelta = timedelta(minutes=5)
+    """The default of Stripe's libraries. Each retry is signed anew."""
+    clock: Clock = field(default_factory=SystemClock)
+
+    def __call__(self, request: func.HttpRequest) -> bool:
+        items = [item.strip().partition("=") for item in request.headers.get("stripe-signature", "").split(",")]
+        timestamp = next((value for name, _, value in items if name == "t"), "")
+        if not re.fullmatch(r"[0-9]{1,12}", timestamp):
+            return False
+        expected = _signature(self.secret, f"{timestamp}.".encode() + request.get_body())
+        is_recent = abs(self.clock.now().timestamp() - int(timestamp)) <= self.tolerance.total_seconds()
+        return is_recent and any(_equal(expected, value) for name, _, value in items if name == "v1")
+
+
+def _signature(secret: Secret | str, payload: bytes) -> str:
+    key = secret if isinstance(secret, str) else secret.value
+    # A Key Vault reference that cannot be resolved stays in the setting as it is, and is easy to guess.
+    if not key or key.startswith("@Microsoft.KeyVault("):
+        raise TransientFailure("The signing secret is empty or an unresolved Key Vault reference. Check the setting.")
+    return hmac.digest(key.encode(), payload, "sha256").hex()
+
+
+def _equal(expected: str, given: str) -> bool:
+    return given.isascii() and hmac.compare_digest(expected, given)
