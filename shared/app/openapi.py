@@ -97,6 +97,7 @@ def _path(paths: dict[str, _Object], route: str) -> _Object:
 def _operation(consumer: ConsumerDeclaration, method: str, schemas: _Schemas) -> _Object:
     options, raw = consumer.options, _RAW.get(consumer.message_type)
     headers = {"Idempotent-Replayed": {"description": "`true` if the response is a replay.", "schema": _STRING}}
+    unauthorized = [Problem.UNAUTHORIZED] if "caller" in options else []
     if "respond" in options:
         headers["Location"] = {"description": "The created resource, if any.", "schema": _STRING}
     return {
@@ -113,7 +114,9 @@ def _operation(consumer: ConsumerDeclaration, method: str, schemas: _Schemas) ->
                 "headers": headers,
                 "content": schemas.content(consumer.result_type, "serialization"),
             },
-            **_problems([*OF_REASON.values(), Problem.BUSY, Problem.SUPERSEDED]),
+            **_problems(
+                [*OF_REASON.values(), Problem.BUSY, Problem.SUPERSEDED, Problem.LENGTH_REQUIRED, *unauthorized]
+            ),
         },
         **_security(options.get("auth_level")),
     }
@@ -137,7 +140,7 @@ def _resource(resource: ResourceDeclaration, schemas: _Schemas) -> _Object:
             "operationId": f"put_{name}",
             "parameters": _CONDITIONS,
             "requestBody": {"required": True, "content": schemas.content(resource.model, "validation")},
-            "responses": {"200": document, "201": document, **_problems(problems)},
+            "responses": {"200": document, "201": document, **_problems([*problems, Problem.LENGTH_REQUIRED])},
             **security,
         }
     return operations

@@ -298,7 +298,7 @@ async def test_of_an_event_that_carries_several_only_what_is_no_event_is_parked(
     await warehouse.receive(*sent)
     assert await warehouse.level() == ("1", 1)
     assert [(parked.reason, parked.delivery.body) for parked in warehouse.lot.parked] == [
-        (Reason.NO_STABLE_KEY, b'{"n": 1}')
+        (Reason.MALFORMED, b'{"n": 1}')
     ]
 
 
