@@ -26,12 +26,13 @@ export PYTHONDONTWRITEBYTECODE :=
 $(foreach name,orders duplicates crashes events seed free_ports again,$(if $(filter command%,$(origin $(name))), \
 	$(error $(name)=$($(name)): the name is in capitals)))
 
-.PHONY: help run test bench up services func send console clean prerequisites
+.PHONY: help run test test-oldest bench up services func send console clean prerequisites
 
 help:
 	@echo 'make run    process orders and events while workers die and messages come twice, then prove that nothing was lost or doubled'
 	@echo '            [ORDERS=$(ORDERS) DUPLICATES=$(DUPLICATES) CRASHES=$(CRASHES) EVENTS=$(EVENTS) SEED=$(SEED)]'
 	@echo 'make test   check style, types and imports, and run every test'
+	@echo 'make test-oldest  test the library on Python 3.12 with the oldest supported dependencies'
 	@echo 'make bench  measure what a message costs, beside other libraries too; minutes, best on an idle machine'
 	@echo 'make up     run broker, database, storage and the app until Ctrl-C; prints where they are'
 	@echo '            [FREE_PORTS=1 where the usual ports are taken]'
@@ -55,6 +56,9 @@ test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY)
 	$(call check,lint-imports,$(BIN)/lint-imports)
 	$(call check,pytest,$(BIN)/python -m pytest -n 3 --dist loadfile --no-loadscope-reorder)
 	@command -v bicep >/dev/null || echo 'The templates were not compiled: there is no `bicep` on the PATH (https://aka.ms/bicep-install).'
+
+test-oldest: $(AZURITE_READY)
+	@bash .ci/oldest
 
 bench: $(BENCH_READY) $(AZURITE_READY)
 	@bench/.venv/bin/python -m bench

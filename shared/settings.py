@@ -1,7 +1,24 @@
 """Alias of a released import path."""
 
 from .app import SettingsError
-from .app.settings import CosmosSettings, StorageSettings
+from .app.settings import (
+    ConnectionString,
+    CosmosSettings,
+    Endpoint,
+    StorageAccountName,
+    StorageConnectionString,
+    StorageSettings,
+)
 from .retail.compat import PaymentsSettings, Settings
 
-__all__ = ["CosmosSettings", "PaymentsSettings", "Settings", "SettingsError", "StorageSettings"]
+__all__ = [
+    "ConnectionString",
+    "CosmosSettings",
+    "Endpoint",
+    "PaymentsSettings",
+    "Settings",
+    "SettingsError",
+    "StorageAccountName",
+    "StorageConnectionString",
+    "StorageSettings",
+]

@@ -25,6 +25,18 @@ jobs:
       - run: az bicep install --version v0.29.47 && echo "$HOME/.azure/bin" >> "$GITHUB_PATH"
       - run: bash .ci/run
 
+  oldest:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+      - uses: actions/setup-python@0b93645e9fea7318ecaed2b359559ac225c90a2b # v5.3.0
+        with:
+          python-version: |
+            3.12
+            3.13
+      - run: make test-oldest
+
   package:
     runs-on: ubuntu-latest
     timeout-minutes: 10

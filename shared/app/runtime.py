@@ -70,7 +70,7 @@ class Runtime:
         self.clients = AzureClients(declarations, environment, check_all=check_all)
         self.on_close(self.clients.close)
         self.parking = self._table_parking() if adapters.parking is None else adapters.parking
-        self.stores: Mapping[str, SearchedStore] = {
+        self._stores = {
             name: (adapters.store or self._cosmos_store)(each) for name, each in declarations.containers.items()
         }
         self._factory = ConsumerFactory(
@@ -88,6 +88,11 @@ class Runtime:
             name: HttpResource(each.route, self.stores[each.container.name], each.is_name, each.show, each.read)
             for name, each in declarations.resources.items()
         }
+
+    @property
+    def stores(self) -> Mapping[str, SearchedStore]:
+        """The store of each container, by name."""
+        return self._stores
 
     def container_of(self, declared: Declared) -> str:
         """Return the name of a consumer's container."""
@@ -129,6 +134,8 @@ class Runtime:
     async def _probe(self, container: Container) -> None:
         partition = PartitionKey.parse(container.partition_key).placeholder("health")
         await self.stores[container.name].read(partition, "health")
+
+    aclose = close  # for `contextlib.aclosing`
 
     def _cosmos_store(self, container: Container) -> SearchedStore:
         return LateStore(partial(self.clients.open_store, container, self._hook), container.partition_property)

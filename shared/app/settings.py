@@ -112,6 +112,12 @@ def _client_id(text: str) -> str:
     return text
 
 
+type ConnectionString = Annotated[SecretStr, AfterValidator(_cosmos_string)]
+type Endpoint = Annotated[str, AfterValidator(_cosmos_endpoint)]
+type StorageConnectionString = Annotated[SecretStr, AfterValidator(_storage_string)]
+type StorageAccountName = Annotated[str, Field(pattern=r"^[a-z0-9]{3,24}$")]
+
+
 def _named(connection: str) -> ConfigDict:
     suffixes = {"connection_string": "", "endpoint": "__accountEndpoint", "host": "__fullyQualifiedNamespace"}
     return ConfigDict(alias_generator=lambda field: connection + suffixes.get(field, f"__{to_camel(field)}"))
@@ -180,8 +186,8 @@ class CosmosSettings(ConnectionSettings):
     keyless = (("__accountEndpoint",),)
     address = "a URL"
 
-    connection_string: Annotated[SecretStr, AfterValidator(_cosmos_string)] | None = None
-    endpoint: Annotated[str, AfterValidator(_cosmos_endpoint)] | None = None
+    connection_string: ConnectionString | None = None
+    endpoint: Endpoint | None = None
 
 
 class StorageSettings(ConnectionSettings):
@@ -192,8 +198,8 @@ class StorageSettings(ConnectionSettings):
     keyless = (("__accountName",), ("__blobServiceUri", "__tableServiceUri"))
     address = "an account's name"
 
-    connection_string: Annotated[SecretStr, AfterValidator(_storage_string)] | None = None
-    account_name: Annotated[str, Field(pattern=r"^[a-z0-9]{3,24}$")] | None = None
+    connection_string: StorageConnectionString | None = None
+    account_name: StorageAccountName | None = None
     blob_service_uri: Annotated[str, AfterValidator(_service_uri)] | None = None
     table_service_uri: Annotated[str, AfterValidator(_service_uri)] | None = None
 

@@ -4,8 +4,6 @@ import asyncio
 import json
 import os
 import re
-import shutil
-import subprocess
 import sys
 import sysconfig
 import tomllib
@@ -13,19 +11,19 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
-import pytest
 from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from local.cosmos import Cosmos
 from tests.examples import LOCK_TOKEN
 from tests.settlement_service import serving
 
-ROOT = Path(__file__).parents[2]
+from .conftest import APPS, ROOT, build, run
+
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 OF_THE_APP = {"payments", "retail"}
 """Folders of `shared` that are not for others."""
-README = (ROOT / "README.md").read_text()
-[APP] = re.findall(r"```python\n(# function_app.py of another app\n.*?)```", README, re.DOTALL)
+APP = (APPS / "without_settlement.py").read_text()
 SETTLING = """
 from idempotent_consumers.transports.settlement import Settlement
 
@@ -52,59 +50,40 @@ print(__version__)
 """
 
 
-def run(*command: str | Path, **changes: Any) -> str:
-    """What a command prints; it fails with its output."""
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False, **changes)  # noqa: S603
-    assert ran.returncode == 0, ran.stdout + ran.stderr
-    return ran.stdout
+def test_the_wheel_holds_one_package_with_the_library_and_without_the_sample(wheel: Path, tmp_path: Path) -> None:
+    held = set(zipfile.ZipFile(build(ROOT, tmp_path)).namelist())
+    assert held == set(zipfile.ZipFile(wheel).namelist()), "deleting the sample changes the wheel"
+    assert {name.split("/")[0] for name in held if ".dist-info/" not in name} == {"idempotent_consumers"}
+    held = {name.removeprefix("idempotent_consumers/") for name in held}
+    files = [file.relative_to(ROOT / "shared") for file in (ROOT / "shared").glob("*/**/*.*")]
+    assert held >= {str(file) for file in files if not {"__pycache__", *OF_THE_APP} & set(file.parts)}
+    assert held >= {"py.typed", "infra/main.bicep", "local/azurite/package-lock.json"}
+    assert not [name for name in held if re.match(r"wiring|payments|local/(demo|\.run)|.*node_modules", name)]
 
 
-@pytest.fixture(scope="module")
-def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Built offline from what a checkout holds, in a copy: building leaves files behind."""
-    tree = tmp_path_factory.mktemp("checkout")
-    for file in ("pyproject.toml", "README.md"):
-        shutil.copy(ROOT / file, tree)
-    for folder in ("library", "shared"):
-        shutil.copytree(ROOT / folder, tree / folder, ignore=shutil.ignore_patterns("__pycache__"))
-    pip = (sys.executable, "-m", "pip", "wheel", ".", "--no-build-isolation", "--no-index", "--no-deps")
-    run(*pip, "--wheel-dir", "dist", cwd=tree)
-    [built] = (tree / "dist").iterdir()
-    return built
+def test_every_library_module_imports_from_the_wheel(python: Path, installed: Path, tmp_path: Path) -> None:
+    files = [file.relative_to(installed.parent).with_suffix("") for file in installed.rglob("[a-z]*.py")]
+    modules = [".".join(file.parts) for file in files if not {"infra", "local", "templates"} & set(file.parts)]
+    program = f"import sys, {', '.join(modules)}; print('shared' in sys.modules)"
+    assert run(python, "-c", program, cwd=tmp_path, env={"PYTHONPATH": sysconfig.get_path("purelib")}) == "False\n"
 
 
-@pytest.fixture(scope="module")
-def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An interpreter that knows the standard library and the wheel."""
-    place = tmp_path_factory.mktemp("empty") / "venv"
-    run(sys.executable, "-m", "venv", "--without-pip", place)
-    python = place / "bin" / "python"
-    run(sys.executable, "-m", "pip", "--python", python, "install", "--no-index", "--no-deps", wheel)
-    return python
+def test_the_tests_and_templates_do_not_need_the_sample(without_sample: Path) -> None:
+    """Every remaining test module is imported; those of the app layer's runtime and of the template references run."""
+    chosen = "test_runtime or test_references"
+    assert " passed" in run(sys.executable, "-m", "pytest", "-k", chosen, "--assert=plain", cwd=without_sample)
+    names = re.compile("retail|place_order|charge_payment|record_movement|register_customer|PaymentsUrl")
+    templates = [file for kind in ("bicep", "kql", "json") for file in (without_sample / "infra").rglob(f"*.{kind}")]
+    assert [file.name for file in templates if names.search(file.read_text())] == []
 
 
-def test_the_wheel_holds_one_package_with_all_of_the_library_and_nothing_of_the_app(wheel: Path) -> None:
-    """A folder that is new under `shared` is the app's own, or is listed in pyproject.toml."""
-    parts = [file.relative_to(ROOT / "shared") for file in (ROOT / "shared").rglob("*.py")]
-    rooms = [part for part in parts if len(part.parts) > 1 and part.parts[0] not in OF_THE_APP]
-    library = {f"idempotent_consumers/{part}" for part in rooms}
-    held = {name for name in zipfile.ZipFile(wheel).namelist() if ".dist-info/" not in name}
-    assert held == library | {"idempotent_consumers/__init__.py", "idempotent_consumers/py.typed"}
-
-
-def test_what_the_extras_ask_for_is_what_is_tested_here() -> None:
-    """Each requirement of an extra allows the version that requirements.txt pins; the base has none."""
-    pinned = {
-        required.name: required.specifier
-        for line in (ROOT / "requirements.txt").read_text().splitlines()
-        if line and not line.startswith("#")
-        for required in [Requirement(line)]
-    }
+def test_the_extras_allow_the_pinned_versions() -> None:
+    lines = re.findall(r"^([\w.-]+)==(\S+)", (ROOT / "constraints.txt").read_text(), re.MULTILINE)
+    pinned = {canonicalize_name(name): version for name, version in lines} | {PROJECT["name"]: PROJECT["version"]}
     assert PROJECT["dependencies"] == []
-    for lines in PROJECT["optional-dependencies"].values():
-        for asked in map(Requirement, lines):
-            [*versions] = [one.version for one in pinned[asked.name] if one.operator in ("==", ">=")]
-            assert all(asked.specifier.contains(version) for version in versions), asked
+    for requirements in PROJECT["optional-dependencies"].values():
+        for asked in map(Requirement, requirements):
+            assert asked.specifier.contains(pinned[asked.name]), asked
 
 
 def test_the_base_needs_the_standard_library_only(python: Path, tmp_path: Path) -> None:
@@ -126,10 +105,13 @@ async def invoked(python: Path, app: Path, function: str, *arguments: str, **set
     return dict(report)
 
 
-async def test_a_rejected_message_is_never_acknowledged_by_a_plain_app(python: Path, tmp_path: Path) -> None:
-    """The README's app, whose trigger completes what returns: a good message returns; one without an id is raised, or
+async def test_a_rejected_message_is_never_acknowledged_by_a_plain_app(
+    python: Path, installed: Path, tmp_path: Path
+) -> None:
+    """A hand-wired app, whose trigger completes what returns: a good message returns; one without an id is raised, or
     dead-lettered where there is a settlement."""
     (tmp_path / "function_app.py").write_text(APP + SETTLING)
+    (tmp_path / installed.name).symlink_to(installed)  # ahead of the checkout, which provides the test driver
     async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
         host, port = service.address.split(":")
 

@@ -14,7 +14,7 @@ from pydantic import ValidationError
 
 from shared.topology import Topology
 
-FILE = Path(__file__).parents[2] / "shared" / "topology.json"
+FILE = Path(__file__).parents[2] / "topology.json"
 RIGHT: Mapping[str, Any] = json.loads(FILE.read_text())
 ORDERS = ("queues", "orders")
 TOPIC = ("topics", "order-events")

@@ -26,7 +26,7 @@ from shared.wiring import TOPOLOGY, App, by_name
 from tests import examples
 from tests.event_batches import Sent, batch, context, movement
 
-TOPOLOGY_FILE = Path(__file__).parents[2] / "shared" / "topology.json"
+TOPOLOGY_FILE = Path(__file__).parents[2] / "topology.json"
 NO_STORAGE = (
     "AccountName=shop;AccountKey=a2V5;TableEndpoint=http://127.0.0.1:1/shop;BlobEndpoint=http://127.0.0.1:1/shop"
 )

@@ -1,0 +1,58 @@
+"""The wheel, built once from a copy of the project in which the sample has been deleted."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+APPS = Path(__file__).with_name("apps")
+SAMPLE = ("shared/retail", "tests/retail", "tests/acceptance", "tests/compat")
+"""The sample, and the tests that run it."""
+
+
+def run(*command: str | Path, **changes: Any) -> str:
+    """Return a command's output, or fail with it."""
+    ran = subprocess.run(command, capture_output=True, text=True, timeout=170, check=False, **changes)  # noqa: S603
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    return ran.stdout
+
+
+@pytest.fixture(scope="session")
+def without_sample(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    copy = tmp_path_factory.mktemp("checkout") / "project"
+    generated = (".git", ".venv", ".run", ".*_cache", ".hypothesis", ".python_packages", "node_modules")
+    shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(*generated))
+    for folder in SAMPLE:
+        shutil.rmtree(copy / folder, ignore_errors=True)
+    return copy
+
+
+@pytest.fixture(scope="session")
+def wheel(without_sample: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build(without_sample, tmp_path_factory.mktemp("dist"))
+
+
+def build(project: Path, target: Path) -> Path:
+    run(sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", target, cwd=project)
+    [built] = target.glob("*.whl")
+    return built
+
+
+@pytest.fixture(scope="session")
+def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An interpreter that has only the standard library and the wheel."""
+    place = tmp_path_factory.mktemp("empty") / "venv"
+    run(sys.executable, "-m", "venv", "--without-pip", place)
+    python = place / "bin" / "python"
+    run(sys.executable, "-m", "pip", "--python", python, "install", "--no-index", "--no-deps", "--no-compile", wheel)
+    return python
+
+
+@pytest.fixture(scope="session")
+def installed(python: Path) -> Path:
+    """The installed package's folder."""
+    return next(python.parents[1].glob("lib/*/site-packages/idempotent_consumers"))

@@ -1,0 +1,114 @@
+"""Apps that use the installed wheel outside the checkout, under the real worker and with this project's host.json."""
+
+import asyncio
+import json
+import runpy
+import shutil
+from contextlib import aclosing, asynccontextmanager
+
+import aiohttp
+import pytest
+from azure.eventhub import EventData
+from azure.servicebus import ServiceBusMessage
+
+from local.stack import Stack
+from shared.app import Runtime
+from shared.parking.reading import ParkedRows
+
+from .conftest import APPS, ROOT
+
+
+@pytest.fixture
+def running(installed, tmp_path):
+    @asynccontextmanager
+    async def start(file, declared_in, topology=None):
+        """Yield the stack and a runtime to inspect it with. The app itself has no topology.json."""
+        app = runpy.run_path(APPS / declared_in)["app"]
+        shutil.copy(APPS / file, tmp_path / "function_app.py")
+        shutil.copy(ROOT / "host.json", tmp_path)
+        (tmp_path / installed.name).symlink_to(installed)
+        derived = tmp_path / "entities.json"
+        derived.write_text(json.dumps(app.declarations.topology.to_json()))
+        async with (
+            Stack.running(
+                app_dir=tmp_path, topology=topology or derived, azurite=True, logs=tmp_path / "logs"
+            ) as stack,
+            aclosing(Runtime(app, stack.services.settings())) as runtime,
+        ):
+            yield stack, runtime
+
+    return start
+
+
+async def eventually(observe, expected):
+    for _ in range(300):
+        if (seen := await observe()) == expected:
+            return
+        await asyncio.sleep(0.2)
+    assert seen == expected
+
+
+async def send_twice(stack, runtime, queue, bodies):
+    """The copies come after the broker's duplicate detection window, so the app has to detect them."""
+
+    async def waiting():
+        return sum(each.waiting for each in (await stack.service_bus.statistics()).values())
+
+    async with runtime.clients.brokers.service_bus().client().get_queue_sender(queue) as sender:
+        for _ in range(2):
+            await stack.service_bus.advance_clock(601)
+            await sender.send_messages([ServiceBusMessage(body, message_id=id) for id, body in bodies.items()])
+            await eventually(waiting, 0)
+    counts = (await stack.service_bus.statistics())[queue]
+    return counts.completed, counts.dead_letter
+
+
+async def test_the_introductory_example(running):
+    async with running("bank.py", "bank.py") as (stack, runtime):
+        assert await send_twice(stack, runtime, "deposits", {"m1": '{"account_id": "a", "cents": 5}'}) == (2, 0)
+        assert (await runtime.stores["accounts"].read("a", "balance")).body["cents"] == 5
+
+        async def published():
+            return (await stack.service_bus.topics())["account-events"].sent
+
+        await eventually(published, 1)
+
+
+@pytest.mark.parametrize(("file", "topology"), [("hotel_wired.py", APPS / "hotel_topology.json"), ("hotel.py", None)])
+async def test_the_hotel_gives_the_same_results_wired_by_hand_and_with_decorators(running, file, topology):
+    async with running(file, "hotel.py", topology) as (stack, runtime), aiohttp.ClientSession() as http:
+        stays = {"b1": 2, "b2": 1, "refused": 0, "malformed": "many"}
+        bodies = {
+            id: json.dumps({"booking_id": id, "nights": nights, "price": "80.10"}) for id, nights in stays.items()
+        }
+        assert await send_twice(stack, runtime, "bookings", bodies) == (4, 4)
+
+        sales = [EventData(body) for body in (*['{"amount": "1.10"}'] * 3, "not JSON")]
+        for sale, id in zip(sales, ("s1", "s1", "s2", "s3"), strict=True):
+            sale.message_id = id
+        async with runtime.clients.brokers.event_hubs().client("minibar") as producer:
+            await producer.send_batch(sales, partition_key="b1")
+
+        for replayed in (None, "true"):
+            url = f"{stack.host.url}/api/bookings/b1/wishes"
+            async with http.post(url, json={"text": "quiet"}, headers={"Idempotency-Key": "w1"}) as response:
+                assert (response.status, await response.json()) == (201, {"noted": "quiet"})
+                assert response.headers.get("Idempotent-Replayed") == replayed
+
+        store, storage = runtime.stores["bookings"], runtime.clients.storage()
+        runtime.on_close(storage.close)
+
+        async def results():
+            bill = await store.read("b1", "bill")
+            return {
+                "bill": bill and bill.body["total"],
+                "receipts": [id for id in stays if await store.read(id, "charge")],
+                "charges": len(await stack.payments.books()),
+                "parked": len([row async for row in ParkedRows(storage).all()]),
+            }
+
+        await eventually(results, {"bill": "2.20", "receipts": ["b1", "b2"], "charges": 2, "parked": 1})
+
+
+def test_the_hotel_takes_at_most_sixty_lines_of_code():
+    assert sum(map(bool, (APPS / "hotel.py").read_text().splitlines())) <= 60
