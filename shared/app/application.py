@@ -9,6 +9,7 @@ from typing import Any
 
 import azure.functions as func
 from azure.functions.decorators.function_app import DecoratorApi, Function, FunctionBuilder
+from pydantic import ValidationError
 
 from ..telemetry import quiet_sdks
 from .declarations import Declarations
@@ -18,6 +19,7 @@ from .errors import DeclarationError
 from .runtime import Runtime
 from .settings import Connections, Service
 from .topology import Topology
+from .topology_merge import describe_faults
 from .triggers import functions_for
 from .validation import check_distinct
 
@@ -175,6 +177,8 @@ class _Builders(list[Any]):
 def _read(file: Path | None) -> Topology | None:
     try:
         return Topology.read(file) if file else None
+    except ValidationError as error:
+        raise DeclarationError(f"Cannot load {file}: {describe_faults(error)}") from None
     except (OSError, ValueError) as error:
         raise DeclarationError(f"Cannot load {file}: {str(error).removeprefix(f'{file}: ')}") from None
 

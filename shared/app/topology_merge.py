@@ -54,8 +54,7 @@ class TopologyMerge:
         try:
             return Topology.from_json(self._content)
         except ValidationError as error:
-            faults = [f"{'.'.join(map(str, each['loc'])) or 'topology'}: {each['msg']}." for each in error.errors()]
-            raise DeclarationError(" ".join(faults).replace(".[key]", "")) from None
+            raise DeclarationError(describe_faults(error)) from None
 
     def _entry(self, parent: dict[str, Any], section: str, name: str, label: str) -> dict[str, Any]:
         entries: dict[str, dict[str, Any]] = parent.setdefault(section, {})
@@ -67,6 +66,16 @@ class TopologyMerge:
         if value not in parent.setdefault(section, []):
             parent[section].append(value)
             self.added.append(label)
+
+
+def describe_faults(error: ValidationError) -> str:
+    """List each invalid setting of a topology by its path in the file."""
+    faults = []
+    for each in error.errors():
+        path = ".".join(str(step) for step in each["loc"] if step != "[key]") or "topology"
+        unknown = each["type"] == "unexpected_keyword_argument"
+        faults.append(f"{path}: {'Unknown setting' if unknown else each['msg'].rstrip('.')}.")
+    return " ".join(faults)
 
 
 def _set(entry: dict[str, Any], setting: str, declared: object, label: str) -> None:

@@ -113,6 +113,10 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
         _require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
     _require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
     _require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")
+    _require(
+        not (options.get("effects") and "entity_id" in options),
+        "effects= needs a marker before the entity exists, so it cannot be combined with entity_id=. Remove one.",
+    )
     _require(not {"due", "every"} <= options.keys(), "every= has no effect with due=. Remove one.")
 
 

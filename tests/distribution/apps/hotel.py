@@ -4,10 +4,9 @@ from decimal import Decimal
 from typing import Any
 
 import aiohttp
-from pydantic import BaseModel
-
 from idempotent_consumers import Done, Effect, Refused, TransientFailure, UnitOfWork
 from idempotent_consumers.app import IdempotentApp
+from pydantic import BaseModel
 
 app = IdempotentApp(database="hotel")
 bookings = app.container("bookings", partition_key="/bookingId")

@@ -1,0 +1,159 @@
+"""Declarations generate the right functions, or fail at import with the fix."""
+
+from datetime import timedelta
+from uuid import UUID, uuid4
+
+import azure.functions as func
+import pytest
+from pydantic import BaseModel, Field
+
+from shared import AfterRejection, Effect, Occurrence, State
+from shared.app import Connections, DeclarationError, IdempotentApp, IdempotentBlueprint, Service, declarations_of
+
+from .bank import Deposit, deposit, triggers
+
+
+class Generated(BaseModel):
+    account_id: UUID = Field(default_factory=uuid4)
+
+
+def synchronous(message: Deposit, work): ...
+def state(message: Deposit) -> State: ...
+async def no_work(message: Deposit): ...
+async def untyped(message, work): ...
+async def undefined(message: "Missing", work): ...  # noqa: F821
+async def postponed(message: "Deposit", work: "Missing") -> "Missing": ...  # noqa: F821
+async def sdk_type(message: func.ServiceBusMessage, work): ...
+async def text(message: str, work): ...
+async def generated(message: Generated, work): ...
+async def tick(message: Occurrence, work): ...
+
+
+@pytest.mark.parametrize(
+    ("handler", "options", "fix"),
+    [
+        (synchronous, {}, "synchronous: Define the handler as `async def"),
+        (no_work, {}, r"handler\(message, work\)"),
+        (untyped, {}, "Annotate the first parameter"),
+        (undefined, {}, "Define or import Missing at module level"),
+        (sdk_type, {}, "or pass parse="),
+        (text, {}, "str has no field 'account_id'. Use a model"),
+        (generated, {}, "Make it required"),
+        (deposit, {"partition": "accountId"}, "no field 'accountId'. Use one of: account_id, amount"),
+        (deposit, {"partition": "/account_id"}, "Remove the leading slash"),
+        (deposit, {"partition": None}, "Pass partition="),
+        (deposit, {"partition": deposit}, "without `async`"),
+        (deposit, {"versions": "version"}, "no field 'version'"),
+        (deposit, {"entity_id": "revision"}, "must be a string"),
+        (deposit, {"container": "accounts"}, "container=app.container"),
+        (deposit, {"publish": []}, "Use one of: publishes"),
+        (deposit, {"publishes": ["events"]}, "app.topic"),
+        (deposit, {"effects": Effect(name="e")}, "Pass a list"),
+        (deposit, {"effects": [Effect(name="e")], "entity_id": "account_id"}, "Remove one"),
+        (deposit, {"function_name": "_a b"}, "Pass function_name="),
+        (deposit, {"retention": timedelta(days=1)}, "Raise retention="),
+        (deposit, {"after_rejection": AfterRejection.GO_ON}, "Pass sessions=True"),
+        (deposit, {"latest_state": True}, "-> State"),
+        (state, {"latest_state": True, "versions": "revision"}, "Remove versions"),
+    ],
+)
+def test_a_wrong_declaration_fails_at_the_decorator(app, home, handler, options, fix):
+    with pytest.raises(DeclarationError, match=fix):
+        app.on_queue("deposits", **home | options)(handler)
+    assert not app.declarations.consumers
+
+
+@pytest.mark.parametrize(
+    ("mistake", "fix"),
+    [
+        (lambda app, home: app.on_queue("deposits", **home)(postponed), "another name="),
+        (lambda app, home: app.on_queue("Deposits", name="x", **home)(postponed), "its own queue"),
+        (lambda app, home: app.on_queue("other", **home)(deposit), "pass function_name="),
+        (lambda app, home: app.on_queue("a b", **home)(postponed), "queues.a b: .*letters"),
+        (lambda app, home: app.on_queue(app.topic("t"), **home)(postponed), "decorator for the topic"),
+        (lambda app, home: app.on_queue(postponed), "Call the decorator with its source"),
+        (lambda app, home: app.on_http("/a", **home)(postponed), "without a leading slash"),
+        (lambda app, home: app.on_timer("0 0 * * * *", **home)(tick), "Pass name="),
+        (lambda app, home: app.on_timer("hourly", name="t", **home)(tick), "NCRONTAB"),
+        (lambda app, home: app.container("accounts", partition_key="/other"), "Declare it once"),
+        (lambda app, home: app.topic("deposits"), "are both"),
+        (lambda app, home: app.register_functions(IdempotentBlueprint(database="other")), "database="),
+        (lambda app, home: IdempotentApp().container("c", partition_key="/p"), "Pass database="),
+        (lambda app, home: (app.get_functions(), app.health()), "already started"),
+    ],
+)
+def test_conflicts_and_invalid_sources_fail(app, home, mistake, fix):
+    app.on_queue("deposits", **home)(deposit)
+    with pytest.raises(DeclarationError, match=fix):
+        mistake(app, home)
+
+
+def test_names_come_from_the_source_and_handlers_are_returned_unchanged(app, home):
+    """These names are part of stored keys."""
+    assert app.on_queue("q", **home)(postponed) is postponed
+    app.on_subscription("t", "s", function_name="a", **home)(deposit)
+    app.on_event_hub("h", function_name="b", **home)(deposit)
+    app.on_event_hub("h", consumer_group="g", function_name="c", **home)(deposit)
+    app.on_http("r/{id}", function_name="d", **home)(deposit)
+    assert list(app.declarations.consumers) == ["q", "t/s", "h/$Default", "h/g", "r/{id}"]
+    assert triggers(app)["c"]["consumerGroup"] == "g"
+    assert set(triggers(app)) == {"postponed", *"abcd"}
+
+
+def test_publishes_and_effects_register_their_background_functions(home):
+    app = IdempotentApp(database="bank", connections=Connections(cosmos="Db", service_bus="Bus"))
+    app.on_subscription("t", "s", sessions=True, publishes=[app.topic("e")], effects=[Effect(name="e")], **home)(
+        deposit
+    )
+    found = triggers(app)
+    assert set(found) == {"deposit", "relay_accounts_outbox", "sweep_outbox", "reconcile_effects"}
+    assert (
+        found["deposit"].items()
+        >= {"connection": "Bus", "isSessionsEnabled": True, "autoCompleteMessages": False}.items()
+    )
+    assert found["relay_accounts_outbox"]["connection"] == "Db"
+    assert app.declarations.services == {Service.COSMOS, Service.SERVICE_BUS}
+
+
+def publisher(name, container):
+    blueprint = IdempotentBlueprint(database="bank")
+    home = {"container": blueprint.container(container, partition_key="/p"), "partition": "account_id"}
+    blueprint.on_queue(name, function_name=name, publishes=[blueprint.topic(f"from-{name}")], **home)(deposit)
+    return blueprint
+
+
+@pytest.mark.parametrize("parent", [IdempotentApp, func.FunctionApp])
+def test_a_blueprint_brings_its_ordinary_functions_and_is_closed_by_registration(parent):
+    app, blueprint = parent(), publisher("a", "c")
+
+    @blueprint.route("echo")
+    def echo(req): ...
+
+    app.register_blueprint(blueprint)
+    with pytest.raises(DeclarationError, match="after its last declaration"):
+        blueprint.health()
+    assert set(triggers(app)) > {"a", "echo", "relay_c_outbox"}
+    assert list(declarations_of(app).consumers) == ["a"]
+
+
+def test_blueprints_of_one_app_share_a_relay(app):
+    for name in "ab":
+        app.register_functions(publisher(name, "c"))
+    assert set(triggers(app)) == {"a", "b", "relay_c_outbox", "sweep_outbox"}
+    assert set(app.runtime.relays["c"].outlets) == {"from-a", "from-b"}
+
+
+def test_independent_blueprints_share_a_plain_app():
+    app = func.FunctionApp()
+    for name in "ab":
+        app.register_functions(publisher(name, name))
+    assert {"sweep_outbox_a", "sweep_outbox_b"} < set(triggers(app))
+    assert set(declarations_of(app).topology.containers) == {"a", "b"}
+
+
+def test_a_plain_app_cannot_get_two_relays_for_one_container():
+    app = func.FunctionApp()
+    for name in "ab":
+        app.register_functions(publisher(name, "c"))
+    with pytest.raises(ValueError, match="relay_c_outbox"):
+        app.get_functions()

@@ -1,0 +1,100 @@
+"""The handler's annotation parses the body; errors give the cause and position, and no content."""
+
+from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+from typing import Annotated, Any, Literal
+from uuid import UUID
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from pydantic import AfterValidator, BaseModel, Field
+
+from shared import Malformed
+from shared.app.parsing import body_parser, encode_body
+
+
+class Lax(BaseModel):
+    amount: Decimal
+    day: date
+    ratio: float
+    other: Any
+
+
+class Strict(Lax, strict=True):
+    pass
+
+
+@dataclass
+class Plain:
+    amount: Decimal
+    day: date
+    ratio: float
+    other: Any
+
+
+@pytest.mark.parametrize("model", [Lax, Strict, Plain])
+def test_a_decimal_keeps_every_digit_and_other_numbers_stay_numbers(model):
+    body = b'{"amount":%s,"day":"2026-01-31","ratio":0.5,"other":1.5}'
+    message = body_parser(model)(b"\xef\xbb\xbf" + body % b"12345678901234567890.123456789")
+    assert message.amount == Decimal("12345678901234567890.123456789")
+    assert encode_body(message) == (body % b'"12345678901234567890.123456789"', "application/json")
+
+
+@pytest.mark.parametrize(("kind", "parsed"), [(dict, {"é": 1.5}), (str, '{"é":1.5}'), (bytes, '{"é":1.5}'.encode())])
+def test_plain_types(kind, parsed):
+    assert body_parser(kind)('{"é":1.5}'.encode()) == parsed
+
+
+@pytest.mark.parametrize(
+    ("body", "error"),
+    [
+        (b'{\n  "secret": 1,\n}', "line 2, column 14: trailing comma"),
+        (b"{\r\n// secret\r\n}", "line 2, column 1: comments are not allowed"),
+        (b'{"NaN": NaN}', "line 1, column 9: NaN and Infinity are not JSON numbers"),
+        (b'{"a": {"a": 1},\n "a": 2}', "line 2, column 2: duplicate field"),
+        (b'{"a": 1e999}', "line 1, column 7: number out of range"),
+        (b"{'secret': 1}", "line 1, column 2: expected a field name in double quotes"),
+        (b'{"secret": 1', "line 1, column 13: unexpected end of the content"),
+        (b"{}\n{}", "line 2, column 1: extra content after the first value"),
+        (b"", "line 1, column 1: the content is empty"),
+        (b'{"a":\n"caf\xe9"}', "line 2, column 5: the encoding is not UTF-8"),
+        ("{}".encode("utf-16"), "line 1, column 1: the encoding looks like UTF-16, not UTF-8"),
+        (
+            b"@\x06string\x083http://schemas.microsoft.com/2003/10/Serialization/\x99{}",
+            "line 1, column 1: the content is a .NET DataContract; send the JSON as UTF-8 bytes",
+        ),
+    ],
+)
+def test_invalid_json(body, error):
+    with pytest.raises(Malformed) as raised:
+        body_parser(dict)(body)
+    assert raised.value.description == f"Invalid JSON at {error}."
+
+
+@given(
+    st.lists(st.sampled_from([*'{}[],:"\\', '"a"', '{"a":', "NaN", "1e999", "1e-99999999999999999999", "1.5", "\0"]))
+)
+def test_junk_is_always_malformed(tokens):
+    with pytest.raises(Malformed):
+        body_parser(Strict)("".join(tokens).encode())
+
+
+class Card(BaseModel):
+    kind: Literal["card"]
+
+
+class Private(BaseModel, extra="forbid"):
+    id: UUID = Field(alias="Id")
+    counts: dict[str, int]
+    checked: Annotated[str, AfterValidator(lambda text: int(text))]
+    method: Card = Field(discriminator="kind")
+
+
+def test_validation_errors_name_fields_but_no_content():
+    with pytest.raises(Malformed) as raised:
+        body_parser(Private)(b'{"Id":"Z","counts":{"Z":"Z"},"checked":"Z","method":{"kind":"Z"},"Z":1}')
+    description = raised.value.description
+    assert {each.split(":")[0] for each in description.split("; ")} == {"Id", "counts.*", "checked", "method", "body"}
+    assert "Z" not in description
