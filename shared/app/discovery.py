@@ -30,7 +30,8 @@ def default_topology_file() -> Path | None:
     callers = []
     frame = inspect.currentframe()
     while frame:
-        if frame.f_globals.get("__package__") != __package__:
+        # The SDK has a function_app.py of its own.
+        if frame.f_globals.get("__package__") not in (__package__, "azure.functions.decorators"):
             callers.append(frame.f_code.co_filename)
         frame = frame.f_back
     script = Path(next((name for name in callers if Path(name).name == "function_app.py"), callers[0]))
