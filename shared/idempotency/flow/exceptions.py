@@ -1,17 +1,19 @@
 """Classifies the exceptions that a handler raises."""
 
+from collections.abc import Sequence
+
 from ..errors import Rejection, Superseded, TransientFailure
 
-type ExceptionTypes = tuple[type[Exception], ...]
+type ExceptionTypes = Sequence[type[Exception]]
 
 
 def check_transient(types: object) -> None:
-    """Raise `TypeError` unless `types` is a tuple of specific exception classes."""
-    if not isinstance(types, tuple) or not all(
+    """Raise `TypeError` unless `types` is a list of specific exception classes."""
+    if not isinstance(types, tuple | list) or not all(
         isinstance(each, type) and issubclass(each, Exception) and each is not Exception for each in types
     ):
         raise TypeError(
-            f"transient={types!r} is invalid. Pass a tuple of specific exception classes, such as (ConnectionError,)."
+            f"transient={types!r} is invalid. Pass a list of specific exception classes, such as [ConnectionError]."
         )
 
 
@@ -19,7 +21,7 @@ def classify(error: Exception, transient: ExceptionTypes) -> Exception:
     """The exception that decides the outcome: groups are unwrapped and declared types become `TransientFailure`."""
     if isinstance(error, ExceptionGroup):
         return min((classify(each, transient) for each in error.exceptions), key=_finality)
-    if isinstance(error, transient) and not isinstance(error, TransientFailure | Rejection | Superseded):
+    if isinstance(error, tuple(transient)) and not isinstance(error, TransientFailure | Rejection | Superseded):
         # The original's text may quote the message.
         failure = TransientFailure(f"The handler raised {type(error).__qualname__}, which is declared as transient.")
         failure.__cause__ = error
