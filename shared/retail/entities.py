@@ -8,8 +8,8 @@ blueprint = IdempotentBlueprint()
 
 orders = blueprint.container("orders", partition_key="/orderId")
 customers = blueprint.container("customers", partition_key="/customerId")
-stock = blueprint.container("stock", partition_key="/sku", indexed=["/warehouseDay/?"])
-warehouses = blueprint.container("warehouses", partition_key="/warehouse", indexed=["/warehouseDay/?"])
+stock = blueprint.container("stock", partition_key="/sku", indexed=["/warehouseDay/?", "/correction/?"])
+warehouses = blueprint.container("warehouses", partition_key="/warehouse", indexed=["/warehouseDay/?", "/correction/?"])
 prices = blueprint.container("prices", partition_key="/sku")
 
 order_events = blueprint.topic(ORDER_EVENTS)

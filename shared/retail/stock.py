@@ -1,6 +1,6 @@
 """Stock: each movement becomes a document and changes its article's level, both in the article's partition."""
 
-from datetime import UTC
+from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Annotated, Any, Self
 
@@ -9,7 +9,7 @@ from pydantic_core import PydanticCustomError
 
 from ..app import IdempotentBlueprint
 from ..idempotency import Delivery, IdentityMismatch, NoStableKey, UnitOfWork
-from .closing import WAREHOUSE_DAY, WarehouseDay
+from .closing import WarehouseDay
 from .entities import stock
 from .messages import ID, Exact, Id, Message, Moment
 
@@ -80,7 +80,7 @@ def sku_of(delivery: Delivery) -> str:
 async def record_movement(movement: StockMovement, work: UnitOfWork) -> dict[str, Any]:
     """Write down the movement and bring the article's level up to date."""
     level = await work.get(LEVEL_ID)
-    work.create(_movement_document(movement))
+    work.create(_movement_document(movement, _recorded_at(work)))
     if level is None:
         level = {"id": LEVEL_ID, "type": "level", "sku": movement.sku, "sum": "0", "count": 0}
         work.create(_after(movement, level))
@@ -98,7 +98,14 @@ def _after(movement: StockMovement, level: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _movement_document(movement: StockMovement) -> dict[str, Any]:
+def _recorded_at(work: UnitOfWork) -> datetime | None:
+    try:
+        return work.origin.at
+    except LookupError:  # called directly, outside a consumer
+        return None
+
+
+def _movement_document(movement: StockMovement, recorded_at: datetime | None) -> dict[str, Any]:
     return {
         "id": _MOVEMENT + movement.movement_id,
         "type": "movement",
@@ -107,5 +114,5 @@ def _movement_document(movement: StockMovement) -> dict[str, Any]:
         "warehouse": movement.warehouse,
         "quantity": format(movement.quantity, "f"),
         "occurredAt": movement.occurred_at.isoformat(),
-        WAREHOUSE_DAY: str(WarehouseDay(movement.occurred_at.astimezone(UTC).date(), movement.warehouse)),
+        **WarehouseDay(movement.occurred_at.astimezone(UTC).date(), movement.warehouse).fields(recorded_at),
     }

@@ -6,12 +6,14 @@ from typing import Any
 
 import pytest
 
-from shared.idempotency import Create, EntityAsMarker, IdempotentConsumer, Malformed, Occurrence, UnitOfWork
+from shared.idempotency import Create, EntityAsMarker, IdempotentConsumer, Malformed, Occurrence
+from shared.retail.backfill import backfill
 from shared.retail.closing import Days, WarehouseDay, summary_id, warehouse_of
 from shared.retail.stock import StockMovement, record_movement
 from shared.stores.memory import MemoryStore
 from shared.transports.timer import CatchUpConsumer, catch_up
 from tests.clock import ManualClock
+from tests.counter import Bench, delivery
 from tests.event_batches import movement_body
 
 
@@ -26,9 +28,10 @@ class Books:
 
     async def move(self, id: str, quantity: str, at: str, warehouse: str = "north") -> None:
         body = movement_body(id, f"sku-{id}", quantity=quantity, occurredAt=at, warehouse=warehouse)
-        work = UnitOfWork(self.stock, f"sku-{id}")
-        await record_movement(StockMovement.read(body), work)
-        await self.stock.commit(f"sku-{id}", work.operations)
+        consumer = Bench(clock=self.clock).consumer(
+            parse=StockMovement.from_delivery, handler=record_movement, store=self.stock
+        )
+        await consumer.consume(delivery(raw=body, message_id=id, account=f"sku-{id}"))
 
     async def close(self, now: str) -> int:
         """Run the timer; how many days of warehouses it went through."""
@@ -52,7 +55,9 @@ class Books:
 
 @pytest.fixture
 def books() -> Books:
-    return Books()
+    books = Books()
+    books.clock.moment = datetime(2026, 1, 27, tzinfo=UTC)
+    return books
 
 
 async def test_a_day_is_closed_an_hour_after_its_end(books: Books) -> None:
@@ -68,12 +73,11 @@ async def test_a_day_is_closed_an_hour_after_its_end(books: Books) -> None:
     assert await books.summary("2026-01-31") is None
 
 
-async def test_a_closed_day_stays_as_it_is(books: Books) -> None:
+async def test_a_day_is_closed_once(books: Books) -> None:
     """Another run finds nothing to do, and two at once close it once."""
     await books.move("1", "10", "2026-01-30T12:00:00Z")
     counts = await asyncio.gather(*(Books(books).close("2026-01-31T02:00:00+00:00") for _ in range(2)))
     assert max(counts) == 1
-    await books.move("2", "5", "2026-01-30T13:00:00Z")
     assert await books.close("2026-01-31T03:00:00+00:00") == 0
     assert await books.summary("2026-01-30") == (1, "10", "0")
 
@@ -113,3 +117,38 @@ def test_a_moment_that_utc_does_not_know_is_malformed(moment: str) -> None:
     """It would be of no day."""
     with pytest.raises(Malformed, match="occurredAt"):
         StockMovement.read(movement_body(occurredAt=moment))
+
+
+async def test_a_backlog_that_is_read_after_the_close_corrects_the_summaries(books: Books) -> None:
+    await books.move("0", "1", "2026-01-30T11:00:00Z")
+    await books.close("2026-01-31T02:00:00+00:00")
+    warehouses = ("east", "north", "west")
+    for hour in (3, 4):
+        for name in warehouses:
+            await books.move(f"{name}{hour}", "1", "2026-01-30T19:00:00Z", name)
+        await asyncio.gather(*(Books(books).close(f"2026-01-31T0{hour}:00:00+00:00") for _ in range(2)))
+    assert [await books.summary("2026-01-30", name) for name in warehouses] == [(n, str(n), "0") for n in (2, 3, 2)]
+    record = await books.warehouses.read("north", "correction-2026-01-30-at-2026-01-31T04")
+    assert (record.body["before"]["movements"], record.body["after"]["movements"]) == (2, 3)
+    assert await books.close("2026-02-01T05:00:00+00:00") == 0
+
+
+@pytest.mark.parametrize("hour", [1, 2], ids=["the close", "a correction"])
+async def test_a_movement_that_commits_while_its_day_is_summed_is_counted_later(books: Books, hour: int) -> None:
+    books.clock.moment = datetime(2026, 1, 31, hour - 1, tzinfo=UTC)
+    await books.move("1", "1", "2026-01-30T11:00:00Z")
+    await books.close(f"2026-01-31T0{hour}:00:00+00:00")
+    books.clock.advance(-5)
+    await books.move("2", "1", "2026-01-30T11:00:00Z")
+    await books.close(f"2026-01-31T0{hour + 1}:00:00+00:00")
+    assert await books.summary("2026-01-30") == (2, "2", "0")
+
+
+async def test_the_backfill_corrects_a_day_with_movements_from_before_the_index(books: Books) -> None:
+    old = {"type": "movement", "warehouse": "north", "quantity": "4", "occurredAt": "2026-01-31T08:00:00+09:00"}
+    await books.stock.commit("sku-old", [Create("movement-old", old)])
+    await books.move("new", "1", "2026-01-30T11:00:00Z")
+    await books.close("2026-01-31T02:00:00+00:00")
+    assert [await backfill(books.stock, books.clock) for _ in range(2)] == [1, 0]
+    await books.close("2026-01-31T03:00:00+00:00")
+    assert await books.summary("2026-01-30") == (2, "5", "0")

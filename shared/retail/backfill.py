@@ -1,0 +1,44 @@
+"""Upgrade step: index the movements that were stored without `warehouseDay`, so that day summaries count them.
+
+    python -m shared.retail.backfill
+
+Takes the Cosmos DB connection from the environment and reads every movement once. It is safe to run again.
+"""
+
+import asyncio
+import os
+import sys
+from datetime import UTC, datetime
+
+from ..app import Runtime, SettingsError
+from ..idempotency import Clock, IndexedStore, Replace, SystemClock, TransientFailure
+from .closing import WAREHOUSE_DAY, WarehouseDay
+from .entities import stock
+from .shop import shop
+
+
+async def backfill(movements: IndexedStore, clock: Clock) -> int:
+    """Return the number of updated movements. The close-of-day timer then corrects their days."""
+    updated = 0
+    async for movement in movements.having("type", "movement"):
+        if WAREHOUSE_DAY not in (body := movement.body):
+            day = WarehouseDay(datetime.fromisoformat(body["occurredAt"]).astimezone(UTC).date(), body["warehouse"])
+            indexed = {**body, **day.fields(clock.now())}
+            await movements.commit(body["sku"], [Replace(movement.id, indexed, movement.etag)])
+            updated += 1
+    return updated
+
+
+async def _main() -> None:
+    runtime = Runtime(shop, os.environ)
+    try:
+        sys.stdout.write(f"Movements updated: {await backfill(runtime.stores[stock.name], SystemClock())}\n")
+    finally:
+        await runtime.close()
+
+
+if __name__ == "__main__":
+    try:
+        asyncio.run(_main())
+    except (SettingsError, TransientFailure) as failure:
+        sys.exit(f"{failure}\nIt is safe to run this command again.")
