@@ -39,17 +39,44 @@ class ConsumerApi(ABC):
         self._declare(Declarations(containers={name: container}))
         return container
 
-    def queue(self, name: str, *, sessions: bool = False, when_refused: WhenRefused = WhenRefused.PARK) -> Entity:
+    def queue(
+        self,
+        name: str,
+        *,
+        sessions: bool = False,
+        when_refused: WhenRefused = WhenRefused.PARK,
+        send_immediately: bool = False,
+    ) -> Entity:
         """Declare a Service Bus queue to publish to. With `sessions`, every message needs a session id."""
-        return self._entity(Entity(name, DestinationKind.QUEUE, sessions, WhenRefused(when_refused)))
+        return self._entity(
+            Entity(name, DestinationKind.QUEUE, sessions, WhenRefused(when_refused), send_immediately=send_immediately)
+        )
 
-    def topic(self, name: str, *, sessions: bool = False, when_refused: WhenRefused = WhenRefused.PARK) -> Entity:
+    def topic(
+        self,
+        name: str,
+        *,
+        sessions: bool = False,
+        when_refused: WhenRefused = WhenRefused.PARK,
+        send_immediately: bool = False,
+    ) -> Entity:
         """Declare a Service Bus topic to publish to. With `sessions`, every message needs a session id."""
-        return self._entity(Entity(name, DestinationKind.TOPIC, sessions, WhenRefused(when_refused)))
+        return self._entity(
+            Entity(name, DestinationKind.TOPIC, sessions, WhenRefused(when_refused), send_immediately=send_immediately)
+        )
 
-    def event_hub(self, name: str, *, when_refused: WhenRefused = WhenRefused.PARK) -> Entity:
+    def event_hub(
+        self, name: str, *, when_refused: WhenRefused = WhenRefused.PARK, send_immediately: bool = False
+    ) -> Entity:
         """Declare an event hub to publish to."""
-        return self._entity(Entity(name, DestinationKind.EVENT_HUB, when_refused=WhenRefused(when_refused)))
+        return self._entity(
+            Entity(
+                name,
+                DestinationKind.EVENT_HUB,
+                when_refused=WhenRefused(when_refused),
+                send_immediately=send_immediately,
+            )
+        )
 
     def setting(
         self, name: str, *, check: Callable[[str], object] | None = None, expected: str = "a valid value"

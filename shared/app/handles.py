@@ -44,6 +44,9 @@ class MessageOptions(TypedDict, total=False):
     session_id: str | None
     partition_key: str | None
     delay: timedelta | None
+    message_id: str | None
+    reply_to: str | None
+    time_to_live: timedelta | None
 
 
 class Entity(Destination):

@@ -52,6 +52,8 @@ class ConsumerOptions(TypedDict, total=False):
     """Larger bodies are rejected without parsing."""
     holding: Holding
     """How unexpected exceptions are retried."""
+    transient: Sequence[type[Exception]]
+    """Exception types that mean "retry later", such as `[ConnectionError]`."""
     cache_size: int
     """Completed markers cached per process; 0 turns the cache off."""
 

@@ -5,7 +5,7 @@ import logging
 import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import Any
 
@@ -148,6 +148,8 @@ class Runtime:
     def _consumer(self, declaration: ConsumerDeclaration) -> Declared:
         try:
             consumer = self._factory.consumer(declaration)
+            if isinstance(consumer, IdempotentConsumer) and any(to.send_immediately for to in consumer.publishes):
+                consumer = replace(consumer, dispatch=self.relays[declaration.container.name].dispatch)
             if self._adapters.customize:
                 consumer = self._adapters.customize(declaration, consumer)
             return self._factory.transport(declaration, consumer)
