@@ -57,6 +57,8 @@ class Oracle:
         self._declined = declined
         self._claims: defaultdict[Identity, set[str]] = defaultdict(set)
         """The contents with which a message was ever claimed."""
+        self._called: set[Identity] = set()
+        """Messages whose claim has recorded a completed call."""
         self._plan = plan
         self._database = database
         self._told = told
@@ -83,6 +85,8 @@ class Oracle:
         for marker in _markers(commit):
             if marker.claim:
                 self._claims[commit.partition, marker.key].add(str(marker.fingerprint))
+                if any(record.done for record in marker.effects.values()):
+                    self._called.add((commit.partition, marker.key))
         tags = _tags(commit.before)
         removed: set[str] = set()
         for marker in new_markers(commit):
@@ -132,7 +136,8 @@ class Oracle:
         if call.error and not any(end.error is call.error for end in call.ends.values()):
             raise Violation(f"a call ended in {call.error!r}, and none of its deliveries did") from call.error
         for position, copy in enumerate(call.copies):
-            self._agrees(call, copy, call.ends[position])
+            if not _waits_behind_another(call, position):
+                self._agrees(call, copy, call.ends[position])
 
     def _agrees(self, call: Call, copy: Copy, end: DeliveryEnded) -> None:
         name = _name(end)
@@ -190,7 +195,14 @@ class Oracle:
                 tag = message.tag(copy.consumer.name)
                 return "refuse" in verbs or tag in self._declined or self._is_there(copy, REFUSING)
             case Reason.UNCERTAIN:
-                return self._plan.provider == Provider(honours_keys=False, can_be_asked=False)
+                # A refused repetition does not say what became of the first call.
+                is_declined = message.tag(copy.consumer.name) in self._declined
+                return self._plan.provider in (
+                    Provider(honours_keys=honours, can_be_asked=False) for honours in (False, is_declined)
+                )
+            case Reason.UNACCOUNTED:
+                causes = (Reason.REFUSED, "Stale", Reason.ALREADY_EXISTS, Reason.TOO_LARGE)
+                return self._identity(copy) in self._called and any(self._is_justified(copy, each) for each in causes)
             case "Stale":
                 return self._is_there(copy, frozenset({"give_way"})) or self._overtaken(copy)
             case Reason.FAILED:
@@ -258,6 +270,14 @@ def _tags(snapshot: Snapshot) -> dict[str, list[str]]:
     """What handlers wrote, by document."""
     bodies = ((id, kept.document.body) for id, kept in snapshot.items())
     return {id: list(body["tags"]) for id, body in bodies if "tags" in body}
+
+
+def _waits_behind_another(call: Call, position: int) -> bool:
+    """Whether a delivery is given back with an earlier one of its partition, to keep their order."""
+    end, partition = call.ends[position], call.copies[position].message.partition
+    ahead = [call.ends[each] for each in range(position) if call.copies[each].message.partition == partition]
+    is_given_back = end.outcome is None or isinstance(end.outcome, Busy)
+    return is_given_back and any(each.outcome == end.outcome and each.error is end.error for each in ahead)
 
 
 def is_proof(stored: Any) -> bool:
