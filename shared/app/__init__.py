@@ -1,6 +1,7 @@
 """Declare idempotent consumers with decorators. Requires the extra `app`."""
 
 from ..transports.http_answers import Answer, created
+from ..transports.signatures import GitHubSignature, StripeSignature
 from ..transports.timer import Every
 from .application import IdempotentApp, IdempotentBlueprint
 from .consumers import Declared
@@ -25,12 +26,14 @@ __all__ = [
     "Dependency",
     "Entity",
     "Every",
+    "GitHubSignature",
     "IdempotentApp",
     "IdempotentBlueprint",
     "Runtime",
     "Service",
     "Setting",
     "SettingsError",
+    "StripeSignature",
     "Topology",
     "Trigger",
     "created",

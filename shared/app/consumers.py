@@ -38,6 +38,7 @@ from .errors import DeclarationError
 from .fields import MessageReader
 from .options import Selector
 from .parsing import body_parser
+from .producers import consumer_values, transport_values
 from .topology import Queue, Subscription, Topology
 
 type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
@@ -79,6 +80,7 @@ class ConsumerFactory:
         select = functools.partial(_selector, declaration, reader)
         values = {
             **options,
+            **consumer_values(declaration, select),
             "name": declaration.name,
             "parse": reader.parse,
             "partition": _partition(select, options.get("partition", lambda _: declaration.name)),
@@ -122,6 +124,7 @@ class ConsumerFactory:
             "respond": functools.partial(Answer, declaration.options.get("status", 200)),
             "allowed_origins": (_EVENT_GRID,),
             **declaration.options,
+            **transport_values(declaration, self.scope),
         }
         match declaration.trigger:
             case Trigger.QUEUE:

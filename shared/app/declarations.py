@@ -94,6 +94,7 @@ class ResourceDeclaration:
     show: Callable[[Body], Json]
     read: Callable[[str, bytes], Body] | None
     auth_level: func.AuthLevel | None
+    created_by: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -128,11 +128,13 @@ class ConsumerApi(ABC):
         writable: bool = False,
         read: Callable[[str, bytes], Body] | None = None,
         is_name: Callable[[str], object] = is_document_id,
+        created_by: str | None = None,
         auth_level: func.AuthLevel | None = None,
     ) -> None:
         """Serve the `model` fields of the document whose id and partition are the route's `{id}`, as `get_<name>`.
 
         `writable` adds a conditional PUT, `put_<name>`. So does `read`, which builds the document from id and body.
+        `created_by` names the consumer whose messages create these documents; a PUT then creates through it.
         """
         if ROUTE_PARAMETER.findall(route) != ["id"]:
             raise DeclarationError(f"The route of resource {name!r} needs exactly one parameter, named {{id}}.")
@@ -144,6 +146,7 @@ class ConsumerApi(ABC):
             container=container,
             model=model,
             is_name=is_name,
+            created_by=created_by,
             show=projection(model),
             read=read or (document_reader(model, container) if writable else None),
             auth_level=auth_level,

@@ -4,7 +4,7 @@ An option named like a field of the consumer class or of the transport's class i
 new field takes one line here. `consumers.py` translates the others.
 """
 
-from collections.abc import AsyncGenerator, Callable, Collection, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Required, TypedDict
 
@@ -32,8 +32,13 @@ class ConsumerOptions(TypedDict, total=False):
     """The name of the Azure function. Defaults to the handler's name."""
     parse: Callable[[Delivery], Any]
     """Replaces the parser derived from the handler's first annotation."""
-    identity: Callable[[Delivery], object]
-    """The value that the producer repeats on every copy. Defaults to the message id."""
+    identity: Selector | Sequence[Selector]
+    """Where the producer puts the id: a field, `BodyField`, `ApplicationProperty`, `SystemProperty`, `Header`, or a
+    tuple of them. Defaults to the message id."""
+    fingerprint: Callable[[Delivery], bytes]
+    """The fields in which copies must agree: `Ignore(...)` or `Include(...)`. Defaults to the whole body."""
+    legacy_markers: bool
+    """False skips the extra read for the few kinds of message that an earlier release gave another key."""
     meaning: Callable[[Delivery], Sequence[Property]]
     """Values outside the body that count in the fingerprint."""
     publishes: Sequence[Destination]
@@ -95,11 +100,17 @@ class RouteOptions(ConsumerOptions, total=False):
 
     auth_level: func.AuthLevel
     """Defaults to the app's level."""
+    headers: Collection[str]
+    """The request headers to expose in `work.delivery.headers`."""
+    credential_parameters: Collection[str]
+    """Query parameters to keep out of fingerprints and storage, besides `code` and other well-known ones."""
 
 
 class HttpOptions(RouteOptions, total=False):
     """Options of `on_http`."""
 
+    caller: Callable[[func.HttpRequest], str | Awaitable[str | None] | None]
+    """Names the client, within which keys are unique. Defaults to the principal, else the function key."""
     methods: Sequence[str]
     """Defaults to POST."""
     status: int
@@ -111,6 +122,8 @@ class HttpOptions(RouteOptions, total=False):
 class WebhookOptions(RouteOptions, total=False):
     """Options of `on_webhook`."""
 
+    verify: Callable[[func.HttpRequest], bool | Awaitable[bool]]
+    """Checks the signature. Unless it returns True, the response is 401 and nothing is stored."""
     allowed_origins: Collection[str]
     """The origins accepted in the CloudEvents handshake. Defaults to Event Grid."""
 

@@ -19,10 +19,11 @@ from ..stores.late import LateStore, SearchedStore
 from ..telemetry import Telemetry
 from ..transports.http_resource import HttpResource
 from ..transports.parking import ParkingLot
+from ..transports.service_bus import QueueConsumer, Subscribed, SubscriptionConsumer
 from .clients import AzureClients
 from .consumers import Consumer, ConsumerFactory, Declared
 from .context import Scope
-from .declarations import ConsumerDeclaration
+from .declarations import ConsumerDeclaration, ResourceDeclaration
 from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
 from .handles import Container, Dependency
@@ -85,7 +86,14 @@ class Runtime:
         self.relays = {name: self._relay(declarations.containers[name]) for name in declarations.relay_functions}
         self.consumers = {name: self._consumer(each) for name, each in declarations.consumers.items()}
         self.resources = {
-            name: HttpResource(each.route, self.stores[each.container.name], each.is_name, each.show, each.read)
+            name: HttpResource(
+                each.route,
+                self.stores[each.container.name],
+                each.is_name,
+                each.show,
+                each.read,
+                created_by=self._creator(each),
+            )
             for name, each in declarations.resources.items()
         }
 
@@ -97,6 +105,19 @@ class Runtime:
     def container_of(self, declared: Declared) -> str:
         """Return the name of a consumer's container."""
         return self.declarations.consumers[declared.consumer.name].container.name
+
+    def _creator(self, resource: ResourceDeclaration) -> Subscribed[Any] | None:
+        if resource.created_by is None:
+            return None
+        found = self.consumers.get(resource.created_by)
+        if (
+            isinstance(found, QueueConsumer | SubscriptionConsumer)
+            and self.container_of(found) == resource.container.name
+        ):
+            return found
+        raise DeclarationError(
+            f"created_by= of resource {resource.name!r} must name a queue or subscription consumer of its container."
+        )
 
     async def sweep(self) -> None:
         """Send the outbox messages that the change feed missed. A failing container does not stop the others."""

@@ -29,7 +29,14 @@ _OPTIONS: Mapping[Trigger, type] = {
 }
 _FUNCTION_NAME = re.compile(r"(?!host\Z)[a-z][a-z0-9_-]{0,127}", re.IGNORECASE | re.ASCII)
 """The names that the Functions host accepts."""
-_LISTS = {"publishes": Destination, "effects": Effect, "methods": object, "allowed_origins": str}
+_LISTS = {
+    "publishes": Destination,
+    "effects": Effect,
+    "methods": object,
+    "allowed_origins": str,
+    "headers": str,
+    "credential_parameters": str,
+}
 _SELECTORS = {
     "entity_id": ("a string", (int, float, bool, bytes, list, dict)),
     "versions": ("an integer", (float, bool, bytes, list, dict)),
@@ -109,7 +116,7 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
         items = {"publishes": "app.topic(...)", "effects": "Effect(...)"}.get(name, '"..."')
         is_list = isinstance(value, Collection) and not isinstance(value, str)
         _require(is_list and all(isinstance(each, kind) for each in value), f"Pass a list: {name}=[{items}].")
-    for name in ("parse", "identity", "meaning", "respond", "partition", *_SELECTORS):
+    for name in ("parse", "identity", "fingerprint", "meaning", "respond", "partition", *_SELECTORS):
         _require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
     _require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
     _require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")

@@ -62,7 +62,8 @@ class App(Runtime):
         return self._find(CatchUpConsumer, name)
 
     def resource(self, name: str) -> HttpResource:
-        return resources(self.stores)[name]
+        route = resources(self.stores)[name].route
+        return next(each for each in self.resources.values() if each.route == route)
 
     def relay(self, container: str) -> OutboxRelay:
         if container not in self.relays:

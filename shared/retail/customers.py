@@ -85,5 +85,11 @@ def read_customer(customer_id: str, body: bytes) -> dict[str, Any]:
 
 
 blueprint.resource(
-    "customers/{id}", name="customer", container=customers, model=Customer, read=read_customer, is_name=ID.match
+    "customers/{id}",
+    name="customer",
+    container=customers,
+    model=Customer,
+    read=read_customer,
+    is_name=ID.match,
+    created_by="register_customer",
 )

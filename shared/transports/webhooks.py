@@ -112,7 +112,9 @@ async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) ->
         _logger.warning("Webhook %s refused a request: %s", consumer.name, error)
         raise
     context = [dict(request.route_params), came[0].query, came[0].headers] if came else []
-    discriminator = json.dumps(context) if any(context) else ""
+    if came and came[0].message_id is None:  # binary events without a usable id differ only in their attributes
+        context.append(_attributes(request))
+    discriminator = json.dumps(context, sort_keys=True) if any(context) else ""
     with exposed.observe(consumer.name, exposed.route, came):
         outcomes = await consumer.consume_all(came, patience=PATIENCE)
         parked = [_parked(exposed, *ended, discriminator) for ended in zip(came, outcomes, strict=True)]
@@ -139,7 +141,7 @@ def _validation(allowed_origins: Collection[str], body: bytes) -> func.HttpRespo
 
 def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[Delivery, ...]:
     """The request's events. The request itself has no id: its consumer must declare one if it carries no events."""
-    attributes = {name: value for name, value in request.headers.items() if name.casefold().startswith(_ATTRIBUTE)}
+    attributes = _attributes(request)
     undecoded = Delivery(
         source=f"http/{exposed.route}",
         message_id=None,
@@ -160,6 +162,10 @@ def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[De
     if len(came) == 1 and carrier.properties != legacy.properties:  # 69464a0 kept quotes and replaced invalid UTF-8
         return (replace(came[0], legacy=(deliveries_in(legacy),)),)
     return came
+
+
+def _attributes(request: func.HttpRequest) -> dict[str, str]:
+    return {name: value for name, value in request.headers.items() if name.casefold().startswith(_ATTRIBUTE)}
 
 
 def _decoded(header: str) -> Property:
