@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from .messages import PublishedMessage
+from ..idempotency.work.outbox import CAUSATION_ID
+from .messages import EffectCall, PublishedMessage
 
 _LONGEST_VALUE = 160
 """Characters of a value in a report."""
@@ -17,13 +18,17 @@ _MISSING = object()
 class Fact:
     """One document, published message or effect, without its ignored fields."""
 
-    subject: str
+    place: str
+    """The container, destination or effect."""
     canonical: str
     value: Any = field(compare=False)
+    subject: str = field(compare=False)
+    """Its name in a report."""
 
     @classmethod
-    def of(cls, subject: str, value: object) -> "Fact":
-        return cls(subject, json.dumps(value, sort_keys=True, default=repr), value)
+    def of(cls, place: str, subject: str, value: object, ignore: Collection[str]) -> "Fact":
+        value = _without(value, ignore)
+        return cls(place, json.dumps(value, sort_keys=True, default=repr), value, subject)
 
 
 type Facts = Counter[Fact]
@@ -31,11 +36,11 @@ type Facts = Counter[Fact]
 
 def document_fact(container: str, partition: str, document: Mapping[str, Any], ignore: Collection[str]) -> Fact:
     name = "A document" if "id" in ignore else f"Document {document['id']!r}"
-    return Fact.of(f"{name} in {container}/{partition}", _without(document, ignore))
+    return Fact.of(container, f"{name} in {container}/{partition}", document, ignore)
 
 
 def message_fact(message: PublishedMessage, ignore: Collection[str]) -> Fact:
-    """The id and the due time are left out: the library derives them."""
+    """The id, the cause and the due time are left out: the library derives them."""
     try:
         body = message.json()
     except ValueError:
@@ -45,10 +50,14 @@ def message_fact(message: PublishedMessage, ignore: Collection[str]) -> Fact:
         "session_id": message.session_id,
         "partition_key": message.partition_key,
         "content_type": message.content_type,
-        "properties": dict(message.properties),
+        "properties": {name: each for name, each in message.properties.items() if name != CAUSATION_ID},
     }
     value = {"body": body} | {name: each for name, each in envelope.items() if each}
-    return Fact.of(f"A message published to {message.destination}", _without(value, ignore))
+    return Fact.of(message.destination, f"A message published to {message.destination}", value, ignore)
+
+
+def effect_fact(call: EffectCall, ignore: Collection[str]) -> Fact:
+    return Fact.of(call.name, f"Effect {call.name!r}", {"effect_key": call.key}, ignore)
 
 
 def _without(value: object, ignore: Collection[str], path: str = "") -> object:

@@ -8,25 +8,9 @@ from functools import partial
 from typing import Any
 
 from ..idempotency import Done, Effect, IdempotentConsumer, Rejection, UnitOfWork
-from ..idempotency.work.effects import Perform, step_id
+from ..idempotency.work.effects import Perform
 from .calls import INVOCATION, Call, CallKind, Gate, Invocation
-
-
-@dataclass(frozen=True, slots=True)
-class EffectCall:
-    """One call of an effect."""
-
-    name: str
-    key: str | int | None
-    """The `key` that the handler passed to `work.effect`."""
-    idempotency_key: str
-    message: Any
-    """The handler's first argument."""
-
-    @property
-    def step(self) -> str:
-        """The name, followed by the key in brackets if there is one."""
-        return step_id(self.name, self.key)
+from .messages import EffectCall
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,6 +68,10 @@ class Job:
 
     label: str
     envelope: Envelope
+    ancestors: tuple["Job", ...] = ()
+    """The job that published it, the one that published that, and so on."""
+    index: int = 0
+    """Its position among the messages that its parent published."""
     delayed: bool = False
     """Whether it, or a message that caused it, was published with a delay."""
     deliveries: list["Attempt"] = field(default_factory=list)
@@ -203,7 +207,8 @@ class Execution:
             if self._route and not (message.due and parent.delayed):
                 for envelope in self._sandbox.router.subscribers(message.as_input(), parent.envelope.sent_at):
                     label = f"{parent.label}.{len(parent.published)} ({envelope.target.name})"
-                    self._enqueue(Job(label, envelope, delayed=parent.delayed or message.due is not None))
+                    delayed = parent.delayed or message.due is not None
+                    self._enqueue(Job(label, envelope, (parent, *parent.ancestors), len(parent.published) - 1, delayed))
 
     def _dequeue(self, entry: tuple[Job, int]) -> None:
         self._queued.remove(entry)

@@ -7,8 +7,8 @@ from typing import Any, TypedDict, Unpack
 
 from ..idempotency import Outcome, Property, Rejected, TransientFailure
 from .calls import Invocation, from_user_code
-from .effects import EffectCall, FakeEffects
-from .messages import Input, Message, PublishedMessage, RejectedMessage, Request, Response, Tick
+from .effects import FakeEffects
+from .messages import EffectCall, Input, Message, PublishedMessage, RejectedMessage, Request, Response, Tick
 from .routing import Envelope, known
 from .sandbox import START, Sandbox
 

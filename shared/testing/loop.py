@@ -83,6 +83,8 @@ class Loop(asyncio.AbstractEventLoop):
         self._ready.append(scheduled)
         return scheduled
 
+    call_soon_threadsafe = call_soon  # type: ignore[assignment]  # appending to a deque is atomic
+
     def call_later(self, delay: float, callback: Any, *args: Any, context: Context | None = None) -> Any:  # type: ignore[override]
         return self.call_at(self._time + delay, callback, *args, context=context)
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from ..idempotency import Outgoing, Property, Reason
 from ..idempotency.serialization import to_json
+from ..idempotency.work.effects import step_id
 
 _BATCH = "application/cloudevents-batch+json"
 
@@ -112,6 +113,23 @@ class RejectedMessage:
     reason: Reason
     description: str
     body: bytes = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class EffectCall:
+    """One call of an effect."""
+
+    name: str
+    key: str | int | None
+    """The `key` that the handler passed to `work.effect`."""
+    idempotency_key: str
+    message: Any
+    """The handler's first argument."""
+
+    @property
+    def step(self) -> str:
+        """The name, followed by the key in brackets if there is one."""
+        return step_id(self.name, self.key)
 
 
 def unbatched(sent: Input) -> list[Input]:

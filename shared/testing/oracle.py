@@ -6,13 +6,13 @@ partition is therefore compared on its own, which keeps the number of serial ord
 
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterator, Sequence
-from dataclasses import dataclass
-from itertools import chain, islice, permutations
+from dataclasses import dataclass, replace
+from itertools import chain, islice
 
 from ..idempotency import Duplicate, Processed, Reason, Rejected
 from .calls import Partition
 from .choices import Choices
-from .comparison import Fact, Facts, differences, document_fact, message_fact
+from .comparison import Facts, differences, document_fact, effect_fact, message_fact
 from .execution import Execution, Job
 from .report import Violation
 from .sandbox import Sandbox
@@ -103,20 +103,28 @@ class Oracle:
 
     def _serial(self, order: Sequence[Job], partitions: set[Partition]) -> Facts | None:
         """The result of one order; None if it cannot be completed."""
-        key = (tuple(job.envelope.identity for job in order), frozenset(partitions))
+        jobs = tuple((job.label, None if _parent(job, order) else job.envelope.identity) for job in order)
+        key = (jobs, frozenset(partitions))
         if key not in self._results:
-            self.runs += 1
-            self._sandbox.reset()
-            execution = Execution(self._sandbox, Choices(), route=False)
-            try:
-                for job in order:
-                    execution.run([Job(job.label, job.envelope)])
-            except Violation:
-                self._results[key] = None
-            else:
-                touched = partitions.union(*(job.partitions for job in execution.jobs))
-                self._results[key] = self._facts(execution.jobs, touched)
+            self._results[key] = self._replay(order, partitions)
         return self._results[key]
+
+    def _replay(self, order: Sequence[Job], partitions: set[Partition]) -> Facts | None:
+        self.runs += 1
+        self._sandbox.reset()
+        execution = Execution(self._sandbox, Choices(), route=False)
+        replayed: dict[Job, Job] = {}
+        for job in order:
+            envelope = job.envelope
+            # The parent may have generated other ids this time, and its message refers to those.
+            if (parent := _parent(job, order)) and job.index < len(published := replayed[parent].published):
+                envelope = replace(envelope, input=published[job.index].as_input())
+            replayed[job] = Job(job.label, envelope)
+            try:
+                execution.run([replayed[job]])
+            except Violation:
+                return None
+        return self._facts(execution.jobs, partitions.union(*(job.partitions for job in execution.jobs)))
 
     def _facts(self, jobs: Sequence[Job], partitions: set[Partition]) -> Facts:
         facts = Counter(
@@ -129,7 +137,7 @@ class Oracle:
         for job in jobs:
             facts.update(message_fact(message, self._ignore) for message in job.published)
             performed = self._sandbox.effects.performed_by(job.deliveries)
-            facts.update(Fact.of(f"Effect {call.name!r}", {"key": call.key}) for call in performed)
+            facts.update(effect_fact(call, self._ignore) for call in performed)
         return facts
 
 
@@ -140,23 +148,43 @@ def _is_blocked(job: Job) -> bool:
     )
 
 
+def _parent(job: Job, among: Collection[Job]) -> Job | None:
+    return job.ancestors[0] if job.ancestors and job.ancestors[0] in among else None
+
+
 def _orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
     """The order in which the jobs were decided, then that order with one job moved, then all others."""
     likely = sorted(jobs, key=lambda job: job.decided_at)
     rests = ((job, [each for each in likely if each is not job]) for job in likely)
     moved = ((*rest[:to], job, *rest[to:]) for job, rest in rests for to in range(len(likely)))
+    nearby = (next(_causal_orders(order)) for order in chain([likely], moved))
     seen = set()
-    for order in chain([tuple(likely)], moved, permutations(likely)):
+    for order in chain(nearby, _causal_orders(likely)):
         if order not in seen:
             seen.add(order)
             yield order
 
 
+def _causal_orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
+    """Every order in which a message follows the one that published it, starting with the closest to `jobs`."""
+    if not jobs:
+        yield ()
+    for first in jobs:
+        if not _parent(first, jobs):
+            for rest in _causal_orders([each for each in jobs if each is not first]):
+                yield first, *rest
+
+
 def _groups(jobs: Sequence[Job]) -> list[_Group]:
+    """Jobs that share a partition, together with any chain of messages that leaves the partition and returns."""
     groups: list[_Group] = []
     for job in jobs:
-        merged = _Group(job.partitions, [job])
-        for group in [each for each in groups if _overlap(each.partitions, job.partitions)]:
+        partitions = job.partitions
+        for distance, ancestor in enumerate(job.ancestors):
+            if _overlap(ancestor.partitions, job.partitions):
+                partitions = partitions.union(*(each.partitions for each in job.ancestors[:distance]))
+        merged = _Group(partitions, [job])
+        for group in [each for each in groups if _overlap(each.partitions, partitions)]:
             groups.remove(group)
             merged = _Group(group.partitions | merged.partitions, group.jobs + merged.jobs)
         groups.append(merged)

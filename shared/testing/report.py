@@ -1,6 +1,7 @@
 """The text of a failed verification."""
 
 import json
+import textwrap
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from .store import business_fields
 _MAX_STEPS = 60
 _MAX_DETAILS = 12
 """Lines of each kind in a report: together about one screen."""
+_WIDTH = 100
 _NOT_EXECUTED = object()
 
 
@@ -73,7 +75,7 @@ def report(violation: Violation, inputs: Mapping[str, Input], steps: Sequence[St
         _section(violation.headline, _shortened(violation.details, _MAX_DETAILS)),
         _section("Messages:", [f"{label}: {_describe(each)}" for label, each in inputs.items()]),
         _section(f"Shortest failing schedule found (seed={seed}):", _shortened(schedule, _MAX_STEPS)),
-        violation.advice,
+        textwrap.fill(violation.advice, _WIDTH),
     ]
     return "\n\n".join(filter(None, sections))
 

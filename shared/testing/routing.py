@@ -88,6 +88,7 @@ class Router:
         body, content_type = encode(request.body)
         key = f"generated-{number}" if request.idempotency_key is None else request.idempotency_key
         headers = {name: value for name, value in (("content-type", content_type), ("idempotency-key", key)) if value}
+        headers["content-length"] = str(len(body))
         headers |= {name.lower(): value for name, value in request.headers.items()}
         routes = [each for each in self._targets if method in each.methods]
         # The host prefers a literal segment to a parameter, and a parameter to a catch-all.

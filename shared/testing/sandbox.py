@@ -65,10 +65,10 @@ class Sandbox:
             known("effect", name, self.effect_names)
         self.effects = effects
         self.router = Router(declarations)
-        self.loop = Loop()
+        self.loop = Loop()  # type: ignore[abstract]  # it has no I/O methods
         self.clock = VirtualClock(self.loop, now.astimezone(UTC))
         self.gate: Gate = _in_turn
-        store_clock = self.clock if expire else replace(self.clock, loop=Loop())
+        store_clock = self.clock if expire else replace(self.clock, loop=Loop())  # type: ignore[abstract]
         self.stores = {
             name: GatedStore(name, each.partition_property, store_clock, self._pass_gate, self._publish)
             for name, each in declarations.containers.items()

@@ -222,3 +222,28 @@ async def test_a_misspelt_name_is_an_error():
 async def test_a_session_queue_needs_a_session_id():
     with pytest.raises(ValueError, match="session_id"):
         await Harness(queue_app(deposit, sessions=True)).send("in", body())
+
+
+async def test_close_closes_dependencies():
+    app, home = bank()
+    closed = []
+    client = app.dependency(lambda: "client", close=lambda value: asyncio.to_thread(closed.append, value))
+
+    @app.on_queue("in", **home)
+    async def handler(message: dict, work):
+        return client.value
+
+    harness = Harness(app)
+    await harness.send("in", body())
+    await harness.close()
+    assert closed == ["client"]
+
+
+async def test_hierarchical_and_numeric_partition_keys():
+    app, _ = bank()
+    users = app.container("users", partition_key=["/account", "/user:number"])
+    app.on_queue("in", container=users, partition=lambda delivery: ("a", 7))(deposit)
+    harness = Harness(app)
+    await harness.seed("users", ("a", 7), {"id": "balance", "cents": 1})
+    await harness.send("in", body())
+    assert (await harness.get("users", ("a", 7), "balance"))["cents"] == 6

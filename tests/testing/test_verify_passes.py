@@ -7,6 +7,7 @@ from uuid import uuid4
 
 import pytest
 from idempotent_consumers.testing import Message, Request, Tick, verify
+from pydantic import BaseModel
 
 from idempotent_consumers import AfterRejection, Effect, Occurrence, Refused, State, TransientFailure, Versions
 
@@ -215,3 +216,39 @@ async def test_a_handler_that_reschedules_itself():
         work.publish(queue.message(message, delay=timedelta(days=1)))
 
     await passes(app)
+
+
+async def test_a_generated_id_that_returns_through_another_partition():
+    app, home = bank()
+    placed, paid = app.queue("placed"), app.queue("paid")
+    payments = app.container("payments", partition_key="/order")
+
+    @app.on_queue("in", **home, publishes=[placed])
+    async def place(message: dict, work):
+        work.create({"id": (id := uuid4().hex), "cents": message["cents"]})
+        work.publish(placed.message(body(order=id)))
+
+    @app.on_queue("placed", container=payments, partition="order", publishes=[paid])
+    async def pay(message: dict, work):
+        await deposit(message, work)
+        work.publish(paid.message(message))
+
+    @app.on_queue("paid", **home)
+    async def confirm(message: dict, work):
+        work.replace(await work.get(message["order"]) | {"paid": True})
+
+    await passes(app, ignore=["id", "order"])
+
+
+async def test_a_resource_that_a_consumer_also_writes():
+    class Account(BaseModel):
+        cents: int
+
+    app, home = bank()
+    app.resource("accounts/{id}", name="account", container=home["container"], model=Account, writable=True)
+
+    @app.on_queue("in", **home)
+    async def credit(message: dict, work):
+        await add(work, message["cents"], "a")
+
+    await passes(app, [Request("PUT", "accounts/a", {"cents": 1}), Request("GET", "accounts/a"), TWO[0]])
