@@ -153,7 +153,9 @@ class Sandbox:
             INVOCATION.get().reached_handler = True
             return await faked.handler(message, work)
 
-        return replace(faked, handler=handler, holding=_FAIL_FAST, cache=None, traceparent=producers_trace)
+        return replace(
+            faked, handler=handler, holding=_FAIL_FAST, cache=None, dispatch=None, traceparent=producers_trace
+        )
 
     async def _pass_gate(self, call: Call) -> Any:
         return await self.gate(call)

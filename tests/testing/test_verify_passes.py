@@ -6,10 +6,20 @@ from datetime import UTC, datetime, timedelta
 from uuid import uuid4
 
 import pytest
+from idempotent_consumers.app import Entity
 from idempotent_consumers.testing import Message, Request, Tick, verify
 from pydantic import BaseModel
 
-from idempotent_consumers import AfterRejection, Effect, Occurrence, Refused, State, TransientFailure, Versions
+from idempotent_consumers import (
+    AfterRejection,
+    DestinationKind,
+    Effect,
+    Occurrence,
+    Refused,
+    State,
+    TransientFailure,
+    Versions,
+)
 
 from .apps import add, bank, body, cloud_event, deposit, queue_app, real_call
 
@@ -252,3 +262,14 @@ async def test_a_resource_that_a_consumer_also_writes():
         await add(work, message["cents"], "a")
 
     await passes(app, [Request("PUT", "accounts/a", {"cents": 1}), Request("GET", "accounts/a"), TWO[0]])
+
+
+async def test_a_destination_that_sends_immediately():
+    app, home = bank()
+    events = Entity("events", DestinationKind.TOPIC, send_immediately=True)
+
+    @app.on_queue("in", **home, publishes=[events])
+    async def announce(message: dict, work):
+        work.publish(events.message(body(await deposit(message, work))))
+
+    await passes(app)
