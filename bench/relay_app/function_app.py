@@ -1,0 +1,13 @@
+"""The app that bench/relay_latency.py measures: it forwards each request to the queue that the request names."""
+
+from shared.app import IdempotentApp
+from shared.idempotency import UnitOfWork
+
+app = IdempotentApp(database="bench")
+requests = app.container("requests", partition_key="/requestId")
+PATHS = {each.name: each for each in (app.queue("change-feed"), app.queue("immediate", send_immediately=True))}
+
+
+@app.on_queue("requests", container=requests, partition="id", publishes=list(PATHS.values()))
+async def forward(request: dict[str, str], work: UnitOfWork) -> None:
+    work.publish(PATHS[request["path"]].message(request, message_id=request["id"]))
