@@ -44,6 +44,11 @@ async def unsent_in(memory: MemoryStore) -> list[Unsent]:
     return [entry for entry in read if entry]
 
 
+async def background() -> None:
+    """Wait for the sends that were started right after a commit."""
+    await asyncio.gather(*(task for task in asyncio.all_tasks() if "Dispatcher" in repr(task)))
+
+
 def down(times: int | None = None) -> Iterator[Exception]:
     """A broker that cannot be reached, so many times or for ever."""
     failure = TransientFailure("nobody answers")

@@ -5,12 +5,13 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 import pytest_asyncio
+from azure.servicebus.aio import ServiceBusClient
 
 from shared.idempotency import DestinationKind, SendRefusal
 from shared.relay.sender import SendingRefused
 from tests.outgoing import outgoing
 
-from .destinations import Place, service_bus
+from .destinations import PATIENCE, Place, service_bus
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -72,3 +73,15 @@ async def test_a_message_that_cannot_be_sent_waits_for_its_turn(place: Place) ->
     good, bad = outgoing("good"), outgoing("bad", properties={"trace": "x" * 40_000})
     assert await place.sender.send([good, bad, outgoing("behind")]) == [good]
     assert [delivery.message_id for delivery in await place.read(1)] == ["good"]
+
+
+@pytest.mark.parametrize("ttl", [timedelta(minutes=5), timedelta(days=49)])
+async def test_reply_to_and_time_to_live_reach_the_receiver(place: Place, ttl: timedelta) -> None:
+    sender = place.elsewhere("queue")
+    await sender.send([outgoing(f"lives {ttl}", reply_to="replies", time_to_live=ttl)])
+    await sender.close()
+    async with ServiceBusClient.from_connection_string(place.broker.connection_string) as client:
+        receiver = client.get_queue_receiver("queue")
+        [message] = await receiver.receive_messages(max_wait_time=PATIENCE)
+        await receiver.complete_message(message)
+    assert (message.reply_to, message.time_to_live) == ("replies", ttl)

@@ -21,7 +21,7 @@ from shared.relay.outlet import Outlet
 from shared.relay.sender import SendingRefused
 from shared.stores.memory import MemoryStore
 from tests.counter import Bench, delivery, kinds, many
-from tests.relaying import EVENTS, IN_LINE, RelayBench, unsent_in
+from tests.relaying import EVENTS, IN_LINE, RelayBench, background, unsent_in
 
 IMMEDIATE = replace(EVENTS, send_immediately=True)
 
@@ -39,10 +39,6 @@ def publisher(bench, destination=EVENTS, **options):
     relay = bench.relay(outlets={destination.name: Outlet(destination, bench.senders[destination.name])})
     parts = {"handler": handler, "store": bench.store, "publishes": [destination], "dispatch": relay.dispatch}
     return Bench(clock=bench.clock).consumer(**parts), relay
-
-
-async def background():
-    await asyncio.gather(*(task for task in asyncio.all_tasks() if "Dispatcher" in repr(task)))
 
 
 async def test_id_reply_to_and_time_to_live_reach_the_sender(bench):

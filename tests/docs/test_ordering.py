@@ -1,0 +1,27 @@
+"""The handlers of docs/ordering.md under concurrent delivery."""
+
+import asyncio
+
+import pytest
+
+from shared.idempotency import Reason
+from shared.testing import Harness
+
+from .pages import load
+
+
+@pytest.mark.parametrize(("source", "id", "field"), [("odometers", "odometer", "km"), ("owners", "owner", "name")])
+async def test_the_newest_version_wins(source, id, field):
+    harness = Harness(load("ordering.md").app)
+    await asyncio.gather(
+        *(harness.send(source, {"vin": "v", "revision": n, field: n}, message_id=f"m{n}") for n in (2, 3, 3, 1))
+    )
+    assert (await harness.get("vehicles", "v", id))[field] == 3
+
+
+async def test_steps_are_applied_once_and_stop_at_an_unreadable_one():
+    harness = Harness(load("ordering.md").app)
+    for n, body in enumerate([{"step": "lift"}, {"step": "weld"}, b"{", {"step": "paint"}]):
+        await asyncio.gather(*(harness.send("repairs", body, message_id=f"m{n}", session_id="v") for _ in range(2)))
+    assert (await harness.get("vehicles", "v", "repair"))["steps"] == ["lift", "weld"]
+    assert {each.reason for each in harness.rejected()} == {Reason.MALFORMED, Reason.BLOCKED}
