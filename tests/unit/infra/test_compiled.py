@@ -6,6 +6,8 @@ import re
 
 import pytest
 
+from shared.app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings
+
 from .arm import Deployment
 from .compiler import compile_bicep
 from .kusto import analyze
@@ -187,6 +189,12 @@ def test_connections_are_keyless_and_have_the_apps_names(deploy):
     assert {name for name in settings if "__" in name or name in addresses} == expected
     assert {settings[f"{name}__credential"] for name in addresses} == {"managedidentity"}
     assert {settings[f"{name}__clientId"] for name in addresses} == {settings["AZURE_CLIENT_ID"]}
+
+
+def test_the_library_accepts_the_deployed_settings(deploy):
+    settings = settings_of(deploy())
+    names = {CosmosSettings: None, EventHubsSettings: None, ServiceBusSettings: "Bus", StorageSettings: "Parking"}
+    assert {kind.read(settings, name).client_id for kind, name in names.items()} == {settings["AZURE_CLIENT_ID"]}
 
 
 def test_a_function_is_disabled_until_its_setting_has_a_value(deploy):

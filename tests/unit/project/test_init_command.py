@@ -31,6 +31,7 @@ def test_a_new_project_has_no_drift_and_passes_its_own_tests(cli):
         [sys.executable, "-m", "pytest"], cwd="shop", env=environment, capture_output=True, text=True
     )
     assert "2 passed in" in ended.stdout, ended.stdout
+    assert ended.stderr == ""
 
 
 def test_the_templates_are_the_repositorys_own_and_name_nothing_of_the_sample(cli):
@@ -77,7 +78,8 @@ def test_a_second_run_restores_only_what_is_missing(cli):
 
 def test_an_existing_project_keeps_its_files_and_gets_a_list_of_edits(cli):
     Path("function_app.py").write_text("import azure.functions as func\napp = func.FunctionApp()\n")
-    Path("requirements.txt").write_text("Azure_Monitor_OpenTelemetry\n", "utf-16")
+    Path("requirements.txt").write_text("azure-functions\n")
+    Path("requirements-dev.txt").write_text("Idempotent_Consumers[cli] @ file:///x.whl\n", "utf-16")
     Path("host.json").write_text('{"version": "2.0"}', "utf-8-sig")
     Path(".funcignore").write_text(".azure/\n.python_packages\n")
     before = contents(".")

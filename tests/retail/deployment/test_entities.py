@@ -10,8 +10,7 @@ from pydantic import TypeAdapter
 import function_app
 from shared.topology import Topology
 from shared.transports import service_bus
-
-from .tree import ROOT, at, files, text, topology
+from tests.unit.infra.tree import ROOT, at, files, text, topology
 
 FILES = files()
 TOPOLOGY = Topology.read(ROOT / "topology.json")

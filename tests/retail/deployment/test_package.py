@@ -1,6 +1,5 @@
 """What is deployed is what was tested: the package of either tool, loaded with nothing else on the path."""
 
-import re
 import shutil
 import subprocess
 from importlib.metadata import distribution
@@ -9,7 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from .package import (
+import function_app
+from tests.unit.infra.package import (
     INDEX,
     LIBRARIES,
     LOAD,
@@ -21,7 +21,7 @@ from .package import (
     link_libraries,
     requirements,
 )
-from .tree import ROOT
+from tests.unit.infra.tree import ROOT
 
 FUNCIGNORE = (ROOT / ".funcignore").read_text().splitlines()
 TOOLS = {"azd": azd_ignores(FUNCIGNORE), "Core Tools": core_tools_ignores(FUNCIGNORE)}
@@ -84,8 +84,7 @@ def package(request, tmp_path_factory) -> Path:
 
 def decorated() -> int:
     """How many functions function_app.py declares."""
-    source = (ROOT / "function_app.py").read_text()
-    return len(re.findall(r"^@app\.(?:\w+_trigger|route)\(", source, re.MULTILINE))
+    return len(function_app.app.get_functions())
 
 
 def run(script: list[str], folder: Path) -> str:

@@ -4,13 +4,13 @@ import json
 import re
 from datetime import timedelta
 
-import function_app
+from shared.app import triggers
 from shared.idempotency import Holding
 from shared.topology import Topology
 from shared.transports import event_hubs, service_bus
+from tests.unit.infra.tree import ROOT, files
 
 from .test_entities import retries
-from .tree import ROOT, files
 
 PAGE = (ROOT / "docs" / "host-settings.md").read_text()
 
@@ -51,8 +51,8 @@ def test_numbers_beside_host_json_are_those_of_the_code():
         said_of_retries = (retry["max_retry_count"], retry["minimum_interval"], retry["maximum_interval"])
         assert said_of_retries == ("-1", "00:00:01", "00:01:00")
     assert said.pop("retries of a batch, or of a page of the change feed") == "without end, 1 s to 1 min apart"
-    assert said.pop("looks at a change feed without changes") == f"{function_app.FEED_POLL_MILLISECONDS} ms apart"
-    assert said.pop("page of a change feed") == f"{function_app.FEED_PAGE} documents"
+    assert said.pop("looks at a change feed without changes") == f"{triggers.FEED_POLL_MILLISECONDS} ms apart"
+    assert said.pop("page of a change feed") == f"{triggers.FEED_PAGE} documents"
     app = files()["function-app"].variables
     assert said.pop("instances") == f"{app['maximumInstanceCount']} for each function"
     assert said.pop("instances of a relay that are always there") == str(app["relayInstances"])

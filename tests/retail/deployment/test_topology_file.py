@@ -1,0 +1,30 @@
+"""The sample's topology.json, as the hooks and the smoke test use it."""
+
+from function_app import app
+from infra.smoke import body_of
+from shared.idempotency import Processed
+from shared.operations.topology_file import plan_update
+from shared.testing import Harness
+from tests.unit.infra.tree import ROOT, topology
+
+DEPLOYMENT = topology()["deployment"]
+
+
+def test_it_has_no_drift():
+    update = plan_update(app, ROOT)
+    assert (update.changes, update.undeclared) == ([], [])
+
+
+def test_payments_url_enables_charging_and_the_app_starts_without_it():
+    setting = DEPLOYMENT["appSettings"]["PaymentsUrl"]
+    assert (setting["variable"], setting["requiredBy"]) == ("PAYMENTS_URL", ["charge_payment"])
+    assert app.declarations.settings["PaymentsUrl"].read({"PaymentsUrl": setting["default"]}).endswith(".invalid")
+    assert "PAYMENTS_URL: ${{ vars.PAYMENTS_URL }}" in (ROOT / ".github/workflows/azure-dev.yml").read_text()
+
+
+async def test_the_smoke_test_is_processed_and_charges_nobody():
+    harness, test = Harness(app), DEPLOYMENT["smokeTest"]
+    outcome = await harness.send(test["queue"], body_of(test, "smoke-1"), message_id="smoke-1", session_id="smoke-1")
+    assert isinstance(outcome, Processed)
+    assert not harness.published("order-events")
+    assert not harness.calls("charge")
