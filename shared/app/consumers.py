@@ -6,6 +6,8 @@ from dataclasses import dataclass, fields, replace
 from math import ceil
 from typing import Any
 
+from pydantic import ValidationError
+
 from ..idempotency import (
     AfterRejection,
     Clock,
@@ -18,6 +20,7 @@ from ..idempotency import (
     InboxMarker,
     LatestStateConsumer,
     Line,
+    Malformed,
     Occurrence,
     RetentionWindow,
     UnitOfWork,
@@ -37,7 +40,7 @@ from .declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
 from .fields import MessageReader
 from .options import Selector
-from .parsing import body_parser
+from .parsing import body_parser, describe
 from .producers import consumer_values, transport_values
 from .topology import Queue, Subscription, Topology
 
@@ -186,13 +189,20 @@ class ConsumerFactory:
 def _parser(declaration: ConsumerDeclaration) -> Callable[[Delivery], Any]:
     custom: Callable[[Delivery], Any] | None = declaration.options.get("parse")
     if custom:
-        return custom
+        return functools.partial(_parse_with, custom, declaration.message_type)
     if declaration.message_type is Delivery:
         return lambda delivery: delivery
     if declaration.trigger is Trigger.TIMER:
         return Occurrence.of
     parse = body_parser(declaration.message_type)
     return lambda delivery: parse(delivery.body)
+
+
+def _parse_with(parse: Callable[[Delivery], Any], message_type: Any, delivery: Delivery) -> Any:
+    try:
+        return parse(delivery)
+    except ValidationError as error:
+        raise Malformed(describe(error, message_type)) from None
 
 
 def _selector(declaration: ConsumerDeclaration, reader: MessageReader, given: Selector) -> Callable[[Delivery], object]:

@@ -6,7 +6,7 @@ from decimal import Decimal
 from functools import cache
 from typing import Any, Self, get_args
 
-from pydantic import TypeAdapter, ValidationError
+from pydantic import PydanticUserError, TypeAdapter, ValidationError
 from pydantic_core.core_schema import ErrorType
 
 from ..idempotency import Malformed
@@ -106,8 +106,12 @@ def _describe(error: Mapping[str, Any], names: frozenset[str]) -> str:
 
 @cache
 def _field_names(message_type: Any) -> frozenset[str]:
+    try:
+        schema = TypeAdapter(message_type).core_schema
+    except PydanticUserError:  # a type with a custom parser
+        return frozenset()
     names: list[object] = []
-    for node in _nodes(TypeAdapter(message_type).core_schema):
+    for node in _nodes(schema):
         names += [node.get("name"), node.get("validation_alias")]
         if isinstance(fields := node.get("fields"), dict):
             names += fields

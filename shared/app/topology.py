@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, Self
 
-from pydantic import ConfigDict, TypeAdapter
+from pydantic import ConfigDict, Field, TypeAdapter
 from pydantic.alias_generators import to_camel
 
 from ..idempotency import Destination, DestinationKind, RetentionWindow, WhenRefused
@@ -84,7 +84,7 @@ class CorrelationFilter:
 
     __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
 
-    label: str
+    label: Annotated[str, Field(min_length=1)]
     """What the message is: `OutboxMessage.subject`."""
 
 

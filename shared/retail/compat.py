@@ -183,13 +183,15 @@ class Settings:
 
     cosmos: CosmosSettings
     storage: StorageSettings
-    service_bus: ServiceBusSettings
-    event_hubs: EventHubsSettings
-    payments: PaymentsSettings
+    service_bus: ServiceBusSettings | None = None
+    event_hubs: EventHubsSettings | None = None
+    payments: PaymentsSettings | None = None
 
     @classmethod
-    def read(cls, environment: Mapping[str, str], storage_clients: Callable[[str], object]) -> Self:
-        """Raises one `SettingsError` with all faults. `storage_clients` parses the storage connection string."""
+    def read(cls, environment: Mapping[str, str], storage_clients: Callable[[str], object] | None = None) -> Self:
+        """Raises `SettingsError`. Without `storage_clients`, only Cosmos DB and storage are read."""
+        if storage_clients is None:
+            return cls(*read_all(lambda: CosmosSettings.read(environment), lambda: StorageSettings.read(environment)))
         return cls(
             *read_all(
                 lambda: CosmosSettings.read(environment),

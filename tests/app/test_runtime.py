@@ -88,6 +88,12 @@ async def test_a_model_result_is_replayed_and_an_id_is_scoped_to_its_partition(a
     assert (await consume(delivery(account_id=None))).reason is Reason.MALFORMED
 
 
+async def test_a_validation_error_in_a_custom_parser_is_malformed(app, home):
+    app.on_queue("q", parse=lambda delivery: Deposit.model_validate_json(delivery.body), **home)(deposit)
+    outcome = await Harness(app).send("q", {"account_id": "a"})
+    assert (outcome.reason, outcome.description) == (Reason.MALFORMED, "amount: Field required")
+
+
 class Account(BaseModel):
     id: UUID
 
