@@ -21,6 +21,7 @@ from local.stack import PartFailed
 from local.stack.azurite import ACCOUNT_KEY, start_azurite
 from local.stack.launcher import Launcher
 from shared.idempotency import TransientFailure
+from shared.parking.reading import ParkedRows
 from shared.parking.rows import row_of
 from shared.parking.storage_account import Clients, KeyedAccount, connect
 from shared.parking.table import TableParkingLot
@@ -296,3 +297,11 @@ async def test_a_lot_that_cannot_be_opened_is_opened_by_the_next_event(
     await lot.park(parked.event(consumer=yard.consumer))
     assert len(await yard.rows()) == 1
     await lot.close()
+
+
+async def test_whatever_can_identify_an_event_is_read_back(yard: Yard) -> None:
+    parts = {"headers": {"x-id": "1"}, "query": {"a": ("1", "2")}, "system_properties": {"device": "d", "b": b"\xff"}}
+    await yard.park(**parts)
+    rows = ParkedRows(yard.clients)
+    (opened,) = [await rows.opened(each) async for each in rows.all() if each.consumer == yard.consumer]
+    assert opened == parked.event(attempt=2, **parts).delivery

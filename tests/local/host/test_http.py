@@ -1,6 +1,7 @@
 """HTTP functions, the status page and the clock."""
 
 import asyncio
+import io
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -47,6 +48,10 @@ async def test_a_request_reaches_the_function_whole(make_app: Callable[[str], Pa
         assert content == {"route": {"name": "ada", "rank": "7"}, "query": {"q": "1"}, "body": [255, 0]}
         async with session.post("/api/echo/ada") as answer:
             assert (await answer.json(content_type=None))["route"] == {"name": "ada"}
+        async with session.post("/api/echo/ada", data=b"x", chunked=True) as answer:  # as the real host drops it
+            assert (await answer.json(content_type=None))["body"] == []
+        async with session.post("/api/echo/ada", data=io.BytesIO(bytes(2**20 + 1))) as answer:
+            assert answer.status == 202
 
 
 async def test_what_no_route_matches_is_not_found(make_app: Callable[[str], Path]) -> None:

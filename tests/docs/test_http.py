@@ -1,0 +1,80 @@
+"""The routes of docs/http.md, under concurrent requests."""
+
+import asyncio
+import re
+
+import pytest
+
+from shared.testing import Harness
+from shared.transports.http_answers import Problem
+from shared.transports.http_requests import CREDENTIAL_PARAMETERS
+
+from .pages import load, path_of
+
+PAYMENTS, STATEMENTS = "accounts/a/payments", "accounts/a/statements"
+
+
+@pytest.fixture
+def harness():
+    return Harness(load("http.md").app)
+
+
+async def test_concurrent_payments_and_their_retries_add_up_exactly(harness):
+    keys = [f"key-{n}" for n in range(10)] * 2
+    sent = (harness.request("POST", PAYMENTS, b'{"amount": 12.1}', idempotency_key=key) for key in keys)
+    responses = await asyncio.gather(*sent)
+    assert {each.status_code for each in responses} == {200}
+    assert [each.json() for each in responses[:10]] == [each.json() for each in responses[10:]]
+    assert (await harness.get("accounts", "a", "balance"))["amount"] == "121.0"
+
+
+@pytest.mark.parametrize(
+    "amount", [b'"NaN"', b"NaN", b'"Infinity"', b"1e999", b"12.100000000000000001", b"-1", b"true"]
+)
+async def test_an_amount_is_exact_and_finite(harness, amount):
+    assert (await harness.request("POST", PAYMENTS, b'{"amount": %b}' % amount, idempotency_key="k")).status_code == 400
+
+
+async def test_a_declared_caller_survives_key_rotation(harness):
+    async def order(client, code):
+        headers = {"X-Client-Id": client, "Accept-Language": "de"}
+        path = f"{STATEMENTS}?month=1&month=2&code={code}"
+        return (await harness.request("POST", path, idempotency_key="k", headers=headers)).status_code
+
+    statuses = await asyncio.gather(order("a", "old"), order("a", "new"), order("b", "new"), order("", "new"))
+    assert statuses == [202, 202, 202, 401]
+    assert (await harness.get("accounts", "a", "statements"))["orders"] == [
+        {"months": ["1", "2"], "language": "de"}
+    ] * 2
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "status"),
+    [
+        ("to=a", "to=b", 422),
+        ("", "to=b", 422),
+        ("to=a", "", 422),
+        ("", "to=", 422),
+        ("to=a&to=b", "to=c&to=b", 422),
+        ("to=%ff", "to=%fe", 422),
+        ("to=a&n=1", "n=1&to=%61", 200),
+        ("to=a&Access_Token=1", "to=a&Access_Token=2", 200),
+    ],
+)
+async def test_the_query_string_counts(harness, first, second, status):
+    for query, expected in ((first, 200), (second, status)):
+        response = await harness.request("POST", f"{PAYMENTS}?{query}", {"amount": 1}, idempotency_key="k")
+        assert response.status_code == expected
+    assert (await harness.get("accounts", "a", "balance"))["amount"] == "1"
+
+
+async def test_concurrent_puts_overwrite_nothing(harness):
+    responses = await asyncio.gather(*(harness.request("PUT", "profiles/p", {"name": name}) for name in "aab"))
+    assert [each.status_code for each in responses] == [201, 200, 428]
+
+
+def test_the_page_lists_every_problem_and_credential():
+    page = path_of("http.md").read_text()
+    printed = re.findall(r"^\| (\d{3}) \| `([\w-]+)` \|", page, re.MULTILINE)
+    assert sorted(printed) == sorted((str(each.status), each.type.rpartition(":")[2]) for each in Problem)
+    assert all(f"`{name}`" in re.sub("[-_]", "", page) for name in CREDENTIAL_PARAMETERS)

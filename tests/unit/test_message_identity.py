@@ -1,0 +1,195 @@
+"""Which messages are copies of each other, and what it costs to find out."""
+
+from dataclasses import replace
+
+import pytest
+
+from shared.app import DeclarationError, GitHubSignature, IdempotentApp
+from shared.idempotency import (
+    ApplicationProperty,
+    BodyField,
+    Delivery,
+    Header,
+    Ignore,
+    Include,
+    Malformed,
+    NoStableKey,
+    SystemProperty,
+    TransientFailure,
+)
+from shared.transports.cloud_events import deliveries_in
+from shared.transports.resubmission import as_first_sent, producer_properties, sent_again
+from tests.receiver import STRUCTURED, Receiver, encoded, event
+
+BINARY = {f"ce-{name}": value for name, value in event().items()}
+REPLY = {"originalMessageId": "request"}
+
+
+@pytest.mark.parametrize(
+    ("body", "more"),
+    [
+        ({}, {}),
+        (event(data={}), {}),
+        (event(data="a", datacontenttype="text/plain"), {"content_type": STRUCTURED}),
+        ([event("1"), event("2")], {}),
+        ({}, {"properties": BINARY}),
+        (event(data={}), {"properties": BINARY}),
+    ],
+)
+async def test_an_ordinary_new_message_costs_one_round_trip(body, more):
+    receiver = Receiver(fingerprint=Ignore("at"))
+    assert set((await receiver.send(body, **more)).split()) == {"Processed"}
+    assert receiver.store_calls == 1
+
+
+@pytest.mark.parametrize(("legacy_markers", "calls"), [(True, 2), (False, 1)])
+async def test_a_batch_with_a_former_identity_costs_one_more_read(legacy_markers, calls):
+    receiver = Receiver(legacy_markers=legacy_markers)
+    assert await receiver.send(b"\xef\xbb\xbf" + encoded([event("1"), event("2")])) == "Processed Processed"
+    assert receiver.store_calls == calls
+
+
+async def test_nothing_overtakes_a_message_whose_old_marker_cannot_be_read(monkeypatch):
+    async def outage(*_, **__):
+        raise TransientFailure("down")
+
+    receiver = Receiver()
+    monkeypatch.setattr(type(receiver.store), "read", outage)
+    (reply,) = deliveries_in(Delivery(source="q", message_id="1", body=b"", properties=REPLY))
+    with pytest.raises(TransientFailure):
+        await receiver.consumer.consume_all([reply, Delivery(source="q", message_id="2", body=b"")])
+    assert receiver.processed == []
+
+
+async def test_a_producers_own_original_message_id_is_no_identity():
+    receiver = Receiver()
+    assert await receiver.send({}, "request") == "Processed"
+    assert [await receiver.send({}, id, properties=REPLY) for id in "121"] == ["Processed", "Processed", "Duplicate"]
+    resubmitted = REPLY | sent_again(receiver.processed[1], "q", "c")
+    assert await receiver.send({}, "resubmitted-1", properties=resubmitted) == "Duplicate"
+    assert producer_properties(resubmitted) == REPLY
+
+
+def test_resubmission_keeps_the_device_but_cannot_override_it():
+    device = SystemProperty("iothub-connection-device-id")
+    first = Delivery(source="h", message_id="1", body=b"", system_properties={device.name: "a"})
+    again = Delivery(source="h", message_id="new", body=b"", properties=sent_again(first, "h", "c"))
+    assert (device(as_first_sent(again)), SystemProperty("message-id")(as_first_sent(again))) == ("a", "1")
+    assert device(as_first_sent(replace(again, system_properties={device.name: "b"}))) == "b"
+
+
+@pytest.mark.parametrize(
+    ("fields", "data"),
+    [
+        ({"datacontenttype": "application/xml", "data": '<a b="é"/>\n'}, '<a b="é"/>\n'.encode()),
+        ({"datacontenttype": "text/plain; charset=utf-8", "data": '{"n": 1}'}, b'{"n": 1}'),
+        ({"datacontenttype": "text/plain", "data": {"n": 1}}, b'{"n": 1}'),
+        ({"datacontenttype": "Application/LD+JSON; v=1", "data": "a"}, b'"a"'),
+        ({"data": "a", "data_base64": None}, b'"a"'),
+        ({"data": None, "data_base64": "/w=="}, b"\xff"),
+        ({"specversion": "0.3", "data": 1}, b"1"),
+    ],
+)
+async def test_an_event_has_the_same_data_in_both_modes(fields, data):
+    receiver = Receiver()
+    assert await receiver.send(event(**fields), "1", content_type=STRUCTURED) == "Processed"
+    assert await receiver.send(data, "2", properties=BINARY) == "Duplicate"
+    assert receiver.processed[0].body == data
+
+
+@pytest.mark.parametrize(
+    ("body", "more"),
+    [
+        *[(event(specversion=version), {}) for version in ("2.0", "", 1.0, None, [])],
+        *[(event(data_base64=value), {}) for value in ("!", "é", 7)],
+        *[(body, {"content_type": STRUCTURED}) for body in (b"", b"{", b"{}", b"[]", b"\xff", b"7")],
+        (event(specversion="0.3", datacontentencoding="base64"), {}),
+        (event(data=1, data_base64=""), {}),
+        (event(data="\ud800", datacontenttype="text/plain"), {}),
+        ({"specversion": "1.0", "id": "e"}, {}),
+        ({}, {"properties": BINARY | {"ce-specversion": "2.0"}}),
+        ({}, {"properties": {"ce-specversion": "1.0"}}),
+    ],
+)
+async def test_an_unreadable_event_is_never_a_plain_message(body, more):
+    assert await Receiver().send(body, **more) == "Malformed"
+
+
+@pytest.mark.parametrize(
+    "id",
+    [
+        *("<nil>", " (null) ", "%!s(<nil>)", "NaN", "System.Object", "System.Byte[]", "[object Object]", "[B@1b6d3586"),
+        *("java.lang.Object@4554617c", "com.shop.OrderId@4554617c", "Optional.empty", "<function uuid4 at 0x7f00>"),
+        *("System.Func`1[System.Guid]", "\u200b", "\ufeff\x00 ", "\u3164", "\ufe0f"),
+    ],
+)
+async def test_a_printed_placeholder_is_no_id(id):
+    assert await Receiver().send({}, id) == "NoStableKey"
+
+
+@pytest.mark.parametrize("id", ["0", "Nan", "<1@example.com>", "System.Order.7", "order@1234abcd", "\u200b1", "注文"])
+async def test_an_unusual_id_is_an_id(id):
+    assert await Receiver().send({}, id) == "Processed"
+
+
+@pytest.mark.parametrize(
+    ("fingerprint", "first", "second", "is_copy"),
+    [
+        (Ignore("a.t"), {"a": [{"t": 1, "n": 1}]}, {"a": [{"n": 1.0}]}, True),
+        (Ignore("a.t"), {"a": {"t": 1}, "t": 1}, {"a": {"t": 1}, "t": 2}, False),
+        (Ignore("/a.b"), {"a.b": 1}, {"a.b": 2}, True),
+        (Ignore("t"), b'{"n": 0.10000000000000000001}', b'{"n": 0.1}', False),
+        (Ignore("t"), {"n": 1}, {"n": "1"}, False),
+        (Ignore("t"), b"one", b"two", False),
+        (Include("a.n"), {"a": {"n": {"x": 1}, "t": 1}, "t": 1}, {"a": {"n": {"x": 1}}}, True),
+        (Include("a.n"), {"a": {"n": {"x": 1}}}, {"a": {"n": {"x": 2}}}, False),
+        (Include("a.typo"), {"a": {"n": 1}}, {"a": {"n": 2}}, False),
+        (Include(), b"one", b"two", True),
+    ],
+)
+async def test_only_the_declared_fields_are_compared(fingerprint, first, second, is_copy):
+    receiver = Receiver(fingerprint=fingerprint)
+    await receiver.send(first)
+    assert await receiver.send(second) == ("Duplicate" if is_copy else "FingerprintMismatch")
+    for changed in (None, Ignore("other")):
+        assert await Receiver(store=receiver.store, fingerprint=changed).send(first) == "Duplicate"
+
+
+async def test_a_multipart_boundary_does_not_count():
+    receiver, outcomes = Receiver(), []
+    for boundary, value in (("aa", 1), ("bbb", 1), ("c", 2)):
+        body = f"--{boundary}\r\n\r\n{value}\r\n--{boundary}--".encode()
+        outcomes.append(await receiver.send(body, content_type=f'multipart/form-data; boundary="{boundary}"'))
+    assert outcomes == ["Processed", "Duplicate", "FingerprintMismatch"]
+
+
+def test_a_selector_names_what_is_wrong():
+    delivery = Delivery(source="q", message_id="m", body=b'{"a/b": [7]}')
+    assert BodyField("/a~1b/0")(delivery) == 7
+    with pytest.raises(NoStableKey, match=r"no body field 'a\.id'"):
+        BodyField("a.id")(delivery)
+    with pytest.raises(Malformed, match="line 2, column 1"):
+        BodyField("id")(replace(delivery, body=b"{\nsecret"))
+
+
+@pytest.mark.parametrize(
+    ("decorator", "options", "remedy"),
+    [
+        ("on_queue", {"identity": Header("X-Id")}, "ApplicationProperty"),
+        ("on_webhook", {"identity": ("id", ApplicationProperty("id"))}, "Header"),
+        ("on_queue", {"identity": ()}, "at least one"),
+        ("on_queue", {"fingerprint": ["sentTime"]}, "Ignore"),
+        ("on_http", {"headers": ["Authorization"]}, "credential"),
+        ("on_http", {"headers": "X-Id"}, "list"),
+        ("on_webhook", {"verify": "secret"}, "function"),
+        ("on_webhook", {"verify": GitHubSignature}, "secret"),
+    ],
+)
+def test_a_wrong_declaration_fails_at_import(decorator, options, remedy):
+    async def handler(message: dict, work):
+        pass
+
+    app = IdempotentApp(database="d")
+    container = app.container("c", partition_key="/p")
+    with pytest.raises(DeclarationError, match=remedy):
+        getattr(app, decorator)("source", container=container, partition="p", **options)(handler)

@@ -1,0 +1,131 @@
+"""What a webhook refuses at once, what it parks, and what it never stores."""
+
+import hmac
+
+import pytest
+
+from shared.idempotency import Header, Processed, Refused, TransientFailure
+from shared.parking.rows import row_of
+from shared.transports import http, http_resource
+from shared.transports.cloud_events import MAX_EVENTS
+from shared.transports.http_answers import Answer
+from shared.transports.signatures import GitHubSignature, StripeSignature
+from shared.transports.webhooks import MAX_REQUEST_BYTES, parked_deliveries
+from tests.clock import ManualClock
+from tests.receiver import Receiver, encoded, event, request
+
+GRID = {"id": "g", "topic": "/s", "eventType": "t", "eventTime": "2026-01-31T12:00:00Z", "data": {}}
+
+
+async def refuse(*_):
+    raise Refused("No.")
+
+
+@pytest.mark.parametrize("first", [event(), GRID])
+async def test_an_oversized_request_is_refused_at_once(first):
+    receiver = Receiver()
+    assert await receiver.post(request([first, *range(MAX_EVENTS)])) == 413
+    assert await receiver.post(request(encoded(first).ljust(MAX_REQUEST_BYTES + 1))) == 413
+    assert (receiver.events, receiver.parked) == ([], {})
+
+
+async def test_an_oversized_batch_from_a_broker_is_one_rejection():
+    assert await Receiver().send([event(), *range(MAX_EVENTS)]) == "TooLarge"
+
+
+async def test_the_body_limit_applies_to_each_event_of_a_batch():
+    receiver = Receiver(max_body_bytes=10)
+    assert (
+        await receiver.post(request(encoded([event("1"), event("2", data="x" * 10)]).ljust(MAX_REQUEST_BYTES))) == 204
+    )
+    assert (len(receiver.processed), [each.reason for each in receiver.parked.values()]) == (1, ["TooLarge"])
+
+
+@pytest.mark.parametrize("first", [event(), GRID])
+async def test_junk_in_a_batch_is_parked_once(first):
+    receiver = Receiver()
+    assert await receiver.post(request([first, *range(MAX_EVENTS - 1)])) == 204
+    (parked,) = receiver.parked.values()
+    assert (len(receiver.processed), parked.reason) == (1, "Malformed")
+    assert parked.delivery.body == encoded([*range(MAX_EVENTS - 1)]).replace(b" ", b"")
+
+
+@pytest.mark.parametrize("headers", [{}, {"Transfer-Encoding": "chunked"}, {"Content-Length": "12"}])
+async def test_a_dropped_body_is_never_acknowledged(headers):
+    receiver, dropped = Receiver(), request(b"", headers | {"Idempotency-Key": "k"}, id="a")
+    route = http.HttpConsumer("r", receiver.consumer, lambda result: Answer(200, result))
+    resource = http_resource.HttpResource("r/{id}", receiver.store, bool, dict, lambda *_: {})
+    assert await receiver.post(dropped) == 411
+    assert (
+        (await http.consume(route, dropped)).status_code
+        == (await http_resource.put(resource, dropped)).status_code
+        == 411
+    )
+    assert (receiver.events, receiver.parked) == ([], {})
+    assert (await http.consume(route, request(b"", {"Idempotency-Key": "k"}, method="DELETE"))).status_code == 200
+
+
+async def test_binary_attributes_are_decoded_as_the_binding_says():
+    receiver = Receiver()
+    for id in ("a%20%22b", r'"a \"b"', "%ff", "%fe"):
+        headers = {f"ce-{name}": value for name, value in event(id).items()} | {"Content-Length": "0"}
+        assert await receiver.post(request(b"", headers)) == 204
+    assert [each.message_id for each in receiver.processed] == ['a "b']
+    assert [each.reason for each in receiver.parked.values()] == ["NoStableKey"] * 2
+
+
+async def test_a_failed_check_stores_nothing():
+    async def no(_):
+        return False
+
+    receiver = Receiver()
+    for verify in (no, lambda _: None, lambda _: "wrong signature", GitHubSignature("s"), StripeSignature("s")):
+        assert await receiver.post(request(event()), verify=verify) == 401
+    assert (receiver.events, receiver.parked) == ([], {})
+
+
+def test_githubs_published_example():
+    signature = "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"
+    check = GitHubSignature("It's a Secret to Everybody")
+    assert check(request(b"Hello, World!", {"X-Hub-Signature-256": signature}))
+    assert not check(request(b"Hello, World?", {"X-Hub-Signature-256": signature}))
+    for unset in ("", "@Microsoft.KeyVault(VaultName=v;SecretName=s)"):
+        with pytest.raises(TransientFailure):
+            GitHubSignature(unset)(request(b""))
+
+
+@pytest.mark.parametrize(
+    ("header", "age", "valid"),
+    [("t={},v1=é,v1={}", 299, True), ("t={},v1={}", 301, False), ("t={},v0={}", 0, False), ("t={}x,v1={}", 0, False)],
+)
+def test_stripe_signatures(header, age, valid):
+    clock = ManualClock()
+    at = int(clock.now().timestamp()) - age
+    headers = {"Stripe-Signature": header.format(at, hmac.digest(b"s", b"%d.{}" % at, "sha256").hex())}
+    assert StripeSignature("s", clock=clock)(request(b"{}", headers)) is valid
+
+
+async def test_event_grid_is_refused_unless_it_is_an_allowed_origin():
+    validation = request([{"data": {"validationCode": "c"}}], {"aeg-event-type": "SubscriptionValidation"})
+    assert await Receiver().post(validation, allowed_origins=["partner.example"]) == 403
+
+
+async def test_parked_events_keep_their_headers_but_no_credential():
+    receiver = Receiver(handler=refuse, identity=Header("X-Id"))
+    for id, tenant in ("1a", "1a", "2a", "2b"):
+        sent = request({}, {"X-Id": id, "Authorization": "hush"}, "code=hush&pin=hush&v=1", tenant=tenant)
+        assert await receiver.post(sent, credential_parameters=["pin"]) == 204
+    parked = [each.delivery for each in receiver.parked.values()]
+    assert [each.headers["x-id"] + each.properties["tenant"] for each in parked] == ["1a", "2a", "2b"]
+    assert parked[0].query == {"v": ("1",)}
+    assert "hush" not in str([row_of(each).entity for each in receiver.parked.values()])
+
+
+@pytest.mark.parametrize("body", [event(data=event("inner")), [GRID]])
+async def test_a_parked_event_is_processed_under_its_first_identity(body):
+    broken, fixed = Receiver(handler=refuse), Receiver()
+    await broken.post(request(body))
+    (parked,) = broken.parked.values()
+    assert await fixed.consumer.consume_all(parked_deliveries(fixed.webhook(), parked.delivery)) == [Processed(None)]
+    await fixed.post(request(body))
+    assert (len(fixed.processed), fixed.parked) == (1, {})
