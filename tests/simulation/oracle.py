@@ -25,6 +25,8 @@ from .plan import Consumer, Plan, Provider
 from .process import Call
 from .steps import FAILING, REFUSING, redo
 
+_TOMBSTONE = "tombstone"
+
 
 class Violation(AssertionError):
     """Something that must hold does not."""
@@ -64,8 +66,6 @@ class Oracle:
         self._told = told
         self._window = 0
         self._proofs: defaultdict[Identity, list[Proof]] = defaultdict(list)
-        self._removed: Counter[Identity] = Counter()
-        """How often a handler has removed the entity that carried a marker: with it goes the proof."""
         self._writers: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
         """By partition and document: the tags of those who ever wrote it."""
         self._known = {
@@ -88,44 +88,39 @@ class Oracle:
                 if any(record.done for record in marker.effects.values()):
                     self._called.add((commit.partition, marker.key))
         tags = _tags(commit.before)
-        removed: set[str] = set()
         for marker in new_markers(commit):
             self._marked(call, commit.partition, marker)
             result: Any = marker.result
             for verb, id, _ in result["did"]:
                 self._told[f"did: {verb}"] += 1
                 self._writers[commit.partition, id].add(result["tag"])
-                if verb == "remove":
-                    removed.add(id)
             if wrong := redo(tags, result["tag"], result["did"]):
                 raise Violation(f"an update is lost: {wrong}")
         if _tags(commit.after) != tags:
             raise Violation(f"a commit left {_tags(commit.after)}, and its markers account for {tags}")
-        self._markers_stay(commit, removed)
+        self._markers_stay(commit)
 
     def _marked(self, call: Call, partition: str, marker: Marker) -> None:
         identity = partition, marker.key
         tag = self._known.get((*identity, str(marker.fingerprint)))
         if tag is None or tag != marker.result["tag"]:  # type: ignore[index,call-overload]
             raise Violation(f"a marker of {tag} speaks of {marker.result}")
-        if len(self._proofs[identity]) > self._proofs_gone(call.consumer, identity):
+        if len(self._proofs[identity]) > self._proofs_gone(call.consumer):
             raise Violation(f"{tag} has had its effect twice")
         self._proofs[identity].append(Proof(marker, call, self._window))
 
-    def _proofs_gone(self, consumer: Consumer, identity: Identity) -> int:
-        """How often the promise for a message has ended: with the window of its marker, or with the entity that
-        carried it."""
-        return self._removed[identity] + (0 if consumer.entities else self._window)
+    def _proofs_gone(self, consumer: Consumer) -> int:
+        """How often the guarantee for a message has ended. An entity's tombstone outlives every run."""
+        return 0 if consumer.entities else self._window
 
-    def _markers_stay(self, commit: Commit, removed: set[str]) -> None:
-        """An entity keeps its marker until a handler removes it."""
+    def _markers_stay(self, commit: Commit) -> None:
+        """An entity's marker stays, even when a handler deletes the entity."""
         for id, kept in commit.before.items():
-            if kept.expires is None and is_proof(stored := kept.document.body.get(MARKER)):
+            stored = kept.document.body.get(MARKER)
+            if is_proof(stored) and (kept.expires is None or _TOMBSTONE in stored):
                 after = commit.after.get(id)
-                if after is None or after.document.body.get(MARKER) != stored:
-                    if id not in removed:
-                        raise Violation(f"{id} has lost its marker")
-                    self._removed[commit.partition, stored["key"]] += 1
+                if after is None or not _is_same(after.document.body.get(MARKER), stored):
+                    raise Violation(f"{id} has lost its marker")
 
     # After every call
 
@@ -195,14 +190,12 @@ class Oracle:
                 tag = message.tag(copy.consumer.name)
                 return "refuse" in verbs or tag in self._declined or self._is_there(copy, REFUSING)
             case Reason.UNCERTAIN:
-                # A refused repetition does not say what became of the first call.
-                is_declined = message.tag(copy.consumer.name) in self._declined
+                # Keys do not decide a call whose repetition is refused, or that the next run does not reach.
                 return self._plan.provider in (
-                    Provider(honours_keys=honours, can_be_asked=False) for honours in (False, is_declined)
+                    Provider(honours_keys=honours, can_be_asked=False) for honours in (False, self._may_stop(copy))
                 )
             case Reason.UNACCOUNTED:
-                causes = (Reason.REFUSED, "Stale", Reason.ALREADY_EXISTS, Reason.TOO_LARGE)
-                return self._identity(copy) in self._called and any(self._is_justified(copy, each) for each in causes)
+                return self._identity(copy) in self._called and self._may_stop(copy)
             case "Stale":
                 return self._is_there(copy, frozenset({"give_way"})) or self._overtaken(copy)
             case Reason.FAILED:
@@ -213,6 +206,10 @@ class Oracle:
                 return self._was_there(copy, copy.consumer.entity(message.id))
         return False
 
+    def _may_stop(self, copy: Copy) -> bool:
+        """Whether the handler or the provider has a reason to end the message without a commit."""
+        return any(self._is_justified(copy, each) for each in (Reason.REFUSED, "Stale", Reason.ALREADY_EXISTS))
+
     def _is_there(self, copy: Copy, verbs: frozenset[str]) -> bool:
         """Whether one of the verbs may have found its document."""
         return any(self._was_there(copy, id) for verb, id in copy.message.steps if verb in verbs)
@@ -220,13 +217,13 @@ class Oracle:
     def _was_there(self, copy: Copy, id: str | None) -> bool:
         """Whether another message ever wrote a document, or this one before its proof was gone."""
         writers = self._writers[copy.message.partition, id or ""]
-        if self._proofs_gone(copy.consumer, self._identity(copy)):
+        if self._proofs_gone(copy.consumer):
             return bool(writers)
         return bool(writers - {copy.message.tag(copy.consumer.name)})
 
     def _had_seen_its_marker(self, call: Call, copy: Copy) -> bool:
-        """Whether what made the handler refuse held the message's own marker already, and nobody has removed it."""
-        if copy not in call.refused_at or self._removed[self._identity(copy)]:
+        """Whether what made the handler refuse held the message's own marker already."""
+        if copy not in call.refused_at:
             return False
         partition, digest = self._identity(copy)
         documents = self._database.living(partition, call.refused_at[copy]).values()
@@ -280,6 +277,11 @@ def _waits_behind_another(call: Call, position: int) -> bool:
     return is_given_back and any(each.outcome == end.outcome and each.error is end.error for each in ahead)
 
 
+def _is_same(one: Any, other: Any) -> bool:
+    """Whether two stored markers differ at most in that the entity of one is deleted."""
+    return bool(one) and one | {_TOMBSTONE: None} == other | {_TOMBSTONE: None}
+
+
 def is_proof(stored: Any) -> bool:
     """Whether a document's marker says that a message is done, and not only claimed."""
     return bool(stored) and "claim" not in stored
@@ -294,5 +296,9 @@ def _markers(commit: Commit) -> Iterator[Marker]:
     for operation in commit.operations:
         if not isinstance(operation, Delete) and (stored := operation.body.get(MARKER)):
             before = commit.before.get(operation.id)
-            if isinstance(operation, Create) or before is None or before.document.body.get(MARKER) != stored:
+            if (
+                isinstance(operation, Create)
+                or before is None
+                or not _is_same(before.document.body.get(MARKER), stored)
+            ):
                 yield Marker.from_json(stored)
