@@ -123,6 +123,12 @@ class PartitionKey:
         return filled
 
 
+def partition_key_of(store: object) -> PartitionKey | None:
+    """A store's partition key. A custom store need not declare one."""
+    definition = getattr(store, "partition_property", "")
+    return PartitionKey.parse(definition) if definition else None
+
+
 def field_at(document: object, names: Sequence[str], default: object = None) -> object:
     """The value of a nested field, or `default` if the document does not have it."""
     for name in names:

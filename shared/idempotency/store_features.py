@@ -3,14 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import cast
 
-from .partition_key import PartitionKey
 from .store import Document, FilteringStore, Place, ReplicatedStore, Store, Where
-
-
-def partition_key_of(store: Store) -> PartitionKey | None:
-    """The store's partition key, if it declares one."""
-    definition = getattr(store, "partition_property", "")
-    return PartitionKey.parse(definition) if definition else None
 
 
 async def read_many(

@@ -1,8 +1,7 @@
 """What a message is asked to name: a partition, an entity. It is the message's fault when it does not."""
 
 from ..errors import NoStableKey, TooLarge
-from ..store import Store
-from ..store_features import partition_key_of
+from ..partition_key import partition_key_of
 
 _MAX_PARTITION_BYTES = 2048
 """Longest partition key value of Cosmos DB (Microsoft Learn, "Azure Cosmos DB service quotas")."""
@@ -28,9 +27,9 @@ def named(value: object, what: str) -> str:
     raise TypeError(f"A {what} is a str, not a {type(value).__name__}.")
 
 
-def named_partition(value: object, store: Store | None = None) -> str:
+def named_partition(value: object, store: object = None) -> str:
     """The string for a value of the store's partition key. Raises as `named` does, and `TooLarge`."""
-    key = None if store is None else partition_key_of(store)
+    key = partition_key_of(store)
     if key and (not key.is_string or type(value) in (int, float)):
         try:
             value = key.text(value)

@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..errors import TooLarge, TransientFailure
+from ..partition_key import partition_key_of
 from ..proof.document_ids import document_id
 from ..proof.marker import FIELD
 from ..proof.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
 from ..serialization import to_json
 from ..store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
-from ..store_features import partition_key_of
 from .filters import check_filter, matches
 from .reads import Reads
 
