@@ -69,7 +69,7 @@ async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *,
         ids.add(entry.message.message_id)
         candidates.append((entry, entry.message))
     if not candidates:
-        raise SendingRefused(SendRefusal.UNSENDABLE, "The document is not one that the outbox has written.")
+        raise SendingRefused(SendRefusal.UNSENDABLE, "The outbox document's `message` field cannot be decoded.")
     acknowledged = {each.message_id for each in await outlet.sender.send([message for _, message in candidates])}
     if not acknowledged:
         raise AssertionError(f"The sender to {outlet.destination.name} sent nothing and did not say why.")

@@ -36,24 +36,24 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class NoOccurrence(Exception):
-    """The run is for no time that was due: somebody started it by hand, or the start of the host did."""
+    """The run has no scheduled time: it was started manually, at host start-up, or without a schedule monitor."""
 
 
 class OccurrenceRejected(Exception):
-    """What was due can never succeed as it stands; a person has to look."""
+    """The handler rejected an occurrence. An operator must fix the cause."""
 
 
 @dataclass(frozen=True, slots=True)
 class Every:
-    """A schedule of equal steps, to tell which time was due where the host does not."""
+    """A fixed-interval schedule. Supplies the scheduled time when the host does not."""
 
     period: timedelta
-    """Between two times."""
+    """The interval."""
     offset: timedelta = timedelta()
     """From midnight, UTC; for steps of weeks, from Thursday's."""
 
     def latest(self, now: datetime) -> datetime:
-        """The last time that was due."""
+        """The latest scheduled time at or before `now`."""
         return now - (now - _EPOCH - self.offset) % self.period
 
 
@@ -72,7 +72,7 @@ class TimerConsumer[M]:
 
 @dataclass(frozen=True, slots=True)
 class CatchUpConsumer[M]:
-    """A consumer that its timer only wakes: it does what is due and not done, whatever run it is."""
+    """A consumer that processes all outstanding occurrences whenever its timer fires."""
 
     consumer: IdempotentConsumer[M]
     """What happens with each thing that is due."""
@@ -90,7 +90,7 @@ async def consume[M](subscribed: TimerConsumer[M], timer: func.TimerRequest) -> 
 
 
 async def catch_up[M](subscribed: CatchUpConsumer[M]) -> int:
-    """Do what is due, one after the other, each with a commit of its own; answers how many that were.
+    """Process the outstanding occurrences in order, one commit each. Returns their number.
 
     The first that fails ends the run, and is raised as by `consume`: the next run goes on with it.
     """
@@ -114,7 +114,7 @@ def due_in(timer: func.TimerRequest, now: datetime, every: Every | None) -> date
         case {"Next": str(text)} if (due := _in_utc(text)) <= now + _EARLY:
             return due
     if every is None:
-        raise NoOccurrence("The run is for no time that was due, and the consumer does not say what to take it for.")
+        raise NoOccurrence("This run has no scheduled time. Pass every=Every(...) to map it to the latest one.")
     return every.latest(now + min(_EARLY, every.period / 2))
 
 
