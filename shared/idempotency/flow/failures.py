@@ -74,7 +74,8 @@ class Failures:
         """The record of a failing message; created on first use."""
         error = course.own_failure
         name = (error.waits_for if isinstance(error, TransientFailure) else None) or _name(course.delivery)
-        record = self._records[name] = self._records.pop(name, None) or Record(self._clock.monotonic())
+        record = self._records.setdefault(name, Record(self._clock.monotonic()))
+        self._records.move_to_end(name)
         if len(self._records) > _MOST_RECORDS:
             self._records.popitem(last=False)
         return record

@@ -69,7 +69,8 @@ class Sessions[M]:
                 gap = partial(with_missing, line=line, consumer=name, key=key, delivery=delivery, reason=reason)
                 written = await self._write(partition, course, patience, gap)
                 if last and not written:  # the broker dead-letters it anyway
-                    self._unwritten = [*self._unwritten, (partition, gap)][-_MOST_UNWRITTEN:]
+                    self._unwritten.append((partition, gap))
+                    del self._unwritten[:-_MOST_UNWRITTEN]
                 if reason is not Reason.BLOCKED if written else last:
                     _tell(self._parts, course, reason, stopped=written and line.after_rejection is AfterRejection.STOP)
             case Duplicate() | Stale():  # a duplicate perhaps by a worker that committed after the rejection
