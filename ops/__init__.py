@@ -1,1 +1,1 @@
-"""Command lines for operators. They use the app's own declarations and settings, and are never deployed."""
+"""Aliases of released commands."""

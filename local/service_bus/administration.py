@@ -10,10 +10,12 @@ from xml.etree import ElementTree as Xml
 
 from aiohttp import web
 
+from .filters import CorrelationFilter, Filter, SqlFilter, TrueFilter
 from .topology import EntranceSettings, QueueSettings, Topology
 
 ATOM = "http://www.w3.org/2005/Atom"
 CONNECT = "http://schemas.microsoft.com/netservices/2010/10/servicebus/connect"
+TYPE = "{http://www.w3.org/2001/XMLSchema-instance}type"
 FOR_EVER = "P10675199DT2H48M5.4775807S"  # the longest span that .NET knows
 DEFAULT_WINDOW = timedelta(minutes=10)  # told, too, where nothing is detected
 
@@ -27,11 +29,12 @@ def _entries(topology: Topology) -> dict[str, Xml.Element]:
         for reader, subscription in topic.subscriptions.items():
             members = _receiving(subscription.queue)
             entries[f"{name}/subscriptions/{reader}"] = _entry("SubscriptionDescription", reader, members)
+            entries[f"{name}/subscriptions/{reader}/rules"] = _rules(subscription.filters)
     return {path.lower(): entry for path, entry in entries.items()}
 
 
 def administration(topology: Callable[[], Topology]) -> web.Application:
-    """Answers `GET /<queue or topic>` and `GET /<topic>/subscriptions/<subscription>`."""
+    """Answers `GET /<queue or topic>` and `GET /<topic>/subscriptions/<subscription>[/rules]`."""
 
     async def answer(request: web.Request) -> web.Response:
         if not request.headers.get("Authorization"):
@@ -43,6 +46,30 @@ def administration(topology: Callable[[], Topology]) -> web.Application:
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", answer)
     return app
+
+
+def _rules(filters: Mapping[str, Filter]) -> Xml.Element:
+    """As created: without those added over AMQP, and with application properties as strings."""
+    feed = Xml.Element(f"{{{ATOM}}}feed")
+    for name, each in filters.items():
+        feed.append(entry := _entry("RuleDescription", name, {"Name": name}))
+        rule = entry[1][0]
+        element = Xml.SubElement(rule, f"{{{CONNECT}}}Filter", {TYPE: type(each).__name__})
+        Xml.SubElement(rule, f"{{{CONNECT}}}Action", {TYPE: "EmptyRuleAction"})
+        if not isinstance(each, CorrelationFilter):
+            constant = "1=1" if isinstance(each, TrueFilter) else "1=0"
+            Xml.SubElement(element, f"{{{CONNECT}}}SqlExpression").text = (
+                each.expression if isinstance(each, SqlFilter) else constant
+            )
+            continue
+        for member, value in each.system.items():
+            Xml.SubElement(element, f"{{{CONNECT}}}{member}").text = value
+        properties = Xml.SubElement(element, f"{{{CONNECT}}}Properties")
+        for key, value in each.application.items():
+            pair = Xml.SubElement(properties, f"{{{CONNECT}}}KeyValueOfstringanyType")
+            Xml.SubElement(pair, f"{{{CONNECT}}}Key").text = key
+            Xml.SubElement(pair, f"{{{CONNECT}}}Value", {TYPE: "d6p1:string"}).text = str(value)
+    return feed
 
 
 def _queue(settings: QueueSettings) -> Members:

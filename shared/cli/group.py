@@ -1,6 +1,6 @@
 """The command group: finds commands, imports only the one that runs, and turns errors into exit codes."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from importlib import import_module, metadata
 
 import click
@@ -12,20 +12,32 @@ from .output import Output
 COMMANDS = {
     "init": "Create a project, or add the missing files to one.",
     "topology": "Update topology.json from the declarations, or check it.",
+    "status": "Show everything that needs attention, with the next step.",
+    "explain": "Show the history of a message.",
+    "dead-letters": "List, show, resubmit or discard dead-lettered messages.",
+    "parked": "The same for failed event hub and webhook events.",
+    "sessions": "List or unblock blocked sessions.",
+    "effects": "List or resolve in-doubt external calls.",
+    "outbox": "List, send or discard unsent outbox messages.",
+    "audit": "Show operators' changes, and the originals.",
+    "replay": "Process recorded messages.",
+    "doctor": "Check configuration and connectivity.",
+    "console": "Serve the web console.",
     "completion": "Print the shell completion script.",
 }
 """Summaries, in the order of `--help`. Command `a-b` is the attribute `command` of the module `a_b`."""
-ALIASES = {"needs-a-person": "status", "lines": "sessions", "claims": "effects"}
 
 
 class _LazyGroup(click.Group):
+    aliases: Mapping[str, str] = {"needs-a-person": "status", "lines": "sessions", "claims": "effects"}
+
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
         return list(COMMANDS)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        name = ALIASES.get(args[0], args[0])
+        name = self.aliases.get(args[0], args[0])
         if name not in COMMANDS:
             return super().resolve_command(ctx, args)
         return name, import_module(f".{name.replace('-', '_')}", __package__).command, args[1:]

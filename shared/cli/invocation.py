@@ -56,7 +56,7 @@ class Invocation:
 
         folder, name, attribute = self._location()
         missing = InvalidRequest(f"No module {name} in {folder}. Change to the app's folder, or pass --app.")
-        if name == _DEFAULT_MODULE and not (folder / f"{name}.py").exists():
+        if self.app_option and name == _DEFAULT_MODULE and not (folder / f"{name}.py").exists():
             raise missing
         if str(folder) not in sys.path:
             sys.path.insert(0, str(folder))

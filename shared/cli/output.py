@@ -1,17 +1,15 @@
 """All printing: text with control characters escaped, or one JSON document."""
 
-import base64
 import json
 import os
 import sys
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, fields, is_dataclass
-from datetime import datetime
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from typing import TextIO
 
 import click
 
-from ..operations.text import escaped
+from ..operations.text import escaped, plain
 
 _COLUMNS = "OPS_COLUMNS"
 """Sets the width of tables in a pipe. Not `COLUMNS`: GNU readline sets that for every child process."""
@@ -55,7 +53,7 @@ class Output:
         """The command's result. Dataclasses become objects, without the fields that `repr` hides."""
         if self.as_json and not self._printed_json:
             self._printed_json = True
-            click.echo(json.dumps(document, default=_plain, indent=2), self._stream)
+            click.echo(json.dumps(document, default=plain, indent=2), self._stream)
 
     def error(self, message: str) -> None:
         """One line on standard error, and the JSON document if there is none yet."""
@@ -72,16 +70,3 @@ class Output:
         for row in rows:
             table.add_row(*row)
         Console(file=self._stream, width=width, highlight=False, markup=False, emoji=False).print(table)
-
-
-def _plain(value: object) -> object:
-    if is_dataclass(value):
-        return {each.name: getattr(value, each.name) for each in fields(value) if each.repr}
-    match value:
-        case datetime():
-            return value.isoformat()
-        case bytes():
-            return {"base64": base64.b64encode(value).decode()}
-        case Mapping():
-            return dict(value)
-    return str(value)

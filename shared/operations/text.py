@@ -1,9 +1,12 @@
 """Formats values for operators. Text from a producer never reaches a terminal or a shell unescaped."""
 
+import base64
 import shlex
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from dataclasses import fields, is_dataclass
 from datetime import UTC, datetime
+from typing import Any
 
 
 def escaped(text: str, *, keep: str = "") -> str:
@@ -40,3 +43,30 @@ def age(since: datetime, now: datetime | None = None) -> str:
 def moment(at: datetime) -> str:
     """A time in UTC, to the millisecond."""
     return f"{at.astimezone(UTC):%Y-%m-%d %H:%M:%S.%f}"[:-3]
+
+
+def public_fields(value: Any) -> dict[str, Any]:
+    """A dataclass's fields, without those that its `repr` hides."""
+    return {each.name: getattr(value, each.name) for each in fields(value) if each.repr}
+
+
+def plain(value: object) -> object:
+    """The `default` of `json.dumps`."""
+    if is_dataclass(value):
+        return public_fields(value)
+    match value:
+        case datetime():
+            return value.isoformat()
+        case bytes():
+            return {"base64": base64.b64encode(value).decode()}
+        case Mapping():
+            return dict(value)
+    return str(value)
+
+
+def labelled(details: Mapping[str, object]) -> list[tuple[str, str]]:
+    """Fields as rows of a label and a value."""
+    return [
+        (name.replace("_", " "), ", ".join(value) if isinstance(value, list) else str(value))
+        for name, value in details.items()
+    ]

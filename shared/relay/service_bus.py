@@ -79,7 +79,7 @@ class ServiceBusSender:
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
         """As the port says. Messages share a request if session and partition key are the same: entities that are
         partitioned or have sessions take no others."""
-        ready = together(messages, _key, _message)
+        ready = together(messages, _key, message_of)
         return await self._connection.request(lambda link: _send(link, ready))
 
     async def close(self) -> None:
@@ -109,7 +109,7 @@ def _key(message: Outgoing) -> object:
     return message.session_id, message.partition_key or message.session_id
 
 
-def _message(outgoing: Outgoing) -> ServiceBusMessage:
+def message_of(outgoing: Outgoing) -> ServiceBusMessage:
     """Raises `ValueError` for what Service Bus does not take."""
     sizes = [len(name.encode()) + _size(value) for name, value in outgoing.properties.items()]
     if max(sizes, default=0) > _LARGEST_PROPERTY or sum(sizes) > _LARGEST_PROPERTIES:

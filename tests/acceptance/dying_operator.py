@@ -8,9 +8,10 @@ from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
 from itertools import count
 
-import ops.__main__ as command
-from ops.dead_letters import DeadLetters
-from ops.letters import Letter, Opened
+from shared.cli.main import main
+from shared.operations.dead_letters import DeadLetters
+from shared.operations.failed_messages import FailedMessage, OpenMessage
+from shared.operations.status import SOURCES
 
 TAKEN_OFF = 600
 """Letters that it takes off the pile before it dies."""
@@ -19,23 +20,23 @@ TAKEN_OFF = 600
 class Dying(DeadLetters):
     """Its process is gone with the last of those."""
 
-    async def opened(self, letters: Sequence[Letter], *, to_change: bool) -> AsyncGenerator[Sequence[Opened]]:
+    async def open(self, letters: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         begun, done = count(1), count(1)
 
-        def dying(opened: Opened) -> Opened:
+        def dying(opened: OpenMessage) -> OpenMessage:
             async def close(state: str) -> None:
                 if next(begun) > TAKEN_OFF:
                     await asyncio.Event().wait()  # its turn never comes
-                await opened.close(state)
+                await opened.remove(state)
                 if next(done) == TAKEN_OFF:
                     os.kill(os.getpid(), signal.SIGKILL)
 
-            return replace(opened, close=close)
+            return replace(opened, remove=close)
 
-        async for batch in super().opened(letters, to_change=to_change):
+        async for batch in super().open(letters, lock=lock):
             yield [dying(each) for each in batch]
 
 
 if __name__ == "__main__":
-    command.DeadLetters = Dying
-    sys.exit(command.main())
+    SOURCES["dead-letters"] = Dying
+    sys.exit(main())

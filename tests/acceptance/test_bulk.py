@@ -15,12 +15,12 @@ from azure.servicebus.aio import ServiceBusClient
 
 from local.service_bus import ServiceBus
 from local.stack.supervisor import ROOT, TOPOLOGY
-from ops.__main__ import parser, run
 from shared import wiring
 from shared.idempotency import Delivery, Processed
 from shared.stores.memory import MemoryStore
 from shared.transports.resubmission import as_first_sent
 from tests.examples import place_order_body
+from tests.terminal import Terminal
 
 from .desk import LOCK_SECONDS
 from .dying_operator import TAKEN_OFF
@@ -64,7 +64,7 @@ async def delivered(client: ServiceBusClient) -> AsyncIterator[Delivery]:
                 )
 
 
-async def test_a_thousand_letters_and_a_command_that_is_killed(stack, capsys):
+async def test_a_thousand_letters_and_a_command_that_is_killed(stack, tmp_path):
     """It dies with a batch that was sent and is half taken off; begun again, it does the rest. Each order comes to its
     consumer once."""
     async with (
@@ -83,8 +83,8 @@ async def test_a_thousand_letters_and_a_command_that_is_killed(stack, capsys):
 
         bus.advance(LOCK_SECONDS)
         app = wiring.App(settings)
-        assert await run(app, parser().parse_args(RESUBMIT)) == 0
-        assert f"{left['dead_letter']:,} sent" in capsys.readouterr().out
+        done = await Terminal(tmp_path, settings, "function_app").json(*RESUBMIT)
+        assert done["counts"] == {"resubmitted": left["dead_letter"]}
         assert bus.statistics()["queues"]["orders"]["dead_letter"] == 0
 
         consumer = replace(app.consumer("place_order").consumer, store=MemoryStore(partition_property="orderId"))

@@ -5,9 +5,11 @@ import re
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
-from ops.console.door import Door
-from ops.console.server import site
-from shared import wiring
+import function_app
+from shared.console.auth import Auth
+from shared.console.server import site
+from shared.operations.services import Services
+from shared.operations.target import Target
 from tests.event_batches import movement_body
 from tests.examples import place_order_body
 
@@ -22,7 +24,7 @@ async def test_an_order_is_mended_in_the_browser(stack, desk, tmp_path):
     """From the printed address to the dead letter, its content, the preview, and the order that is there at last."""
     await desk.resend("orders", place_order_body("PG1", lines=0), "PG1/placed")
     await desk.until_quiet()
-    app, door = wiring.App(dict(stack.services.settings())), Door()
+    app, door = Services.of(function_app.app, Target("the test", stack.services.settings())), Auth()
     try:
         async with TestServer(site(app, door)) as server, browser(tmp_path) as page:
             await page.goes_to(str(server.make_url("/").with_query(token=door.token)))
@@ -34,11 +36,11 @@ async def test_an_order_is_mended_in_the_browser(stack, desk, tmp_path):
             await page.clicks("Show its content")
             await page.writes("body", place_order_body("PG1").decode())
             await page.clicks("Send again")
-            await page.until("document.body?.innerText.includes('1 would be sent')")
+            await page.until("document.body?.innerText.includes('1 would be resubmitted')")
             assert await effects(desk, "PG1") == {}
             await page.writes("why", "The shop has said what it meant.")
             await page.clicks("Do it")
-            await page.until("document.body?.innerText.includes('1 sent')")
+            await page.until("document.body?.innerText.includes('1 resubmitted')")
             await desk.until_quiet()
             assert await effects(desk, "PG1") == ONE_EFFECT
             await page.goes_to(str(server.make_url("/story").with_query(id="PG1/placed")))
@@ -53,7 +55,7 @@ async def test_a_parked_event_is_mended_on_the_page(stack, desk, stream):
     """Listed, opened, shown what would happen, sent again; then it is off the list, it has counted, and none waits."""
     await stream.send("PG2", [("m-PG2", movement_body("m-PG2", "PG2", quantity="much"))])
     await stream.until_read()
-    app, door = wiring.App(dict(stack.services.settings())), Door()
+    app, door = Services.of(function_app.app, Target("the test", stack.services.settings())), Auth()
     try:
         async with TestClient(TestServer(site(app, door))) as client:
             own = {"Origin": str(client.make_url("/")).rstrip("/")}
@@ -65,7 +67,7 @@ async def test_a_parked_event_is_mended_on_the_page(stack, desk, stream):
             shown = await (await client.post("/parked/resubmit", data=form, headers=own)).text()
             [plan] = re.findall(r'name="plan" value="([^"]+)"', shown)
             form = {"token": door.form_token, "plan": plan, "why": "The warehouse has counted."}
-            assert "1 sent" in await (await client.post("/do", data=form, headers=own)).text()
+            assert "1 resubmitted" in await (await client.post("/do", data=form, headers=own)).text()
             await stream.until_read()
             assert "Nothing is there" in await (await client.get("/parked?message_id=m-PG2")).text()
             overview = await (await client.get("/")).text()

@@ -1,8 +1,7 @@
 """What operators do on the command line, with the whole stack: found, mended, sent again, and never done twice."""
 
-import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -10,16 +9,16 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient
 
-from ops.__main__ import parser, run
-from ops.commands import Misused
-from ops.dead_letters import DeadLetters
-from ops.letters import Letter, Opened
-from shared import wiring
 from shared.idempotency import DeduplicationKey, Fingerprint, Marker, Uncertain
 from shared.idempotency.proof.claims import Claim, EffectRecord
+from shared.operations.dead_letters import DeadLetters
+from shared.operations.errors import ServiceUnavailable
+from shared.operations.failed_messages import FailedMessage, OpenMessage
+from shared.operations.status import SOURCES
 from tests import examples
 from tests.event_batches import movement_body
 from tests.examples import place_order_body
+from tests.terminal import Terminal
 
 from .desk import Desk
 from .orders import ONE_EFFECT, effects, place
@@ -31,26 +30,16 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 WHY = ("--why", "The shop has said what it meant.")
 
 
-@dataclass(frozen=True, slots=True)
-class Operator:
-    """Somebody at a terminal."""
-
-    settings: dict[str, str]
-    capsys: pytest.CaptureFixture[str]
-
-    def app(self) -> wiring.App:
-        return wiring.App(self.settings)
-
+class Operator(Terminal):
     async def types(self, *words: str) -> tuple[int, str]:
         """Run a command; its exit status and what it printed."""
-        status = await run(self.app(), parser().parse_args(words))
-        said = self.capsys.readouterr()
-        return status, said.out + said.err
+        ran = await self(*words)
+        return ran.code, ran.out + ran.err
 
 
 @pytest.fixture
-def operator(stack, capsys) -> Operator:
-    return Operator(dict(stack.services.settings()), capsys)
+def operator(stack, tmp_path) -> Operator:
+    return Operator(tmp_path, stack.services.settings(), "function_app")
 
 
 async def dead(desk: Desk, body: bytes, message_id: str) -> None:
@@ -73,7 +62,7 @@ async def test_a_mended_order_is_placed_although_the_broker_has_seen_its_id(desk
     assert await operator.types("dead-letters", "resubmit", name, "--body", str(mended), "--dry-run")
     assert await effects(desk, "OP1") == {}
     status, said = await operator.types("dead-letters", "resubmit", name, "--body", str(mended), *WHY)
-    assert (status, "1 sent" in said) == (0, True)
+    assert (status, "1 resubmitted" in said) == (0, True)
     await desk.until_quiet()
     assert await effects(desk, "OP1") == ONE_EFFECT
     assert await desk.dead_letters("orders", "OP1/placed") == []
@@ -96,12 +85,12 @@ async def test_another_order_under_a_used_id_goes_only_under_a_new_one(desk, ope
 class Dying(DeadLetters):
     """Its operator is gone as soon as the first letter is sent."""
 
-    async def opened(self, letters: Sequence[Letter], *, to_change: bool) -> AsyncGenerator[Sequence[Opened]]:
+    async def open(self, letters: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         async def die(state: str) -> None:
-            raise TimeoutError
+            raise ServiceUnavailable("Gone.")
 
-        async for batch in super().opened(letters, to_change=to_change):
-            yield [replace(each, close=die) for each in batch]
+        async for batch in super().open(letters, lock=lock):
+            yield [replace(each, remove=die) for each in batch]
 
 
 async def test_an_operator_dies_between_sending_and_removing(desk, operator, tmp_path, monkeypatch):
@@ -110,11 +99,10 @@ async def test_an_operator_dies_between_sending_and_removing(desk, operator, tmp
     (mended := tmp_path / "body").write_bytes(place_order_body("OP3"))
     which = ("dead-letters", "resubmit", "--consumer", "place_order", "--message-id", "OP3/placed")
     with monkeypatch.context() as patch:
-        patch.setattr("ops.__main__.DeadLetters", Dying)
+        patch.setitem(SOURCES, "dead-letters", Dying)
         assert (await operator.types(*which, "--body", str(mended), *WHY))[0] == 3
     assert len(await desk.dead_letters("orders", "OP3/placed")) == 1
-    both = (operator.types(*which, "--body", str(mended), *WHY) for _ in range(2))
-    await asyncio.gather(*both)  # two who have heard of it at once
+    await operator(*which, "--body", mended, *WHY, times=2)  # two who have heard of it at once
     await desk.until_quiet()
     assert await effects(desk, "OP3") == ONE_EFFECT
     assert await desk.dead_letters("orders", "OP3/placed") == []
@@ -149,10 +137,10 @@ async def test_a_parked_event_is_mended_and_its_row_says_so(desk, stream, operat
     assert "Malformed" in (await operator.types("parked", "list", *which))[1]
     (mended := tmp_path / "body").write_bytes(movement_body("m-OP5", "OP5"))
     status, said = await operator.types("parked", "resubmit", *which, "--body", str(mended), *WHY)
-    assert (status, "1 sent" in said) == (0, True)
+    assert (status, "1 resubmitted" in said) == (0, True)
     await stream.until_read()
     assert [each["sum"] for each in (await desk.documents("stock", "OP5"))["level"]] == ["-3.5"]
-    assert "Nothing" in (await operator.types("parked", "list", *which))[1]
+    assert "No messages" in (await operator.types("parked", "list", *which))[1]
     assert "Resubmitted" in (await operator.types("parked", "list", *which, "--settled"))[1]
 
 
@@ -180,7 +168,7 @@ async def test_a_line_that_stopped_goes_on_in_its_order(desk, operator, tmp_path
         await desk.send("order-steps", body or step_body("OP7", step), f"OP7/{step}", session_id="OP7")
     await desk.until_quiet()
     status, said = await operator.types("lines", "list")
-    assert (status, "OP7/picked, refused as Malformed" in said) == (1, True)
+    assert (status, "OP7/picked (Malformed)" in said) == (1, True)
     assert "Blocked" in (await operator.types("needs-a-person"))[1]
     (mended := tmp_path / "body").write_bytes(step_body("OP7", "picked"))
     which = ("dead-letters", "resubmit", "--consumer", "advance_order")
@@ -212,7 +200,7 @@ async def test_a_published_message_that_was_parked_is_sent_again(desk, operator)
     assert (await operator.types("outbox", "send", name, *WHY))[0] == 0
     await desk.until_quiet()
     assert await effects(desk, "OP8") == ONE_EFFECT
-    assert "does not wait" in (await operator.types("outbox", "send", name, *WHY))[1]
+    assert "was not found" in (await operator.types("outbox", "send", name, *WHY))[1]
 
 
 async def test_a_charge_of_unknown_end_is_resolved_by_who_has_asked(desk, operator):
@@ -241,8 +229,7 @@ async def test_a_charge_of_unknown_end_is_resolved_by_who_has_asked(desk, operat
     assert (await operator.types(*which, *WHY))[0] == 0
     [left] = (await desk.documents("orders", "OP9"))["marker"]
     assert (left["marker"]["claim"]["refusal"], "effects" in left["marker"]) == (None, False)
-    with pytest.raises(Misused):  # a second click
-        await operator.types(*which, *WHY)
+    assert (await operator.types(*which, *WHY))[0] == 2, "a second click"
 
 
 async def test_the_local_stack_is_in_good_health(desk, operator):

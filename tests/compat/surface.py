@@ -14,6 +14,8 @@ import sys
 from pathlib import Path
 from unittest.mock import patch
 
+import click
+
 
 def defined_names(path):
     """Public names that a module defines or lists in `__all__`; names that it merely imports are not its API."""
@@ -89,10 +91,29 @@ def flags(module):
                 for name, child in action.choices.items():
                     yield from walk(child, f"{command} {name}")
 
-    with patch.object(argparse.ArgumentParser, "parse_args", stop), patch.object(sys, "argv", [module, "--help"]):
+    def stop_click(group, arguments, *_, **__):
+        raise Parsing(group, arguments[:-1])
+
+    def child(group, name):
+        return group.resolve_command(click.Context(group), [name])[1]
+
+    def walk_click(parser, command):
+        yield command
+        yield from (f"{command} {flag}" for each in parser.params for flag in each.opts if flag.startswith("-"))
+        for name in (*getattr(parser, "commands", ()), *getattr(parser, "aliases", ())):
+            yield from walk_click(child(parser, name), f"{command} {name}")
+
+    with (
+        patch.object(argparse.ArgumentParser, "parse_args", stop),
+        patch.object(click.Group, "main", stop_click),
+        patch.object(sys, "argv", [module, "--help"]),
+    ):
         try:
             runpy.run_module(module, run_name="__main__")
         except Parsing as parsing:
+            if isinstance(parsing.args[0], click.Group):
+                group, names = parsing.args
+                return list(walk_click(child(group, *names) if names else group, module))
             return list(walk(parsing.args[0], module))
     return []
 

@@ -9,7 +9,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import shared.idempotency as lib
-from ops.audit import TABLE, actions
+from shared.operations.audit import find_actions
+from shared.operations.services import Services
+from shared.operations.target import Target
 from shared.parking.reading import ParkedRows
 from shared.parking.storage_account import KeyedAccount, connect
 from shared.parking.table import TableParkingLot
@@ -118,7 +120,7 @@ async def test_a_blocked_session_stays_blocked_until_its_message_is_resubmitted(
 
 
 async def test_audit_rows_are_read(second):
-    (row,) = [each async for each in actions(second.program.app.desk.table(TABLE))]
+    (row,) = await find_actions(Services(second.program.app, Target("old", second.settings)))
     assert (row.who, row.action, row.message_id, row.why) == (
         "operator",
         "Resubmitted",

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from local.cosmos import Cosmos
-from ops.replay.lines import Line, LineReader
+from shared.operations.replay.lines import Line, LineReader
 from shared.transports.timer import Every
 from tests.clock import ManualClock
 from tests.unit.test_timer import run

@@ -6,7 +6,6 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from ops.telling import tell
 from shared.idempotency import (
     ClaimLeft,
     Delivery,
@@ -22,6 +21,7 @@ from shared.idempotency import (
     SendRefusal,
     SettlementFailed,
 )
+from shared.operations.audit_log import log
 from shared.telemetry.ends import End, cause_of, fault_in, those_behind, waits_for
 from shared.transports.observation import Observe
 from tests import examples
@@ -87,7 +87,7 @@ def everything_told() -> tuple[Listener, list[logging.LogRecord]]:
             for event in of_no_delivery:
                 listener.telemetry.hook(event)
             raise KeyError("secret")
-        tell("ann@example.org", "Resubmitted", "place_order:17", "1001/placed", "The shop has mended it.")
+        log("ann@example.org", "Resubmitted", "place_order:17", "1001/placed", "The shop has mended it.")
     finally:
         logger.removeHandler(handler)
         logger.setLevel(level)

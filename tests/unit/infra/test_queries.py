@@ -15,6 +15,7 @@ from .tree import INFRA, ROOT, at, files, text
 
 FILES = files()
 QUERIES = {path.stem + f" ({path.parent.name})": path for path in sorted((INFRA / "queries").rglob("*.kql"))}
+QUERIES |= {f"{path.stem} (console)": path for path in sorted((ROOT / "shared/operations/queries").glob("*.kql"))}
 TOPOLOGY = Topology.read(ROOT / "topology.json")
 HUBS = TOPOLOGY.event_hubs
 ALERTS = FILES["log-alerts"].variables["logAlerts"]
@@ -24,7 +25,7 @@ OF_LOG_LINES = "came-again (console)"
 OF_THE_APP = {
     name: path
     for name, path in QUERIES.items()
-    if path.parent.name in ("alerts", "workbook", "console") and name not in (OF_LOG_LINES, "app-answers-5xx (alerts)")
+    if path.parent.name in ("alerts", "workbook", "queries") and name not in (OF_LOG_LINES, "app-answers-5xx (alerts)")
 }
 OF_THE_WORKSPACE = {name: path for name, path in QUERIES.items() if path.parent.name == "workspace-alerts"}
 PAGE = (ROOT / "docs" / "telemetry.md").read_text()

@@ -19,7 +19,7 @@ def test_files_that_exist_are_loaded():
     """Queries, the workbook, roles and names."""
     loaded = {path.resolve() for file in FILES.values() for path in file.loaded}
     kept = {path.resolve() for pattern in ("**/*.kql", "*.json") for path in INFRA.glob(pattern)}
-    elsewhere = {path.resolve() for use in ("by-hand", "console") for path in (INFRA / "queries" / use).glob("*")}
+    elsewhere = {path.resolve() for path in (INFRA / "queries" / "by-hand").glob("*")}
     assert {path.name for path in kept - loaded - elsewhere} == {"main.parameters.json", "bicepconfig.json"}
 
 

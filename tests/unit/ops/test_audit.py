@@ -3,51 +3,66 @@
 import asyncio
 import json
 import logging
+import os
 import sys
-from collections.abc import AsyncIterator
-from typing import Any
 
 import pytest
 
 from local.monitor import Monitor
-from ops.audit import Audit, actions
+from shared.operations.audit import Audit, Subject, find_actions
+from shared.operations.errors import Gaps, ServiceUnavailable
+from tests.hotel import booking
+from tests.terminal import WHY
 
 
-class FakeTable:
-    """Rows in memory."""
-
-    def __init__(self) -> None:
-        self.rows: list[dict[str, Any]] = []
-
-    async def create_table(self) -> None: ...
-
-    async def create_entity(self, row: dict[str, Any]) -> None:
-        self.rows.append(row)
-
-    async def list_entities(self) -> AsyncIterator[dict[str, Any]]:
-        for row in self.rows:
-            yield row
-
-
-async def test_every_change_is_told_as_the_table_has_it(caplog: pytest.LogCaptureFixture) -> None:
-    """One line for each message, however many a command changes."""
-    caplog.set_level(logging.INFO, "idempotency")
-    table: Any = FakeTable()
-    subjects = [(f"place_order:{number}", f"{number}/placed") for number in range(101)]
-    await Audit(table, "ann@example.org", "Mended.").note("Resubmitted", subjects)
+async def test_every_change_is_logged_as_the_table_has_it(hotel, caplog) -> None:
+    """One line for each message, however many a command changes and however long their ids are."""
+    caplog.set_level(logging.INFO, "idempotency.operators")
+    subjects = [Subject(f"bookings:{number}", "é" * 120) for number in range(101)]
+    async with Audit(hotel.services, "operator", "Fixed.").recording("Resubmitted", subjects):
+        assert {each.outcome for each in await find_actions(hotel.services)} == {"started"}
     names = {"who": "who", "action": "action", "subject": "subject", "message_id": "messageId", "why": "why"}
-    written = [{names[name]: getattr(each, name) for name in names} async for each in actions(table)]
-    assert (len(table.rows), len(written)) == (2, len(subjects))
-    assert [{name: vars(record)[name] for name in names.values()} for record in caplog.records] == written
+    written = [{names[name]: getattr(each, name) for name in names} for each in await find_actions(hotel.services)]
+    logged = [vars(record) for record in caplog.records if record.name == "idempotency.operators"]
+    assert [{name: record[name] for name in names.values()} for record in logged] == written
+    assert len(written) == len(subjects) > len(await find_actions(hotel.services, max_rows=1, gaps=(gaps := Gaps())))
+    assert gaps.notes
+
+
+async def test_a_failed_change_is_recorded_as_failed(hotel) -> None:
+    with pytest.raises(ServiceUnavailable):
+        async with Audit(hotel.services, "operator", "Fixed.").recording("unblock", [Subject("stays:1", "m")]):
+            raise ServiceUnavailable("Cosmos DB is unavailable.")
+    assert [each.outcome for each in await find_actions(hotel.services)] == ["failed: Cosmos DB is unavailable"]
+
+
+async def test_an_edit_is_previewed_and_recorded_with_its_original(hotel, tmp_path) -> None:
+    name = await hotel.park(booking("1", nights=8), "e1")
+    (tmp_path / "body").write_bytes(booking("1", nights=2))
+    command = ("parked", "resubmit", name, "--body", tmp_path / "body", "--new-id", "e2")
+    changes = {'-"nights": 8}', '+"nights": 2}', "+message id: e2"}
+    assert changes <= set((await hotel.cli(*command, "--dry-run")).out.splitlines())
+    assert (await find_actions(hotel.services), await hotel.nights("1")) == ([], 0)
+    await hotel.cli.json(*command, *WHY)
+    [action] = await find_actions(hotel.services, {"e2"})
+    assert (action.parameters["new_id"], action.outcome, await hotel.nights("1")) == ("e2", "succeeded", 2)
+    assert {*changes, booking("1", nights=8).decode()} <= set((await hotel.cli("audit", "show", name)).out.splitlines())
+
+
+async def test_a_large_original_is_kept_whole(hotel, tmp_path) -> None:
+    name = await hotel.park(body := os.urandom(200_000), "e1")
+    await hotel.cli.json("parked", "discard", name, *WHY)
+    await hotel.cli.json("audit", "show", name, "--save-body", tmp_path / "body")
+    assert (tmp_path / "body").read_bytes() == body
 
 
 async def test_a_command_that_ends_at_once_has_told_all(tmp_path) -> None:
     """What it has to say leaves with it, to the Application Insights of the settings."""
     program = """if True:
         import sys
-        from ops import telling
-        telling.send_to(sys.argv[1], keyless=False)
-        telling.tell("ann@example.org", "Resubmitted", "place_order:17", "1001/placed", "Mended.")
+        from shared.operations import audit_log
+        audit_log.export_to(sys.argv[1], keyless=False)
+        audit_log.log("ann@example.org", "Resubmitted", "place_order:17", "1001/placed", "Mended.")
     """
     async with Monitor.serving(directory=tmp_path) as monitor:
         process = await asyncio.create_subprocess_exec(sys.executable, "-c", program, monitor.connection_string)

@@ -3,21 +3,23 @@
 import io
 import json
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
 import pytest
 
-from ops.replay.capture import CaptureReader, Window
-from ops.replay.records import Damaged, Record
+from shared.app import Runtime
 from shared.idempotency import Delivery
+from shared.operations.replay.capture import CaptureReader, Window
+from shared.operations.replay.records import Damaged, Record
 from shared.transports.event_batch import arrivals_in
 from shared.transports.event_hubs import StreamConsumer
-from shared.wiring import app
 from tests.captured import PATH, captured
 from tests.event_batches import HUB, Sent, batch, movement
+from tests.hotel import app
 
-DECLARED = app().stream_consumer("record_movement")
+DECLARED = replace(Runtime(app, {}).consumers["doors/$Default"], hub=HUB)
 KEYLESS: StreamConsumer[Any] = StreamConsumer(HUB, DECLARED.consumer, DECLARED.parking, keyless=True)
 BATCHED = json.dumps(
     [{"specversion": "1.0", "id": str(n), "source": "/shop", "type": "moved", "data": {"n": n}} for n in range(2)]

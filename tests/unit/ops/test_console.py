@@ -2,107 +2,32 @@
 
 import html
 import re
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass, field
-from types import SimpleNamespace
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from hashlib import sha256
 from typing import Any
 
 import pytest
 from aiohttp import ClientResponse
 from aiohttp.test_utils import TestClient, TestServer
 
-from ops.console.door import Door
-from ops.console.server import site
-from ops.letters import Letter, Opened
-from ops.settling import WAYS, Way
-from ops.traffic import Traffic
-from ops.waiting import Waiting
-from shared.idempotency import Delivery, IdempotentConsumer, InboxMarker, Outgoing, RetentionWindow
-from shared.retail.orders import PlaceOrder, order_id_of, place_order
-from shared.stores.memory import MemoryStore
-from shared.transports.service_bus import QueueConsumer
-from tests import examples
-from tests.clock import ManualClock
+from shared.console.auth import Auth
+from shared.console.server import site
+from shared.operations.audit import find_actions
+from shared.operations.failed_messages import Selection
+from shared.operations.parked import ParkedEvents
+from shared.operations.traffic import Traffic
+from tests.hotel import booking
 
 HOSTILE = "<script>alert(1)</script>\"'&/placed"
 BODY = b'{"personal":\r\n "secret"}'
 
 
-@dataclass
-class FakePile:
-    """Letters in memory."""
-
-    messages: dict[str, tuple[Letter, Delivery]] = field(default_factory=dict)
-
-    async def letters(self, consumers: Sequence[Any]) -> AsyncIterator[Letter]:
-        for letter, _ in list(self.messages.values()):
-            yield letter
-
-    async def opened(self, letters: Sequence[Letter], *, to_change: bool) -> AsyncIterator[Sequence[Opened]]:
-        def of(letter: Letter) -> Opened:
-            async def close(state: str) -> None:
-                del self.messages[letter.name]
-
-            return Opened(letter=letter, message=self.messages[letter.name][1], close=close)
-
-        if letters:
-            yield [of(letter) for letter in letters]
-
-
-@dataclass
-class FakeAudit:
-    """What was written down."""
-
-    why: str
-    notes: list[tuple[str, Sequence[tuple[str, str]]]]
-
-    async def note(self, action: str, subjects: Sequence[tuple[str, str]]) -> None:
-        self.notes.append((action, subjects))
-
-
 class Operator:
-    """Somebody with a browser, and what is behind the page."""
+    """Somebody with a browser."""
 
-    def __init__(self, clock: ManualClock) -> None:
-        self.pile, self.sent, self.audits = FakePile(), list[Outgoing](), list[FakeAudit]()
-        consumer = IdempotentConsumer(
-            name="place_order",
-            parse=PlaceOrder.from_delivery,
-            partition=order_id_of,
-            handler=place_order,
-            store=MemoryStore(partition_property="orderId", clock=clock),
-            placement=InboxMarker(RetentionWindow(86_400)),
-            publishes=(examples.ORDER_EVENTS,),
-            clock=clock,
-        )
-        self.declared = QueueConsumer(queue="orders", consumer=consumer)
-        self.clock = clock
-        self.door = Door()
-        desk = SimpleNamespace(send=self._send, insights=None)
-        self.app: Any = SimpleNamespace(
-            consumers={"place_order": self.declared}, relays={}, desk=desk, container_of=lambda _: "orders"
-        )
-
-    async def _send(self, destination: object, messages: Sequence[Outgoing]) -> None:
-        self.sent += messages
-
-    async def audit(self, app: object, why: str) -> FakeAudit:
-        self.audits.append(FakeAudit(why, []))
-        return self.audits[-1]
-
-    def dead(self, number: int, body: bytes | None = None, message_id: str = f"{examples.ORDER_ID}/placed") -> None:
-        """Put a letter on the pile."""
-        message = examples.delivery(body, message_id=message_id, attempt=2, enqueued_at=self.clock.now())
-        letter = Letter(
-            name=f"place_order:{number}",
-            declared=self.declared,
-            reason="Refused",
-            description=HOSTILE,
-            message_id=message_id,
-            since=self.clock.now(),
-            body_bytes=len(message.body),
-        )
-        self.pile.messages[letter.name] = (letter, message)
+    def __init__(self) -> None:
+        self.door = Auth()
 
     async def enter(self, client: TestClient[Any, Any]) -> None:
         """As with the printed address."""
@@ -121,22 +46,17 @@ async def nothing(*_: object) -> tuple[()]:
 
 @pytest.fixture
 def operator(monkeypatch: pytest.MonkeyPatch) -> Operator:
-    somebody = Operator(ManualClock())
-    piles = {"dead-letters": somebody.pile, "parked": FakePile()}
-    monkeypatch.setattr("ops.needs_a_person.piles_of", lambda app: piles)
-    monkeypatch.setattr("ops.console.changes.begun", somebody.audit)
-    monkeypatch.setattr("ops.traffic.traffic", nothing)
-    monkeypatch.setattr("ops.traffic.oldest_unsent", nothing)
-    return somebody
+    monkeypatch.setattr("shared.operations.traffic.traffic", nothing)
+    return Operator()
 
 
 @pytest.fixture
-async def client(operator: Operator) -> AsyncIterator[TestClient[Any, Any]]:
-    async with TestClient(TestServer(site(operator.app, operator.door))) as client:
+async def client(hotel, operator: Operator) -> AsyncIterator[TestClient[Any, Any]]:
+    async with TestClient(TestServer(site(hotel.services, operator.door))) as client:
         yield client
 
 
-async def test_the_address_lets_one_browser_in(operator, client) -> None:
+async def test_the_address_lets_one_browser_in(hotel, operator, client) -> None:
     """Nobody comes in without it, and it is good once; the cookie is out of reach for scripts and other sites."""
     address = {"token": operator.door.token}
     assert (await client.get("/")).status == 403
@@ -148,13 +68,13 @@ async def test_the_address_lets_one_browser_in(operator, client) -> None:
     assert (await client.get("/", params=address)).status == 403
 
 
-async def test_other_sites_reach_nothing(operator, client) -> None:
+async def test_other_sites_reach_nothing(hotel, operator, client) -> None:
     """A name that leads here, a form of another page, and one without the token are turned away."""
     await operator.enter(client)
-    operator.dead(1)
+    name = await hotel.park(booking("1"), "e1")
     own = str(client.make_url("/")).rstrip("/")
-    form = {"token": operator.door.form_token, "name": "place_order:1"}
-    path = "/dead-letters/resubmit"
+    form = {"token": operator.door.form_token, "name": name}
+    path = "/parked/resubmit"
     assert (await client.get("/", headers={"Host": f"evil.example:{client.port}"})).status == 403
     for origin in ({}, {"Origin": "null"}, {"Origin": "https://evil.example"}):
         assert (await client.post(path, data=form, headers=origin)).status == 403
@@ -162,104 +82,96 @@ async def test_other_sites_reach_nothing(operator, client) -> None:
     assert (await client.post(path, data=form, headers={"Origin": own})).status == 200
 
 
-async def test_what_messages_say_is_text(operator, client) -> None:
+async def test_what_messages_say_is_text(hotel, operator, client) -> None:
     """An id or a description with markup does nothing, and no page may run a script; content is shown on demand."""
     await operator.enter(client)
-    operator.dead(1, BODY, HOSTILE)
-    for path in ("/", "/dead-letters", "/dead-letters/one?name=place_order:1", "/dead-letters?message_id=<script>"):
+    name = await hotel.park(BODY, HOSTILE, description=HOSTILE)
+    for path in ("/", "/parked", f"/parked/one?name={name}", "/parked?message_id=<script>"):
         answer = await client.get(path)
         text = await answer.text()
         assert (answer.status, "<script" in text, "secret" in text) == (200, False, False), path
         assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
-    assert "secret" in await (await client.get("/dead-letters/one?name=place_order:1&body=yes")).text()
+    assert "secret" in await (await client.get(f"/parked/one?name={name}&body=yes")).text()
 
 
-async def test_nothing_happens_before_it_was_shown(operator, client) -> None:
+async def test_nothing_happens_before_it_was_shown(hotel, operator, client) -> None:
     """The first form only tells, the second needs a reason, and a second click does nothing."""
     await operator.enter(client)
-    operator.dead(1)
-    shown = await (await operator.posts(client, "/dead-letters/resubmit", name="place_order:1")).text()
-    assert ("would be sent" in shown, operator.sent, operator.audits) == (True, [], [])
+    name = await hotel.park(booking("1"), "e1")
+    shown = await (await operator.posts(client, "/parked/resubmit", name=name)).text()
+    assert ("would be resubmitted" in shown, await find_actions(hotel.services)) == (True, [])
+    assert "Target: the test" in shown
     [plan] = re.findall(r'name="plan" value="([^"]+)"', shown)
     assert (await operator.posts(client, "/do", plan=plan, why=" ")).status == 409
-    assert operator.sent == []
+    assert await hotel.nights("1") == 0
     done = await (await operator.posts(client, "/do", plan=plan, why="The shop has mended it.")).text()
-    assert ("1 sent" in done, len(operator.sent), operator.pile.messages) == (True, 1, {})
-    assert operator.audits[0].why == "The shop has mended it."
+    assert ("1 resubmitted" in done, await hotel.nights("1"), await ParkedEvents(hotel.services).find(Selection())) == (
+        True,
+        1,
+        [],
+    )
+    assert (await find_actions(hotel.services))[0].why == "The shop has mended it."
     assert (await operator.posts(client, "/do", plan=plan, why="Again.")).status == 409
-    assert len(operator.sent) == 1
+    assert len(await find_actions(hotel.services)) == 1
 
 
-async def test_only_a_changed_body_takes_the_place_of_what_came(operator, client) -> None:
+async def test_only_a_changed_body_takes_the_place_of_what_came(hotel, operator, client) -> None:
     """A form writes line ends anew; that alone mends nothing."""
     await operator.enter(client)
-    body = examples.place_order_body().replace(b", ", b",\n")
-    operator.dead(1, body)
-    page = await (await client.get("/dead-letters/one?name=place_order:1&body=yes")).text()
+    body = booking("1", nights=2).replace(b", ", b",\n")
+    name = await hotel.park(body, "e0")
+    page = await (await client.get(f"/parked/one?name={name}&body=yes")).text()
     [digest] = re.findall(r'name="digest" value="(\w+)"', page)
     [text] = re.findall(r"<textarea[^>]*>\n(.*?)</textarea>", page, flags=re.DOTALL)
     typed = html.unescape(text).replace("\n", "\r\n")
-    for number, (written, sent) in enumerate([(typed, body), (f"{typed} ", body + b" ")], 1):
-        operator.dead(number, body)
-        form = {"name": f"place_order:{number}", "digest": digest, "body": written}
-        shown = await (await operator.posts(client, "/dead-letters/resubmit", **form)).text()
+    for number, (written, sent) in enumerate([(typed, None), (f"{typed} ", sha256(body + b" ").hexdigest())], 1):
+        name = await hotel.park(body, f"e{number}")
+        form = {"name": name, "digest": digest, "body": written}
+        shown = await (await operator.posts(client, "/parked/resubmit", **form)).text()
         [plan] = re.findall(r'name="plan" value="([^"]+)"', shown)
         await operator.posts(client, "/do", plan=plan, why="Mended.")
-        assert operator.sent[-1].body == sent
+        assert (await find_actions(hotel.services))[-1].parameters.get("body_sha256") == sent
 
 
-async def test_what_goes_on_is_shown_without_telemetry(operator, client, monkeypatch) -> None:
+async def test_what_goes_on_is_shown_without_telemetry(hotel, operator, client, monkeypatch) -> None:
     """The share of duplicates is missing, and says why; the rest is there."""
 
     async def traffic(*_: object) -> list[Traffic]:
-        return [Traffic("place_order", 6.0, "for 3 h")]
+        return [Traffic("bookings", 6.0, "for 3 h")]
 
-    monkeypatch.setattr("ops.traffic.traffic", traffic)
+    monkeypatch.setattr("shared.operations.traffic.traffic", traffic)
     await operator.enter(client)
     cells = re.findall(r"<td[^>]*>(.*?)</td>", await (await client.get("/")).text())
-    assert cells == ["place_order", "6.0", "no telemetry", "for 3 h"]
+    assert cells == ["bookings", "6.0", "not configured", "for 3 h"]
 
 
-async def test_a_long_list_comes_in_pages(operator, client) -> None:
+async def test_a_long_list_comes_in_pages(hotel, operator, client, monkeypatch) -> None:
     """Ten thousand letters are a hundred pages, and each leads to the next with the same filter."""
     await operator.enter(client)
-    for number in range(10_000):
-        operator.dead(number)
-    first = await (await client.get("/dead-letters?reason=Refused")).text()
+    await hotel.park(booking("1"), "e1")
+    [one] = await ParkedEvents(hotel.services).find(Selection())
+
+    async def many(*_: object) -> list[Any]:
+        return [replace(one, name=str(number)) for number in range(10_000)]
+
+    monkeypatch.setattr(ParkedEvents, "find", many)
+    first = await (await client.get("/parked?reason=Refused")).text()
     assert (first.count('type="checkbox"'), "page 1 of 100" in first) == (100, True)
-    assert 'href="/dead-letters?consumer=&amp;reason=Refused&amp;message_id=&amp;page=2"' in first
-    assert "page 100 of 100" in await (await client.get("/dead-letters?page=9999")).text()
-    assert "page 1 of 100" in await (await client.get("/dead-letters?page=-1")).text()
+    assert 'href="/parked?consumer=&amp;reason=Refused&amp;message_id=&amp;page=2"' in first
+    assert "page 100 of 100" in await (await client.get("/parked?page=9999")).text()
+    assert "page 1 of 100" in await (await client.get("/parked?page=-1")).text()
 
 
-async def test_a_call_is_resolved_as_on_the_command_line(operator, client, monkeypatch) -> None:
+async def test_a_call_is_resolved_as_on_the_command_line(hotel, operator, client) -> None:
     """What the other side has answered is shown before it is written, and has to be JSON."""
     await operator.enter(client)
-    taken = []
-
-    async def find(app: object) -> AsyncIterator[Waiting]:
-        nothing: Any = None
-        yield Waiting(
-            name="key",
-            who="charge_payment",
-            message_id="news",
-            since=operator.clock.now(),
-            why="Ask the provider.",
-            next_step="",
-            store=nothing,
-            partition="1",
-            document={},
-        )
-
-    async def act(found: Waiting, given: Any) -> None:
-        taken.append((found.name, given.effect, given.done, given.not_done))
-
-    monkeypatch.setitem(WAYS, "resolve", Way("say what became of it", find, act))
-    form = {"name": "key", "effect": "charge", "answer": "done"}
+    await hotel.deliver(booking("1", fault="Uncertain"), "m")
+    [name] = re.findall(r'name="name" value="([^"]+)"', await (await client.get("/claims")).text())
+    form = {"name": name, "effect": "charge", "answer": "done"}
     assert (await operator.posts(client, "/claims/resolve", **form, result="taken")).status == 409
     shown = await (await operator.posts(client, "/claims/resolve", **form, result='{"chargeId": "7"}')).text()
-    assert (taken, "Ask the provider." in shown) == ([], True)
+    assert (await find_actions(hotel.services), "chargeId" in shown) == ([], True)
     [plan] = re.findall(r'name="plan" value="([^"]+)"', shown)
     assert (await operator.posts(client, "/do", plan=plan, why="They say so.")).status == 200
-    assert taken == [("key", "charge", '{"chargeId": "7"}', False)]
-    assert operator.audits[0].notes == [("resolve", [("key", "news")])]
+    [action] = await find_actions(hotel.services)
+    assert (action.action, action.subject, action.parameters["result"]) == ("resolve", name, {"chargeId": "7"})

@@ -1,9 +1,7 @@
 """What `doctor` says of brokers and of the database's leases: that all is as it has to be, or what is not."""
 
-import json
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Mapping
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -12,28 +10,37 @@ from azure.core.exceptions import ClientAuthenticationError, ResourceNotFoundErr
 from azure.cosmos.exceptions import CosmosHttpResponseError, CosmosResourceNotFoundError
 
 from local.service_bus import ServiceBus
-from ops.doctor import database, event_hubs, service_bus
-from ops.doctor.checks import Check, verdict
+from shared.app import declarations_of
+from shared.operations.doctor import database, event_hubs, service_bus
+from shared.operations.doctor.checks import run_check
+from shared.operations.services import Services
+from shared.operations.target import Target
 from shared.relay.administration import administration
 from shared.relay.namespace import KeyedNamespace
+from tests import hotel
 
-TOPOLOGY = Path(__file__).parents[3] / "topology.json"
+
+def declared() -> dict[str, Any]:
+    return declarations_of(hotel.app).topology.to_json()
 
 
-async def lines(checks: Iterator[Check], about: str) -> list[str]:
+async def lines(module: Any, services: Services, about: str) -> list[str]:
     """What is said of the checks whose lines begin so."""
-    return [(await verdict(check))[1] for check in checks if check.what.startswith(about)]
+    return [str(await run_check(services, check)) for check in module.checks(services) if check.what.startswith(about)]
 
 
-def an_app(**desk: Any) -> Any:
-    return SimpleNamespace(desk=SimpleNamespace(**desk), consumers={}, stores={})
+def an_app(**clients: Any) -> Any:
+    services = Services.of(hotel.app, Target("none", {}))
+    brokers = services.runtime.clients.brokers
+    brokers.service_bus = brokers.event_hubs = lambda: SimpleNamespace(**clients)
+    return services
 
 
 async def of_broker(topology: Mapping[str, Any], about: str) -> list[str]:
     """What is said of a broker that was made by some topology."""
     async with ServiceBus.serving(topology) as bus:
         namespace = KeyedNamespace(bus.connection_string)
-        return await lines(service_bus.checks(an_app(administration=lambda: administration(namespace))), about)
+        return await lines(service_bus, an_app(administration=lambda: administration(namespace)), about)
 
 
 @pytest.mark.parametrize(
@@ -50,28 +57,29 @@ async def of_broker(topology: Mapping[str, Any], about: str) -> list[str]:
 )
 async def test_a_queue_that_differs_from_the_topology(member, value, told) -> None:
     """The line names what differs, with both values; the other queues are well."""
-    topology = json.loads(TOPOLOGY.read_text())
-    assert await of_broker(topology, "queue orders") == ["ok   queue orders is as in the topology"]
-    topology["queues"]["orders"][member] = value
+    topology = declared()
+    assert await of_broker(topology, "queue bookings") == ["ok   queue bookings matches the topology"]
+    topology["queues"]["bookings"][member] = value
     if value is None:
-        del topology["queues"]["orders"][member]
-    bad, *others = await of_broker(topology, "queue")
-    assert bad.startswith("BAD  queue orders")
+        del topology["queues"]["bookings"][member]
+    bad, *others = sorted(await of_broker(topology, "queue"))
+    assert bad.startswith("BAD  queue bookings")
     assert bad.endswith(told)
-    assert [line[:4] for line in others] == ["ok  ", "ok  "]
+    assert {line[:4] for line in others} == {"ok  "}
 
 
 async def test_topics_and_subscriptions_that_differ_or_are_not_there() -> None:
     """They have lines of their own."""
-    topology = json.loads(TOPOLOGY.read_text())
-    topic = topology["topics"]["order-events"]
+    topology = declared()
+    topic = topology["topics"]["news"]
     topic["duplicateDetectionHistoryTimeWindow"] = "PT1M"
-    topic["subscriptions"]["payments"] |= {"lockDuration": "PT5S", "defaultMessageTimeToLive": "P1D"}
-    del topic["subscriptions"]["notifications"]
+    topic["subscriptions"]["billing"] |= {"lockDuration": "PT5S", "defaultMessageTimeToLive": "P1D"}
     [said] = await of_broker(topology, "topic")
     assert "0:01:00, not 0:10:00" in said
-    missing, shorter = await of_broker(topology, "subscription")
-    assert ("not there" in missing, "0:00:05, not 0:01:00" in shorter, "1 day, not 7 days" in shorter) == (True,) * 3
+    [shorter] = await of_broker(topology, "subscription")
+    del topic["subscriptions"]["billing"]
+    [missing] = await of_broker(topology, "subscription")
+    assert ("not exist" in missing, "0:00:05, not 0:01:00" in shorter, "1 day, not 7 days" in shorter) == (True,) * 3
 
 
 class Queues:
@@ -95,23 +103,38 @@ class Queues:
 async def test_a_queue_that_hands_its_messages_on() -> None:
     """Its consumer would wait for ever."""
     async with (
-        ServiceBus.serving(TOPOLOGY) as bus,
+        ServiceBus.serving(declared()) as bus,
         administration(KeyedNamespace(bus.connection_string)) as client,
     ):
-        orders = await client.get_queue("orders")
-    orders.forward_to = "sb://elsewhere/archive"
-    said, *_ = await lines(service_bus.checks(an_app(administration=lambda: Queues(orders))), "queue orders")
-    assert said.endswith("forward to is sb://elsewhere/archive, not nothing")
+        bookings = await client.get_queue("bookings")
+    bookings.forward_to = "sb://elsewhere/archive"
+    said, *_ = await lines(service_bus, an_app(administration=lambda: Queues(bookings)), "queue bookings")
+    assert said.endswith("forward to is sb://elsewhere/archive, not unset")
 
 
 async def test_what_a_person_may_not_see_is_no_failure() -> None:
     """The line names the role that it takes, and nothing is to be mended."""
     refused = ClientAuthenticationError("Manage,EntityRead claims required for this operation.")
-    [check, *_] = service_bus.checks(an_app(administration=lambda: Queues(refused)))
-    assert await verdict(check) == (
-        True,
-        "?    queue orders is as in the topology: could not be seen, that needs role Azure Service Bus Data Owner",
-    )
+    assert await lines(service_bus, an_app(administration=lambda: Queues(refused)), "queue bookings") == [
+        "?    queue bookings matches the topology: not checked, needs the role Azure Service Bus Data Owner"
+    ]
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        {"correlationFilter": {"to": "west"}},
+        {"correlationFilter": {"label": "Booked"}},
+        {"sqlExpression": "a = 1"},
+    ],
+)
+async def test_a_subscription_rule_that_differs(rule) -> None:
+    """It can drop a resubmitted message."""
+    topology = declared()
+    assert await of_broker(topology, "rules") == ["ok   rules of subscription news/billing match the topology"]
+    topology["topics"]["news"]["subscriptions"]["billing"]["rules"] = {"$Default": rule}
+    [line] = await of_broker(topology, "rules")
+    assert (line[:3], line.endswith(", not all messages")) == ("BAD", True)
 
 
 JUST_NOW, LONG_AGO = timedelta(), timedelta(hours=2)
@@ -144,7 +167,7 @@ class Hub:
 
 
 def blob(kind: str, partition: int, ago: timedelta, **metadata: str) -> Any:
-    name = f"ns.servicebus.windows.net/stock-movements/$default/{kind}/{partition}"
+    name = f"ns.servicebus.windows.net/doors/$default/{kind}/{partition}"
     return SimpleNamespace(name=name, metadata=metadata, last_modified=datetime.now(UTC) - ago)
 
 
@@ -158,9 +181,11 @@ async def of_hub(hub: Hub, *blobs: Any) -> str:
     async def close() -> None:
         pass
 
-    app = an_app(event_hub=lambda name: hub)
-    app.storage = lambda container: SimpleNamespace(container=SimpleNamespace(list_blobs=listed), close=close)
-    [said] = await lines(event_hubs.checks(app), "hub stock-movements is read")
+    app = an_app(client=lambda name: hub)
+    app.runtime.clients.storage = lambda container: SimpleNamespace(
+        container=SimpleNamespace(list_blobs=listed), close=close
+    )
+    [said] = await lines(event_hubs, app, "hub doors is read")
     return said
 
 
@@ -182,11 +207,11 @@ async def test_events_that_nobody_reads() -> None:
     """Told by partition: one has lost its owner, one never had any, one stands still."""
     given_back, behind = blob("ownership", 0, JUST_NOW, ownerid=""), blob("checkpoint", 0, LONG_AGO, sequencenumber="5")
     said = await of_hub(Hub(7, 0), given_back, behind)
-    assert "nobody reads partition 0, and 2 events wait" in said
-    assert "nobody reads partition 1, and 1 events wait" in said
+    assert "partition 0 has no owner, and 2 events wait" in said
+    assert "partition 1 has no owner, and 1 events wait" in said
     owned = blob("ownership", 0, JUST_NOW, ownerid="a")
-    assert "partition 0 stands still, and 2 events wait" in await of_hub(Hub(7, -1), owned, behind)
-    assert "partition 0 stands still, and 8 events wait" in await of_hub(Hub(7, -1), owned), "it was never read"
+    assert "partition 0 is stalled, and 2 events wait" in await of_hub(Hub(7, -1), owned, behind)
+    assert "partition 0 is stalled, and 8 events wait" in await of_hub(Hub(7, -1), owned), "it was never read"
 
 
 @pytest.mark.parametrize(
@@ -203,13 +228,12 @@ async def test_events_that_nobody_reads() -> None:
 async def test_the_container_of_leases(answer, said) -> None:
     """Without it, or with another key, no change feed is read; with a time to live it is read anew."""
 
-    async def read() -> Any:
+    async def read(container: str) -> Any:
         if isinstance(answer, Exception):
             raise answer
         return answer
 
-    async def container(name: str) -> Any:
-        return SimpleNamespace(read=read)
-
-    [line] = await lines(database.checks(an_app(container=container)), "container leases")
+    app = an_app()
+    app.queries.properties = read
+    [line] = await lines(database, app, "container leases")
     assert line.startswith(said)

@@ -15,14 +15,13 @@ from azure.core.credentials_async import AsyncTokenCredential
 from azure.core.exceptions import ClientAuthenticationError
 
 from local.monitor import INSTRUMENTATION_KEY, Monitor
-from ops.duplicates import duplicates
+from shared.operations.duplicates import duplicates
 
 
 def app(insights: str | None, credential: object = None) -> Any:
     """With two consumers, and telemetry there."""
-    table = SimpleNamespace(credential=credential)
-    desk = SimpleNamespace(insights=insights, table=lambda _: table)
-    return SimpleNamespace(consumers=("place_order", "register_customer"), desk=desk)
+    consumers = ("place_order", "register_customer")
+    return SimpleNamespace(consumers=consumers, insights=insights, has_storage=True, credential=credential)
 
 
 class Person(AsyncTokenCredential):
@@ -71,9 +70,9 @@ async def test_the_share_is_that_of_the_last_minutes(tmp_path: Path) -> None:
     ("token", "status", "why"),
     [
         ("good", 200, "no deliveries"),
-        ("good", 403, "not allowed"),
-        ("good", 503, "no answer"),
-        (None, 200, "not allowed"),
+        ("good", 403, "access denied"),
+        ("good", 503, "no response"),
+        (None, 200, "access denied"),
     ],
     ids=["answered", "no right", "outage", "not signed in"],
 )
@@ -96,13 +95,13 @@ async def test_who_is_signed_in_asks(token: str | None, status: int, why: str) -
 
 async def test_a_slow_answer_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """The rest of the page would wait with it."""
-    monkeypatch.setattr("ops.insights._ANSWERS_WITHIN", 0.01)
+    monkeypatch.setattr("shared.operations.insights._ANSWERS_WITHIN", 0.01)
     person = Person("good")
     monkeypatch.setattr(person, "get_token", lambda _: asyncio.Event().wait())
-    assert set((await duplicates(app("ApplicationId=ours", person))).values()) == {"no answer"}
+    assert set((await duplicates(app("ApplicationId=ours", person))).values()) == {"no response"}
 
 
 async def test_without_telemetry_nothing_is_asked() -> None:
     """Neither where the settings name none, nor where they only say where to send it."""
     for insights in (None, f"InstrumentationKey={INSTRUMENTATION_KEY}"):
-        assert set((await duplicates(app(insights))).values()) == {"no telemetry"}
+        assert set((await duplicates(app(insights))).values()) == {"not configured"}

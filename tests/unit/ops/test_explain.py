@@ -1,27 +1,29 @@
-"""Later duplicates in the story of a message, as the stand-in for Application Insights knows them from log lines."""
+"""The history of a message: processing, failures, operator actions and later duplicates."""
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import aiohttp
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
+from azure.servicebus import ServiceBusMessage
 
 from local.monitor import INSTRUMENTATION_KEY, Monitor
-from ops.__main__ import parser
-from ops.console.door import Door
-from ops.console.server import site
-from shared.idempotency import Fingerprint, Marker
+from shared.console.auth import Auth
+from shared.console.server import site
+from shared.idempotency import Create, Fingerprint, Marker
+from shared.stores.cosmos_paging import Query
 from tests.examples import ORDER_ID
+from tests.hotel import booking
+from tests.terminal import WHY
 
 KEY, OTHER_KEY = "a" * 40, "b" * 40
 DONE_AT = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
-def app(insights: str | None, key: str = KEY) -> Any:
+async def app(hotel, insights: str | None, key: str = KEY) -> Any:
     """One order was placed, and left this marker."""
     marker = Marker(
         key=key,
@@ -34,14 +36,10 @@ def app(insights: str | None, key: str = KEY) -> Any:
         processed_at=DONE_AT,
         result=None,
     )
-    stored = {"id": f"marker-{key}", "orderId": ORDER_ID, "marker": marker.to_json()}
-
-    async def documents(container: str, *_: object, partition: str | None = None) -> AsyncIterator[Mapping[str, Any]]:
-        if (container, partition) == ("orders", ORDER_ID):
-            yield stored
-
-    desk = SimpleNamespace(insights=insights, table=lambda _: SimpleNamespace(credential=None), documents=documents)
-    return SimpleNamespace(consumers={}, desk=desk)
+    stored = {"id": f"marker-{KEY}", "marker": marker.to_json()}
+    await hotel.rooms.commit(ORDER_ID, [Create(stored["id"], stored)])
+    hotel.services.insights = hotel.cli.settings["APPLICATIONINSIGHTS_CONNECTION_STRING"] = insights
+    return hotel
 
 
 def ended(outcome: str, attempt: int, after: timedelta = timedelta(seconds=30), key: str = KEY) -> dict[str, Any]:
@@ -54,14 +52,6 @@ def ended(outcome: str, attempt: int, after: timedelta = timedelta(seconds=30), 
         "iKey": INSTRUMENTATION_KEY,
         "data": {"baseType": "MessageData", "baseData": {"ver": 2, "message": "ended", "properties": properties}},
     }
-
-
-@pytest.fixture(autouse=True)
-def nothing_put_aside(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def none(*_: object) -> list[Any]:
-        return []
-
-    monkeypatch.setattr("ops.explain._put_aside", none)
 
 
 @pytest.fixture
@@ -79,51 +69,90 @@ async def insights(tmp_path: Path) -> AsyncIterator[str]:
         yield monitor.connection_string
 
 
-async def printed(app: Any, capsys: pytest.CaptureFixture[str]) -> str:
+async def printed(app: Any) -> str:
     """By `explain`."""
-    given = parser().parse_args(["explain", ORDER_ID])
-    assert await given.run(app, given) == 0
-    return capsys.readouterr().out
+    ran = await app.cli("explain", ORDER_ID)
+    assert ran.code == 0
+    return ran.out
 
 
 async def shown(app: Any) -> str:
     """By the page."""
-    door = Door()
-    async with TestClient(TestServer(site(app, door))) as client:
+    door = Auth()
+    async with TestClient(TestServer(site(app.services, door))) as client:
         await client.get("/style.css", params={"token": door.token or ""})
         return await (await client.get("/story", params={"id": ORDER_ID})).text()
 
 
-async def test_later_duplicates_are_told_in_their_order(insights: str, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_later_duplicates_are_told_in_their_order(insights: str, hotel) -> None:
     """Each with its time and attempt, after what was done; neither other messages' nor those before the marker."""
-    text = await printed(app(insights), capsys)
+    text = await printed(await app(hotel, insights))
     first, *later = [line for line in text.splitlines() if "place_order" in line]
-    assert "done" in first
-    assert [(line[:23], line.partition("came again")[2].strip()) for line in later] == [
+    assert "processed" in first
+    assert [(line[:23], line.partition("duplicate delivery")[2].strip()) for line in later] == [
         ("2026-01-31 12:00:30.000", f"changed nothing: delivery 2, attempt duplicate-2, key {KEY}"),
         ("2026-02-02 12:00:00.000", f"changed nothing: delivery 3, attempt duplicate-3, key {KEY}"),
     ]
 
 
-async def test_a_clock_may_be_behind(insights: str, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_a_clock_may_be_behind(insights: str, hotel) -> None:
     """That of the instance which saw the duplicate: it seems to have come before the message was done."""
-    assert "attempt duplicate-5" in await printed(app(insights, OTHER_KEY), capsys)
+    assert "attempt duplicate-5" in await printed(await app(hotel, insights, OTHER_KEY))
 
 
-async def test_later_duplicates_are_in_the_picture(insights: str) -> None:
+async def test_later_duplicates_are_in_the_picture(insights: str, hotel) -> None:
     """As points on the lane of their consumer."""
-    picture = (await shown(app(insights))).partition("<svg")[2].partition("</svg>")[0]
-    assert (picture.count(">came again<"), picture.count('class="lane" x="204"')) == (2, 1)
+    picture = (await shown(await app(hotel, insights))).partition("<svg")[2].partition("</svg>")[0]
+    assert (picture.count(">duplicate delivery<"), picture.count('class="lane" x="204"')) == (2, 1)
 
 
-async def test_without_telemetry_the_rest_is_whole(capsys: pytest.CaptureFixture[str]) -> None:
+async def test_without_telemetry_the_rest_is_whole(hotel) -> None:
     """And a line says what is missing."""
-    for text in (await printed(app(None), capsys), await shown(app(None))):
+    for text in (await printed(await app(hotel, None)), await shown(hotel)):
         assert "the-first" in text
-        assert "Whether anything came again, telemetry cannot tell: no telemetry." in text
+        assert "Duplicate deliveries are not shown (Application Insights: not configured)." in text
 
 
-async def test_only_keys_become_part_of_a_query(insights: str, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_only_keys_become_part_of_a_query(insights: str, hotel) -> None:
     """Whatever else a document has in the place of one is not asked for."""
-    text = await printed(app(insights, key='"]); traces //'), capsys)
-    assert ("the-first" in text, "telemetry" in text) == (True, False)
+    text = await printed(await app(hotel, insights, key='"]); traces //'))
+    assert ("the-first" in text, "Application Insights" in text) == (True, False)
+
+
+async def events(hotel, id: str) -> list[str]:
+    return sorted(each["what"] for each in (await hotel.cli.json("explain", id))["events"])
+
+
+async def test_a_partition_shows_its_failures_and_its_blocked_session(hotel) -> None:
+    await hotel.dead_letter(*(ServiceBusMessage(booking(room, nights="many"), message_id=f"m{room}") for room in "78"))
+    await hotel.park(booking("7"), "e1")
+    await hotel.park(booking("8"), "e2")
+    await hotel.deliver(booking("7", fault="Refused"), "s1", "stays")
+    assert await events(hotel, "7") == ["dead-lettered", "parked", "session blocked"]
+    assert await events(hotel, "s1") == ["session blocked"]
+
+
+async def test_failures_and_actions_downstream_of_an_http_key(hotel) -> None:
+    await hotel.deliver(booking("7", confirm=True), "my-key", "desk", source="http/desk/principal:someone")
+    found = await hotel.cli.json("explain", "my-key")
+    assert found["documents"] == ["rooms 7: total"], "a document without a type"
+    [sent] = [each["sends"] for each in found["events"] if each["sends"]]
+    await hotel.cli.json("parked", "discard", await hotel.park(b"{", sent), *WHY)
+    assert await events(hotel, "my-key") == ["Discarded", "parked", "processed", "published"]
+
+
+async def test_a_large_partition_is_not_read_whole(hotel, monkeypatch) -> None:
+    await hotel.deliver(booking("7"), "m")
+    for start in range(0, 500, 100):
+        await hotel.rooms.commit("7", [Create(str(n), {"id": str(n)}) for n in range(start, start + 100)])
+    page, read = Query._page, []
+
+    async def counted(*arguments):
+        read.extend(items := await page(*arguments))
+        return items
+
+    monkeypatch.setattr(Query, "_page", counted)
+    assert await events(hotel, "m") == ["processed"]
+    assert len(read) < 30
+    assert "Only the newest 100 documents" in (await hotel.cli("explain", "7")).out
+    assert len(read) < 140

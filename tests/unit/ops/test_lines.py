@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ops.replay.lines import LineReader
-from ops.replay.records import Damaged, Record
+from shared.operations.replay.lines import LineReader
+from shared.operations.replay.records import Damaged, Record
 
 
 def read(*lines: str) -> list[Record]:
@@ -53,6 +53,6 @@ def test_a_line_that_is_no_message_says_why(line: str, why: str) -> None:
 
 def test_a_line_without_an_end_is_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would fill the memory."""
-    monkeypatch.setattr("ops.replay.lines._LONGEST_LINE", 10)
+    monkeypatch.setattr("shared.operations.replay.lines._LONGEST_LINE", 10)
     with pytest.raises(Damaged):
         read('{"body": "long"}')

@@ -1,18 +1,22 @@
 """docs/operations.md tells of every reason, and its commands are real."""
 
 import re
+import shlex
 from pathlib import Path
 
+import click
 import pytest
+from azure.servicebus import ServiceBusMessage
 
-from ops.__main__ import parser
-from ops.needs_a_person import REMEDIES
+from shared.cli.group import group
 from shared.idempotency import Reason
+from shared.operations.remedies import REMEDIES
+from tests.hotel import booking
 from tests.unit.infra.tree import INFRA
 
 PAGE = (Path(__file__).parents[3] / "docs/operations.md").read_text()
-_OURS = "dead-letters|parked|claims|outbox|lines|explain|needs-a-person|doctor"
-COMMANDS = re.findall(rf"^python -m ops ([^#\n]*)|`((?:{_OURS}) [^`]+)`", PAGE, flags=re.MULTILINE)
+_OURS = "dead-letters|parked|effects|outbox|sessions|explain|audit"
+COMMANDS = re.findall(rf"`((?:{_OURS}) [^`]+)`", PAGE)
 
 
 def test_every_reason_has_a_row() -> None:
@@ -21,24 +25,40 @@ def test_every_reason_has_a_row() -> None:
     assert {reason.value for reason in Reason} <= rows
 
 
-@pytest.mark.parametrize("line", sorted({whole or inner for whole, inner in COMMANDS}))
+@pytest.mark.parametrize("line", sorted(set(COMMANDS)))
 def test_its_commands_are_understood(line: str) -> None:
     """As they stand there."""
-    assert parser().parse_args(line.split()).run
+    command, words = group, shlex.split(line.replace("--body FILE", "--body -"))
+    while isinstance(command, click.Group):
+        _, command, words = command.resolve_command(click.Context(command), words)
+    assert command.make_context(command.name, words).command.callback
 
 
 def test_the_list_of_what_waits_ends_as_the_page_does() -> None:
     """The next step of a reason is the last cell of its row."""
     rows = re.findall(r"^\| `(\w+)` \|.*\| (?:`dead-letters ([^`]+)`|—) \|$", PAGE, flags=re.MULTILINE)
-    assert {reason: step or "list" for reason, step in rows} == REMEDIES
+    assert {reason: tuple(re.sub(r" NAME| --reason \w+", "", step).split()) for reason, step in rows} == {
+        reason: step.arguments for reason, step in REMEDIES.items()
+    }
 
 
 def test_every_alert_has_a_row_and_no_other() -> None:
     """Whoever is woken finds what to do."""
-    rows = set(
-        re.findall(r"^\| `([\w-]+)(?:<\w+>)?` \|", PAGE.partition("## When an alert comes")[2], flags=re.MULTILINE)
-    )
+    names = "".join(re.findall(r"^\|([^|]*)", PAGE.partition("## Alerts")[2], flags=re.MULTILINE))
+    rows = set(re.findall(r"`([\w-]+)(?:<\w+>)?`", names))
     bicep = "".join(path.read_text() for path in INFRA.glob("modules/*alerts.bicep"))
     in_lists = re.findall(r"^    name: '([\w-]+)'\n    description:", bicep, flags=re.MULTILINE)
     alone = re.findall(r"^  name: '([\w-]+)", bicep, flags=re.MULTILINE)
     assert rows == {*in_lists, *alone}
+
+
+async def test_the_first_example_runs(hotel, tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    await hotel.dead_letter(ServiceBusMessage(booking("1", nights="two"), message_id="m"))
+    codes, file = [], tmp_path / "booking.json"
+    for line in re.findall(r"```sh\n(.*?)```", PAGE, flags=re.DOTALL)[0].splitlines():
+        if line.startswith("#"):
+            file.write_text(file.read_text().replace('"two"', "2"))
+        else:
+            codes.append((await hotel.cli(*shlex.split(line)[1:])).code)
+    assert (codes, hotel.counts()) == ([1, 0, 0, 0, 0], (1, 0))

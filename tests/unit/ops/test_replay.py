@@ -8,17 +8,18 @@ from typing import Any, BinaryIO
 
 import pytest
 
-from ops.replay.files import files_at
-from ops.replay.journal import Journal, OtherReplay
-from ops.replay.lines import LineReader
-from ops.replay.records import Damaged, Record
-from ops.replay.replay import NoMarkers, Replay, comparing
-from ops.replay.report import Report
+from shared.app import Runtime
 from shared.idempotency import Delivery, IdempotentConsumer, InboxMarker, Malformed, RetentionWindow, TransientFailure
+from shared.operations.replay.files import files_at
+from shared.operations.replay.journal import Journal, OtherReplay
+from shared.operations.replay.lines import LineReader
+from shared.operations.replay.records import Damaged, Record
+from shared.operations.replay.replay import NoMarkers, Replay, comparing
+from shared.operations.replay.report import Report
 from shared.stores.memory import MemoryStore
-from shared.wiring import app
 from tests.clock import ManualClock
 from tests.faulty_store import FaultyStore
+from tests.hotel import app
 
 
 class Shop:
@@ -163,5 +164,5 @@ async def test_progress_adds_up(shop: Shop) -> None:
 
 def test_without_markers_there_is_nothing_to_compare_with() -> None:
     """A consumer that keeps the newest state says so before anything is read."""
-    with pytest.raises(NoMarkers, match="price_changed"):
-        comparing(app().stream_consumer("price_changed").consumer)
+    with pytest.raises(NoMarkers, match="rates"):
+        comparing(Runtime(app, {}).consumers["rates/$Default"].consumer)

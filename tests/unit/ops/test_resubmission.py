@@ -1,118 +1,143 @@
-"""Letters that are sent again in batches: an operator who stops, and locks that end meanwhile."""
+"""Resubmitting, editing and discarding failed messages."""
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing
+from datetime import timedelta
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
+from azure.servicebus import ServiceBusMessage
+from azure.servicebus.amqp import AmqpAnnotatedMessage
 from azure.servicebus.exceptions import MessageLockLostError
 
-from ops.dead_letters import DeadLetters
-from ops.judgement import Advice
-from ops.letters import Letter, Opened
-from ops.resubmission import Resubmission
-from shared.wiring import App
-from tests.clock import ManualClock
-from tests.examples import place_order_body
-
-from .test_console import FakeAudit, FakePile, Operator
-
-
-class OneByOne(FakePile):
-    """Every letter is a batch."""
-
-    async def opened(self, letters: Sequence[Letter], *, to_change: bool) -> AsyncIterator[Sequence[Opened]]:
-        async for batch in super().opened(letters, to_change=to_change):
-            for each in batch:
-                yield [each]
+from shared.operations import dead_letters
+from shared.operations.audit import Audit
+from shared.operations.failed_messages import Selection
+from shared.operations.parked import ParkedEvents
+from shared.operations.resubmission import Resubmission
+from shared.operations.services import Services
+from shared.operations.target import Target
+from shared.transports.resubmission import MESSAGE_ID
+from tests.hotel import app, booking
+from tests.terminal import WHY
 
 
-async def test_who_is_stopped_ends_the_batch_that_was_begun() -> None:
-    """It is sent and taken off; the next is neither."""
-    operator, sending = Operator(ManualClock()), asyncio.Event()
-    for number in (1, 2):
-        operator.dead(number, place_order_body(str(number)), f"{number}/placed")
-    pile = OneByOne(operator.pile.messages)
+def outcomes(document):
+    return [each["outcome"] for each in document["results"]]
 
-    async def send(*sent: Any) -> None:
-        sending.set()
-        await asyncio.sleep(0)  # whoever cancels does so here
-        await operator._send(*sent)
 
-    operator.app.desk.send = send
-    work = Resubmission(desk=operator.app.desk, pile=pile, audit=FakeAudit("", []))
-    told = list[str]()
-    letters = [letter async for letter in pile.letters([])]
-    running = asyncio.create_task(work.run(letters, lambda letter, judgement: told.append(letter.name)))
-    await sending.wait()
-    running.cancel()
+async def test_all_broker_properties_are_kept(hotel):
+    kept = dict.fromkeys(("to", "reply_to", "reply_to_session_id", "subject", "correlation_id", "partition_key"))
+    kept = {name: f"my {name}" for name in kept} | {"content_type": "text/json", "time_to_live": timedelta(days=1)}
+    properties = {"tenant": 7, "debug": "yes", "region": "west"}
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m", application_properties=properties, **kept))
+    edit = ("--property", "region=a=b", "--remove-property", "debug")
+    await hotel.cli.json("dead-letters", "resubmit", "bookings:1", *edit, *WHY)
+    [sent] = await hotel.queued()
+    assert {name: getattr(sent, name) for name in kept} == kept
+    assert [sent.application_properties.get(name.encode()) for name in (*properties, MESSAGE_ID)] == [
+        7,
+        None,
+        b"a=b",
+        b"m",
+    ]
+
+
+async def test_each_message_has_its_own_outcome(hotel):
+    await hotel.deliver(booking("1"), "m0")
+    bodies = (booking("1"), b"{", booking("2"))
+    await hotel.dead_letter(*(ServiceBusMessage(body, message_id=f"m{n}") for n, body in enumerate(bodies)))
+    for options, counts in ((["--dry-run"], (0, 3)), (WHY, (1, 1))):
+        done = await hotel.cli.json("dead-letters", "resubmit", "--consumer", "bookings", *options, code=1)
+        assert (outcomes(done), hotel.counts()) == (["already processed", "skipped", "resubmitted"], counts)
+
+
+async def test_a_dry_run_finds_what_the_broker_would_refuse(hotel):
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"))
+    ran = await hotel.cli("dead-letters", "resubmit", "bookings:1", "--partition-key", "k" * 129, "--dry-run")
+    assert (ran.code, "The broker would refuse it" in ran.out) == (1, True)
+
+
+async def test_a_new_id_that_the_consumer_would_ignore_is_refused(hotel):
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"), queue="agency")
+    refused = await hotel.cli.json("dead-letters", "resubmit", "agency:1", "--new-id", "x", *WHY, code=2)
+    assert refused["error"].endswith("Use --property Reference=VALUE.")
+    assert hotel.counts("agency") == (0, 1)
+
+
+async def test_discard_keeps_the_original_of_any_body(hotel, tmp_path):
+    junk = ServiceBusMessage(b"\xff\x00junk", message_id="m", application_properties={"a": "b"}, reply_to="me")
+    await hotel.dead_letter(junk, AmqpAnnotatedMessage(value_body={"room": "1"}), queue="retired")
+    for options, left in ((["--dry-run"], 2), (WHY, 0)):
+        done = await hotel.cli.json("dead-letters", "discard", "--consumer", "retired", *options)
+        assert (outcomes(done), hotel.counts("retired")) == (["discarded"] * 2, (0, left))
+    original = (await hotel.cli.json("audit", "show", "retired:1", "--save-body", tmp_path / "body"))["original"]
+    assert (original["properties"], original["reply_to"]) == ({"a": "b"}, "me")
+    assert (tmp_path / "body").read_bytes() == b"\xff\x00junk"
+    assert '{"room": "1"}' in (await hotel.cli("audit", "show", "retired:2")).out
+
+
+async def test_a_blocked_session_is_predicted_and_resubmitted_in_its_order(hotel):
+    await hotel.deliver(booking("1", fault="Refused"), "first", "stays")
+    await hotel.deliver(booking("1"), "second", "stays")
+    messages = [ServiceBusMessage(booking("1"), message_id=id, session_id="1") for id in ("second", "first")]
+    await hotel.dead_letter(*messages, queue="stays")
+    early = await hotel.cli.json("dead-letters", "resubmit", "stays:1", "--dry-run", code=1)
+    assert early["results"][0]["detail"].startswith("Blocked: its session waits for first")
+    await hotel.cli.json("dead-letters", "resubmit", "--consumer", "stays", *WHY)
+    sent = await hotel.queued("stays", session_id="1")
+    assert [each.application_properties[MESSAGE_ID.encode()] for each in sent] == [b"first", b"second"]
+
+
+async def test_a_webhook_event_that_fails_again_stays_parked(hotel):
+    for room, fault in enumerate(("Refused", "Failed", "")):
+        await hotel.park(booking(str(room), fault=fault), f"e{room}")
+    done = await hotel.cli.json("parked", "resubmit", "--all", *WHY, code=1)
+    assert (done["counts"], await hotel.nights("2")) == ({"failed again": 2, "resubmitted": 1}, 1)
+    assert (await hotel.cli.json("parked", "list"))["count"] == 2
+    audited = {each["message_id"]: each["outcome"] for each in (await hotel.cli.json("audit", "list"))["actions"]}
+    assert audited == {"e0": "failed", "e1": "failed", "e2": "succeeded"}
+
+
+async def test_an_interrupted_command_finishes_its_batch(hotel, monkeypatch):
+    monkeypatch.setattr("shared.operations.parked._BATCH", 1)
+    for id in "ab":
+        await hotel.park(booking("1"), id)
+    source, results, write = ParkedEvents(hotel.services), [], hotel.services.write_row
+
+    async def interrupted(table, row):
+        if row["Outcome"] == "started":
+            running.cancel()
+        await write(table, row)
+
+    monkeypatch.setattr(hotel.services, "write_row", interrupted)
+    work = Resubmission(services=hotel.services, source=source, audit=Audit(hotel.services, "me", "why"))
+    running = asyncio.create_task(work.run(await source.find(Selection()), results.append))
     with pytest.raises(asyncio.CancelledError):
         await running
-    assert (len(operator.sent), told, list(pile.messages)) == (1, ["place_order:1"], ["place_order:2"])
+    assert (len(results), await hotel.nights("1"), len(await source.find(Selection()))) == (1, 1, 1)
 
 
-async def test_what_was_done_is_taken_off_and_not_sent() -> None:
-    """Its marker says so; that of another letter in the same batch is not there."""
-    operator = Operator(ManualClock())
-    for number in (1, 2):
-        operator.dead(number, place_order_body(str(number)), f"{number}/placed")
-    letters = [each async for each in operator.pile.letters([])]
-    await operator.declared.consumer.consume(operator.pile.messages["place_order:1"][1])
-    told = dict[str, Advice]()
-    work = Resubmission(desk=operator.app.desk, pile=operator.pile, audit=FakeAudit("", []))
-    await work.run(letters, lambda letter, judgement: told.update({letter.name: judgement.advice}))
-    assert told == {"place_order:1": Advice.DONE, "place_order:2": Advice.SEND}
-    assert [each.properties["originalMessageId"] for each in operator.sent] == ["2/placed"]
-    assert operator.pile.messages == {}
+@pytest.mark.parametrize(("last_page", "reached", "released"), [([3], [3], [1, 2, 3]), ([1, 2], [], [1, 2])])
+async def test_expiring_locks_neither_hide_a_message_nor_cause_an_endless_wait(
+    last_page, reached, released, monkeypatch
+):
+    pages, abandoned = [[1, 2], [1, 2], last_page], []
 
+    class Receiver:
+        async def receive_messages(self, number, max_wait_time):
+            return [SimpleNamespace(sequence_number=each) for each in pages.pop(0)]
 
-class Receiver:
-    """The SDK's receiver, which gets what the broker hands over in this order."""
+        async def abandon_message(self, message):
+            abandoned.append(message.sequence_number)
+            if message.sequence_number == 1:
+                raise MessageLockLostError
 
-    def __init__(self, *pages: Sequence[int]) -> None:
-        self._pages = [[a_message(number) for number in page] for page in pages]
-        self.given_back: list[int] = []
+        async def close(self): ...
 
-    async def __aenter__(self) -> "Receiver":
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        pass
-
-    async def receive_messages(self, number: int, *, max_wait_time: float) -> Sequence[Any]:
-        return self._pages.pop(0)
-
-    async def abandon_message(self, message: Any) -> None:
-        self.given_back.append(message.sequence_number)
-        if message.sequence_number == 1:
-            raise MessageLockLostError
-
-
-def a_message(number: int) -> Any:
-    told = dict.fromkeys(
-        ("application_properties", "body_type", "message_id", "content_type", "subject", "partition_key", "session_id")
-    )
-    return SimpleNamespace(**told, sequence_number=number, correlation_id=None, enqueued_time_utc=None)
-
-
-async def reached(receiver: Receiver, wanted: int) -> list[str]:
-    """The names of the letters that are handed over, of one that is wanted."""
-    declared = App({}).consumers["place_order"]
-    letter: Any = SimpleNamespace(name=f"place_order:{wanted}", declared=declared)
-    pile = DeadLetters(SimpleNamespace(get_queue_receiver=lambda *_, **__: receiver))
-    async with aclosing(pile.opened([letter], to_change=True)) as opened:
-        return [each.letter.name async for batch in opened for each in batch]
-
-
-async def test_letters_whose_locks_end_meanwhile_hide_none_behind_them() -> None:
-    """They come again before those that are still to come, and are given back in the end, if they have to be."""
-    receiver = Receiver([1, 2], [1, 2], [3])
-    assert await reached(receiver, 3) == ["place_order:3"]
-    assert receiver.given_back == [1, 2, 3]
-
-
-async def test_a_letter_that_somebody_else_has_is_not_waited_for() -> None:
-    """All others came again, and it did not."""
-    assert await reached(Receiver([1, 2], [1, 2], [1, 2]), 3) == []
+    monkeypatch.setattr(dead_letters._Queue, "_connect", lambda _: Receiver())
+    monkeypatch.setattr(dead_letters._Queue, "opened", lambda _, message: message.sequence_number)
+    source = dead_letters.DeadLetters(Services.of(app, Target("none", {})))
+    async with aclosing(source.open([SimpleNamespace(name="bookings:3", consumer="bookings")], lock=True)) as batches:
+        assert [each async for batch in batches for each in batch] == reached
+    assert sorted(abandoned) == released

@@ -9,26 +9,30 @@ from typing import Any
 import pytest
 from azure.servicebus import ServiceBusMessageState
 
-from ops.traffic import traffic
-from shared import wiring
+from shared.app import Runtime
+from shared.operations.services import Services
+from shared.operations.target import Target
+from shared.operations.traffic import traffic
+from tests import hotel
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
-class Behind:
+class Behind(Services):
     """An app whose database and brokers are in memory."""
 
     def __init__(self) -> None:
-        self.consumers = wiring.app().consumers
-        self.container_of = wiring.app().container_of
-        self.desk = SimpleNamespace(documents=self._documents, spans=self._spans, service_bus=lambda: self)
-        self.done: dict[str, list[Mapping[str, str]]] = {}
+        super().__init__(Runtime(hotel.app, {}), Target("none", {}))
+        self.queries.processed_since = self._processed
+        self.service_bus = lambda: self
+        self.runtime.clients.brokers.event_hubs = lambda: SimpleNamespace(spans=self._spans)
+        self.runtime.clients.storage = self._storage
+        self.done: dict[str, list[tuple[str, datetime]]] = {}
         self.came: dict[str, list[Any]] = {}
         self.checkpoints: dict[str, int] = {}
 
-    async def _documents(self, container: str, *_: object, **__: object) -> AsyncIterator[Mapping[str, str]]:
-        for each in self.done.get(container, [])[:1_000]:
-            yield each
+    async def _processed(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
+        return self.done.get(container, [])[:limit]
 
     async def _spans(self, hub: str) -> Mapping[str, tuple[int, int]]:
         return {"0": (-1, 9), "1": (99, 119), "2": (-1, -1)}
@@ -42,11 +46,11 @@ class Behind:
     def get_subscription_receiver(self, topic: str, subscription: str) -> Any:
         return self.get_queue_receiver(subscription)
 
-    def storage(self, container: str) -> Any:
+    def _storage(self, container: str) -> Any:
         async def blobs(include: list[str]) -> AsyncIterator[Any]:
             for name, number in self.checkpoints.items():
                 yield SimpleNamespace(name=name, metadata={"sequencenumber": str(number)}, last_modified=NOON)
-            owned = "host/stock-movements/$default/ownership/0"
+            owned = "host/doors/$default/ownership/0"
             yield SimpleNamespace(name=owned, metadata={"ownerid": "somebody"}, last_modified=NOON)
 
         async def close() -> None: ...
@@ -58,12 +62,9 @@ async def told(app: Any) -> dict[str, tuple[float | None, str]]:
     return {each.consumer: (each.a_minute, each.waiting) for each in await traffic(app, NOON)}
 
 
-def markers(number: int, over: timedelta) -> list[Mapping[str, str]]:
+def markers(number: int, over: timedelta) -> list[tuple[str, datetime]]:
     """The newest first."""
-    return [
-        {"consumer": "place_order", "processedAt": (NOON - over * place / number).isoformat()}
-        for place in range(1, number + 1)
-    ]
+    return [("bookings", NOON - over * place / number) for place in range(1, number + 1)]
 
 
 @pytest.mark.parametrize(
@@ -72,23 +73,23 @@ def markers(number: int, over: timedelta) -> list[Mapping[str, str]]:
 async def test_a_rate_is_true_of_few_and_of_many(number: int, over: timedelta, a_minute: float) -> None:
     """Of many markers only the newest are read, and they tell of a shorter time."""
     app = Behind()
-    app.done["orders"] = markers(number, over)
+    app.done["rooms"] = markers(number, over)
     rates = await told(app)
-    assert rates["place_order"][0] == pytest.approx(a_minute)
-    assert (rates["register_customer"][0], rates["price_changed"][0]) == (0, None), "one that leaves no markers"
+    assert rates["bookings"][0] == pytest.approx(a_minute)
+    assert (rates["agency"][0], rates["rates/$Default"][0]) == (0, None), "one that leaves no markers"
 
 
 async def test_what_waits_is_told_as_the_broker_shows_it() -> None:
     """The first message that is there to be taken, and the events that are still there behind the last checkpoint."""
     app = Behind()
     later, waiting = ServiceBusMessageState.SCHEDULED, ServiceBusMessageState.ACTIVE
-    app.came["orders"] = [
+    app.came["bookings"] = [
         SimpleNamespace(state=later, enqueued_time_utc=NOON - timedelta(days=2)),
         SimpleNamespace(state=waiting, enqueued_time_utc=NOON - timedelta(hours=3)),
     ]
-    app.checkpoints["host/stock-movements/$default/checkpoint/0"] = 4
-    app.checkpoints["host/stock-movements/$default/checkpoint/1"] = 7  # long gone
+    app.checkpoints["host/doors/$default/checkpoint/0"] = 4
+    app.checkpoints["host/doors/$default/checkpoint/1"] = 7  # long gone
     rates = await told(app)
-    assert (rates["place_order"][1], rates["notify_customer"][1]) == ("for 3 h", "nothing")
-    assert (rates["record_movement"][1], rates["price_changed"][1]) == ("25 events", "30 events")
-    assert "session" in rates["advance_order"][1]
+    assert (rates["bookings"][1], rates["news/billing"][1]) == ("for 3 h", "nothing")
+    assert (rates["doors/$Default"][1], rates["rates/$Default"][1]) == ("25 events", "30 events")
+    assert "session" in rates["stays"][1]

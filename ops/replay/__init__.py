@@ -1,4 +1,0 @@
-"""Recorded messages, handed to a consumer under their own identity: what is missing is done, the rest are duplicates.
-
-READ `replay.py` FIRST. `python -m ops.replay --help` says how it is called.
-"""

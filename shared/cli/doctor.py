@@ -1,0 +1,18 @@
+"""The `doctor` command."""
+
+import click
+
+from ..operations.doctor import run_checks
+from ..operations.doctor.checks import Verdict
+from .invocation import ExitCode
+from .operating import Operator, operator_command
+
+
+@click.command("doctor")
+@operator_command
+async def command(operator: Operator) -> ExitCode:
+    """Check configuration and connectivity. Exit code 1 if a check fails."""
+    operator.show_target()
+    findings = await run_checks(operator.services, lambda finding: operator.out.line(str(finding)))
+    operator.finish({"checks": findings})
+    return ExitCode.ATTENTION if any(each.verdict is Verdict.FAILED for each in findings) else ExitCode.OK

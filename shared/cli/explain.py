@@ -1,0 +1,31 @@
+"""The `explain` command."""
+
+import click
+
+from ..operations.errors import Gaps
+from ..operations.history import UNKNOWN, history
+from ..operations.text import moment, public_fields
+from .invocation import ExitCode
+from .operating import Operator, operator_command
+
+
+@click.command("explain")
+@click.argument("id")
+@click.option("--source", help="The source of a CloudEvent with this id.")
+@operator_command
+async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
+    """Show the history of a message and of the messages that it caused. Exit code 1 if there is none.
+
+    ID is a message id, an HTTP Idempotency-Key, a partition key value such as an order id, or a marker's key.
+    """
+    gaps, out = Gaps(), operator.out
+    found = await history(operator.services, id, source, gaps)
+    if found.events:
+        rows = [(moment(each.at), each.who, each.what, each.text) for each in found.events]
+        out.table(("time (UTC)", "consumer or operator", "event", "details"), rows)
+    elif not gaps.errors:
+        out.line(UNKNOWN)
+    for documents in found.documents:
+        out.line(f"Documents in {documents}")
+    operator.finish(public_fields(found), gaps)
+    return ExitCode.OK if found.events else ExitCode.ATTENTION

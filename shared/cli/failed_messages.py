@@ -1,0 +1,232 @@
+"""The actions that `dead-letters` and `parked` share: list, show, resubmit and discard."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Sequence
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import click
+
+from ..operations.edits import Edit
+from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.failed_messages import FailedMessages, Selection, open_by_name
+from ..operations.remedies import next_step
+from ..operations.resubmission import Discard, Resubmission, Result
+from ..operations.status import SOURCES
+from ..operations.text import age, labelled, tally
+from .invocation import ExitCode
+from .operating import Operator, change_options, limit_option, limited, operator_command
+from .progress import Bar
+
+_DETAILED = 50
+"""Results that are printed one by one. Of a larger selection, only messages that still need attention are."""
+_MAX_BODY_BYTES = 100 * 2**20
+"""The largest message of Service Bus Premium."""
+
+
+def _duration(text: str) -> timedelta:
+    units = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
+    try:
+        if (duration := timedelta(**{units[text[-1:]]: float(text[:-1])})) >= timedelta():
+            return duration
+    except (KeyError, ValueError, OverflowError):
+        pass
+    raise click.BadParameter("Expected an age such as 90s, 15m, 36h or 7d.")
+
+
+def _property(text: str) -> tuple[str, str]:
+    name, equals, value = text.partition("=")
+    if not name or not equals:
+        raise click.BadParameter("Expected NAME=VALUE.")
+    return name, value
+
+
+def _filters[F: Callable[..., Any]](command: F) -> F:
+    for option in (
+        click.option("--younger-than", type=_duration, metavar="AGE", help="Maximum age."),
+        click.option("--older-than", type=_duration, metavar="AGE", help="Minimum age, such as 90s, 15m, 36h or 7d."),
+        click.option("--message-id", metavar="ID", help="The producer's message id."),
+        click.option("--reason", help="A failure reason, such as Malformed."),
+        click.option("--consumer", help="A consumer, or a queue or topic/subscription that has none."),
+        click.argument("names", nargs=-1, callback=lambda _, __, names: frozenset(names)),
+    ):
+        command = option(command)
+    return command
+
+
+_all_option = click.option("--all", "everything", is_flag=True, help="Select all messages if no filter is given.")
+save_body_option = click.option(
+    "--save-body", type=click.Path(dir_okay=False, path_type=Path), help="Write the exact body to a new file."
+)
+
+
+def save(path: Path | None, body: bytes) -> None:
+    """Serve --save-body. An existing file may hold the operator's edits, so it is not overwritten."""
+    if path:
+        with path.open("xb") as file:
+            file.write(body)
+
+
+def _source(operator: Operator) -> FailedMessages:
+    group = click.get_current_context().parent
+    return SOURCES[str(group and group.command.name)](operator.services)
+
+
+@click.command("list")
+@_filters
+@limit_option
+@click.option("--settled", is_flag=True, help="Include parked events that were resubmitted or discarded.")
+@operator_command
+async def _list(operator: Operator, limit: int | None, **filters: Any) -> None:
+    """List messages, oldest first."""
+    gaps = Gaps()
+    messages = sorted(await _source(operator).find(Selection(**filters), gaps), key=lambda each: each.since)
+    shown, reasons = limited(operator, messages, limit, gaps), Counter(each.reason for each in messages)
+    if messages:
+        operator.out.table(
+            ("name", "reason", "message id", "age", "", "description"),
+            [
+                (each.name, each.reason, each.message_id or "-", age(each.since), each.state or "", each.description)
+                for each in shown
+            ],
+        )
+        operator.out.line()
+        operator.out.line(f"{len(messages):,} in total: {tally(reasons)}")
+    elif not gaps.errors:
+        operator.out.line("No messages.")
+    operator.finish({"count": len(messages), "reasons": reasons, "messages": shown}, gaps)
+
+
+@click.command("show")
+@click.argument("name")
+@click.option("--body", is_flag=True, help="Show the body, which may contain personal data.")
+@click.option("--properties", is_flag=True, help="Show the values of application properties and HTTP headers.")
+@save_body_option
+@operator_command
+async def _show(operator: Operator, name: str, body: bool, properties: bool, save_body: Path | None) -> None:
+    """Show one message and its next step."""
+    source, out = _source(operator), operator.out
+    message = await open_by_name(source, name)
+    save(save_body, message.delivery.body)
+    result, values = message.details(), {**message.delivery.headers, **message.delivery.properties}
+    out.table(("", ""), labelled(result) + [(f"property {name}", str(values[name])) for name in values if properties])
+    if properties:
+        result["properties"] = values
+    if not message.failed.state:
+        result["next_step"] = operator.show_step(await next_step(operator.services, source, message.failed))
+    if body:
+        result["body"] = message.delivery.body
+        out.text(message.delivery.body.decode(errors="backslashreplace"))
+    operator.finish(result)
+
+
+@click.command("resubmit")
+@_filters
+@_all_option
+@change_options
+@click.option("--body", type=click.File("rb"), metavar="FILE", help="Replace the body of one message.")
+@click.option("--new-id", metavar="ID", help="Give one message another id.")
+@click.option("--partition-key", metavar="KEY", help="Set the partition key, and the session id if there is one.")
+@click.option("--property", "properties", type=_property, multiple=True, metavar="NAME=VALUE", help="Set a property.")
+@click.option("--remove-property", "remove_properties", multiple=True, metavar="NAME", help="Remove a property.")
+@click.option("--to", metavar="CONSUMER", help="The successor of a consumer that no longer exists.")
+@click.option("--beyond-retention", is_flag=True, help="Include messages whose markers may have expired.")
+@operator_command
+async def _resubmit(
+    operator: Operator,
+    *,
+    everything: bool,
+    dry_run: bool,
+    why: str | None,
+    body: BinaryIO | None,
+    new_id: str | None,
+    partition_key: str | None,
+    properties: Sequence[tuple[str, str]],
+    remove_properties: tuple[str, ...],
+    to: str | None,
+    beyond_retention: bool,
+    **filters: Any,
+) -> ExitCode:
+    """Deliver messages to their consumer again, and remove them."""
+    selection = _selection(filters, everything=everything)
+    content = body.read(_MAX_BODY_BYTES + 1) if body else None
+    if len(content or b"") > _MAX_BODY_BYTES:
+        raise InvalidRequest(f"The --body file is larger than {_MAX_BODY_BYTES // 2**20} MiB.")
+    edit = Edit(
+        body=content,
+        new_id=new_id,
+        partition_key=partition_key,
+        properties=dict(properties),
+        remove_properties=remove_properties,
+    )
+    audit = await operator.begin_change(why, dry_run=dry_run)
+    work = Resubmission(
+        services=operator.services,
+        source=_source(operator),
+        audit=audit,
+        edit=edit,
+        beyond_retention=beyond_retention,
+        to=to,
+    )
+    return await _run(operator, work, selection)
+
+
+@click.command("discard")
+@_filters
+@_all_option
+@change_options
+@operator_command
+async def _discard(operator: Operator, everything: bool, dry_run: bool, why: str | None, **filters: Any) -> ExitCode:
+    """Remove messages unprocessed. The audit trail keeps a copy."""
+    selection = _selection(filters, everything=everything)
+    audit = await operator.begin_change(why, dry_run=dry_run)
+    return await _run(operator, Discard(services=operator.services, source=_source(operator), audit=audit), selection)
+
+
+ACTIONS = (_list, _show, _resubmit, _discard)
+
+
+def _selection(filters: dict[str, Any], *, everything: bool) -> Selection:
+    if not any(filters.values()) and not everything:
+        raise InvalidRequest("Select messages by name, --consumer, --reason, --message-id or age, or pass --all.")
+    return Selection(**filters)
+
+
+async def _run(operator: Operator, work: Resubmission | Discard, selection: Selection) -> ExitCode:
+    """Run with a progress bar, and print the results even if it is interrupted."""
+    messages, results, gaps = await work.source.find(selection), list[Result](), Gaps()
+    if missing := ", ".join(sorted(selection.names - {message.name for message in messages})):
+        gaps.errors.append(InvalidRequest(f"Not found: {missing}. `{work.source.command} list` shows the names."))
+    try:
+        with Bar(len(messages), transient=True) as bar:
+
+            def report(result: Result) -> None:
+                results.append(result)
+                bar.advance(1, 1)
+
+            if messages or not missing:
+                await work.run(messages, report)
+    except (InvalidRequest, ServiceUnavailable) as error:
+        gaps.errors.insert(0, error)
+    except asyncio.CancelledError:
+        gaps.errors.insert(0, ServiceUnavailable(f"Interrupted after {len(results):,} of {len(messages):,} messages."))
+    dry_run, counts = work.audit is None, Counter(result.outcome.value for result in results)
+    _print(operator, results, dry_run=dry_run)
+    if not messages and not gaps.errors:
+        operator.out.line("No messages match.")
+    operator.finish({"dry_run": dry_run, "counts": counts, "results": results}, gaps)
+    return ExitCode.OK if all(result.outcome.removes for result in results) else ExitCode.ATTENTION
+
+
+def _print(operator: Operator, results: Sequence[Result], *, dry_run: bool) -> None:
+    shown = [result for result in results if len(results) <= _DETAILED or not result.outcome.removes][:_DETAILED]
+    for result in shown if dry_run else ():
+        for line in result.diff:
+            operator.out.line(line)
+    if shown:
+        rows = [(each.name, each.outcome.label(dry_run=dry_run), each.detail) for each in shown]
+        operator.out.table(("name", "outcome", "detail"), rows)
+    if results:
+        operator.out.line(tally(Counter(result.outcome.label(dry_run=dry_run) for result in results)))

@@ -1,0 +1,100 @@
+"""What the commands that connect to Azure services share."""
+
+import asyncio
+import functools
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import click
+
+from ..app import DeclarationError
+from ..operations.audit import Audit
+from ..operations.errors import Gaps, InvalidRequest
+from ..operations.pending import Step
+from ..operations.services import Services
+from .invocation import ExitCode, Invocation, common_options
+from .output import Output
+
+_DEFAULT_LIMIT = 50
+
+# Failures are reported in one line. Without a handler, Python would also print the log records about them.
+for _name in ("azure", "idempotency"):
+    logging.getLogger(_name).addHandler(logging.NullHandler())
+
+
+@dataclass(frozen=True, slots=True)
+class Operator:
+    """The first argument of an `operator_command`."""
+
+    invocation: Invocation
+    services: Services
+    out: Output
+
+    def show_target(self) -> None:
+        self.out.line(f"Target: {self.services.target}")
+
+    async def begin_change(self, why: str | None, *, dry_run: bool) -> Audit | None:
+        """Name the target, and open the audit trail unless this is a dry run."""
+        self.show_target()
+        return await Audit.begin(self.services, why, dry_run=dry_run)
+
+    def show_step(self, step: Step) -> dict[str, Any]:
+        """Print a next step, with its command on a line of its own. Returns it for JSON."""
+        command = self.invocation.command_line(step.arguments)
+        self.out.line(f"  Next: {step.advice}")
+        self.out.line(f"    {command}")
+        return {"advice": step.advice, "command": command, "arguments": step.arguments}
+
+    def finish(self, result: Mapping[str, Any], gaps: Gaps | None = None) -> None:
+        """Print the JSON document, and what the result is missing. Raises the first error in `gaps`."""
+        gaps = gaps or Gaps()
+        errors = {"error": " ".join(map(str, gaps.errors))} if gaps.errors else {}
+        self.out.json({"target": str(self.services.target), **result, "notes": gaps.notes, **errors})
+        for note in gaps.notes:
+            self.out.line(f"Note: {note}")
+        for error in gaps.errors[1:]:
+            self.out.note(f"Error: {error}")
+        if gaps.errors:
+            raise gaps.errors[0]
+
+
+def operator_command(body: Callable[..., Awaitable[ExitCode | None]]) -> Callable[..., ExitCode | None]:
+    """Turn `async def body(operator, **options)` into a click callback that loads the app and closes its clients."""
+
+    async def run(invocation: Invocation, app: object, options: Mapping[str, Any]) -> ExitCode | None:
+        try:
+            services = Services.of(app, invocation.target)
+        except (DeclarationError, TypeError) as error:
+            raise InvalidRequest(f"Cannot use the app: {error}") from error
+        try:
+            return await body(Operator(invocation, services, invocation.output), **options)
+        finally:
+            await services.close()
+
+    @common_options
+    @click.pass_obj
+    @functools.wraps(body)
+    def callback(invocation: Invocation, /, **options: Any) -> ExitCode | None:
+        with invocation.exported_settings():
+            return asyncio.run(run(invocation, invocation.load_app(), options))
+
+    return callback
+
+
+def change_options[F: Callable[..., Any]](command: F) -> F:
+    """Add --dry-run and --why."""
+    why = click.option("--why", metavar="REASON", help="Recorded in the audit trail. Required, except for a dry run.")
+    return click.option("--dry-run", is_flag=True, help="Validate and show what would happen.")(why(command))
+
+
+limit_option = click.option("--limit", type=click.IntRange(0), help="Items to show. Default: 50, or all with --json.")
+
+
+def limited[T](operator: Operator, items: Sequence[T], limit: int | None, gaps: Gaps) -> Sequence[T]:
+    """The items within --limit."""
+    shown = items[: _DEFAULT_LIMIT if limit is None and not operator.out.as_json else limit]
+    if len(shown) < len(items):
+        gaps.note(f"Showing {len(shown):,} of {len(items):,}. --limit {len(items)} shows all.")
+    return shown

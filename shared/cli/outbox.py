@@ -1,0 +1,17 @@
+"""The `outbox` command."""
+
+import click
+
+from ..operations import outbox
+from .pending import change_command, list_command
+
+command = click.Group(
+    "outbox",
+    [
+        list_command("outbox", "No late or parked outbox messages."),
+        change_command("send", outbox.send, "queued for sending"),
+        change_command("give-up", outbox.give_up, "parked"),
+        change_command("discard", outbox.discard, "discarded"),
+    ],
+    help="Published messages that have not been sent.",
+)

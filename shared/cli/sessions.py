@@ -1,0 +1,15 @@
+"""The `sessions` command."""
+
+import click
+
+from ..operations import sessions
+from .pending import change_command, list_command
+
+command = click.Group(
+    "sessions",
+    [
+        list_command("sessions", "No blocked sessions."),
+        change_command("unblock", sessions.unblock, "no longer awaited"),
+    ],
+    help="Sessions that are blocked behind a failed message.",
+)

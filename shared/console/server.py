@@ -1,0 +1,46 @@
+"""Serves the console on a free port."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from aiohttp import web
+
+from ..operations.services import Services
+from ..operations.text import shell_words
+from .actions import Actions
+from .auth import Auth
+from .pages import Pages
+from .rendering import CommandLine, Renderer
+
+_HERE = "127.0.0.1"
+_LARGEST_FORM = 4 * 2**20
+"""Bytes: a body of 1 MB, as forms write it."""
+
+
+def site(services: Services, auth: Auth, command_line: CommandLine = shell_words) -> web.Application:
+    """All pages, behind authentication."""
+    renderer = Renderer(auth, services.target, command_line)
+    whole = web.Application(middlewares=[auth.guard, renderer.explained], client_max_size=_LARGEST_FORM)
+    whole.add_routes(Pages(services, renderer).routes())
+    whole.add_routes(Actions(services, renderer).routes())
+    whole.router.add_get("/style.css", _style)
+    return whole
+
+
+async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - a handler's
+    return web.FileResponse(Path(__file__).with_name("style.css"))
+
+
+@asynccontextmanager
+async def serving(services: Services, command_line: CommandLine = shell_words) -> AsyncIterator[str]:
+    """Yields the URL that signs one browser in."""
+    auth = Auth()
+    runner = web.AppRunner(site(services, auth, command_line), access_log=None)  # it would write down the token
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, _HERE, 0).start()
+        port = runner.addresses[0][1]
+        yield f"http://{_HERE}:{port}/?token={auth.token}"
+    finally:
+        await runner.cleanup()

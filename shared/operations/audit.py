@@ -1,0 +1,211 @@
+"""The audit trail: who changed what, when, why, with which parameters and with what outcome."""
+
+import base64
+import getpass
+import json
+import socket
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from itertools import count, pairwise
+from typing import Any
+from uuid import uuid4
+
+from azure.core.credentials_async import AsyncTokenCredential
+
+from ..app import Service
+from . import audit_log, originals
+from .errors import Gaps, InvalidRequest, ServiceUnavailable, first_line, gather
+from .services import Services
+from .text import escaped
+
+TABLE = "OperatorActions"
+_SCHEMA = 2
+"""Rows without one have neither parameters nor outcome. Subjects are stored the same way in both."""
+_MAX_COLUMN = 30_000
+"""A string column holds 32,768 characters (Microsoft Learn, "Understanding the Table service data model")."""
+_MAX_ID = 200
+_MAX_TERMS = 8
+_MAX_REASON = 1_000
+_PERIODS_DAYS = (1, 7, 30, 365)
+"""A table is read oldest first, so a limited search reads these periods in turn."""
+_SCOPE = "https://storage.azure.com/.default"
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """What an action changes."""
+
+    name: str
+    message_id: str | None
+    terms: Collection[str] = ()
+    """Other ids, keys and partitions by which `explain` finds the action."""
+    original: Mapping[str, Any] | None = None
+    """Content that the action edits or removes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """What an operator did to one subject."""
+
+    at: datetime
+    who: str
+    action: str
+    subject: str
+    message_id: str
+    why: str
+    outcome: str
+    """`succeeded`, `failed`, `failed: <cause>`, `started` if the command was killed, or `not recorded`."""
+    parameters: Mapping[str, Any]
+    terms: Collection[str] = field(repr=False)
+    originals_key: str | None = field(repr=False)
+
+    def concerns(self, terms: Collection[str]) -> bool:
+        own = {self.subject, self.message_id, *self.terms}
+        return any(term[:_MAX_ID] in own for term in terms)
+
+
+class Audit:
+    """The rows of one command. Each is written before its change, so no change is without one."""
+
+    def __init__(self, services: Services, who: str, why: str) -> None:
+        self.who = who
+        self.why = why
+        self._services = services
+        self._command = f"{_sortable(datetime.now(UTC))}-{uuid4().hex[:8]}"
+        self._numbers = count(1)
+
+    @classmethod
+    async def begin(cls, services: Services, why: str | None, *, dry_run: bool = False) -> "Audit | None":
+        """None for a dry run, which checks the reason and the storage settings too. Raises `InvalidRequest`."""
+        why = escaped((why or "").strip())
+        if not why and not dry_run:
+            raise InvalidRequest("Give a reason for the audit trail with --why, or use --dry-run.")
+        if len(why) > _MAX_REASON:
+            raise InvalidRequest(f"The reason is longer than {_MAX_REASON:,} characters.")
+        async with services.calling(Service.STORAGE):
+            who = await _operator(services.credential)
+        if dry_run:
+            return None
+        if services.insights:
+            audit_log.export_to(services.insights, keyless=services.credential is not None)
+        return cls(services, who, why)
+
+    @asynccontextmanager
+    async def recording(
+        self, action: str, subjects: Sequence[Subject], parameters: Mapping[str, Any] | None = None
+    ) -> AsyncIterator[set[str]]:
+        """Record an action before the block, and its outcome after it. Add subjects that failed to the yielded set."""
+        groups = list(_groups(subjects))
+        rows = await gather(self._start(action, group, parameters or {}) for group in groups)
+        for subject in subjects:
+            audit_log.log(self.who, action, subject.name, subject.message_id or "", self.why)
+        failed: set[str] = set()
+
+        async def finish(outcome: str) -> None:
+            for row, group in zip(rows, groups, strict=True):
+                names = json.dumps([each.name for each in group if each.name in failed])
+                await self._services.write_row(TABLE, row | {"Outcome": outcome, "Failed": names})
+
+        try:
+            yield failed
+        except Exception as error:
+            with suppress(InvalidRequest, ServiceUnavailable):  # the first error is the one to report
+                await finish(f"failed: {escaped(first_line(error))[:_MAX_REASON]}")
+            raise
+        await finish("succeeded")
+
+    async def _start(self, action: str, subjects: Sequence[Subject], parameters: Mapping[str, Any]) -> dict[str, str]:
+        keys = {"PartitionKey": self._command, "RowKey": f"{next(self._numbers):08d}"}
+        given = json.dumps(parameters)
+        row = {
+            **keys,
+            "Schema": _SCHEMA,
+            "At": datetime.now(UTC),
+            "Who": self.who,
+            "Action": action,
+            "Subjects": json.dumps([_pair(each) for each in subjects]),
+            "Terms": json.dumps([_terms(each) for each in subjects]),
+            "Why": self.why,
+            "Parameters": given if len(given) <= _MAX_COLUMN else json.dumps({"truncated": given[: _MAX_COLUMN // 2]}),
+            "Outcome": "started",
+        }
+        if kept := {each.name: each.original for each in subjects if each.original}:
+            row["Originals"] = key = "-".join(keys.values())
+            await originals.save(self._services, key, kept)
+        await self._services.write_row(TABLE, row)
+        return keys
+
+
+async def find_actions(
+    services: Services, terms: Collection[str] | None = None, *, max_rows: int | None = None, gaps: Gaps | None = None
+) -> list[Action]:
+    """The actions that concern one of `terms`, or all, oldest first. `max_rows` limits the search to recent ones."""
+    now, found, read = datetime.now(UTC), list[Action](), 0
+    bounds = ["~", *(_sortable(now - timedelta(days=days)) for days in _PERIODS_DAYS if max_rows), "0"]
+    for end, start in pairwise(bounds):
+        async for row in services.read_rows(
+            TABLE, "PartitionKey ge @start and PartitionKey lt @end", start=start, end=end
+        ):
+            if read == max_rows:
+                if gaps:
+                    gaps.note(f"Only {read:,} recent rows of the audit trail were searched. `audit list` reads all.")
+                return sorted(found, key=lambda action: action.at)
+            read += 1
+            found += [action for action in _actions(row) if terms is None or action.concerns(terms)]
+    return sorted(found, key=lambda action: action.at)
+
+
+async def find_original(services: Services, name: str) -> tuple[Action, dict[str, Any]]:
+    """The last action that edited or removed a subject, and the content before it. Raises `InvalidRequest`."""
+    for action in reversed(await find_actions(services, {name})):
+        if action.originals_key and (original := await originals.load(services, action.originals_key, name)):
+            return action, original
+    raise InvalidRequest(f"The audit trail has no original of {name}. `audit list` shows the names.")
+
+
+def _actions(row: Mapping[str, Any]) -> Iterator[Action]:
+    subjects, failed = json.loads(row["Subjects"]), json.loads(row.get("Failed", "[]"))
+    all_terms = json.loads(row["Terms"]) if "Terms" in row else [()] * len(subjects)
+    parameters = json.loads(row.get("Parameters", "{}"))
+    for (name, id), terms in zip(subjects, all_terms, strict=True):
+        outcome = "failed" if name in failed else row.get("Outcome", "not recorded")
+        yield Action(
+            row["At"], row["Who"], row["Action"], name, id, row["Why"], outcome, parameters, terms, row.get("Originals")
+        )
+
+
+def _groups(subjects: Sequence[Subject]) -> Iterator[list[Subject]]:
+    """As many subjects as fit into a row: a row for each would cost as much as the change itself."""
+    group, size = list[Subject](), 0
+    for subject in subjects:
+        length = len(json.dumps([_pair(subject), _terms(subject)]))
+        if group and size + length > _MAX_COLUMN:
+            yield group
+            group, size = [], 0
+        group.append(subject)
+        size += length
+    if group:
+        yield group
+
+
+def _pair(subject: Subject) -> tuple[str, str]:
+    return subject.name, (subject.message_id or "")[:_MAX_ID]
+
+
+def _terms(subject: Subject) -> list[str]:
+    return sorted((term[:_MAX_ID] for term in subject.terms if term != subject.message_id), key=len)[:_MAX_TERMS]
+
+
+def _sortable(at: datetime) -> str:
+    return f"{at:%Y%m%dT%H%M%SZ}"
+
+
+async def _operator(credential: AsyncTokenCredential | None) -> str:
+    """The name in the storage account's token or, with an account key, the user of this machine."""
+    if credential is None:
+        return f"{getpass.getuser()} on {socket.gethostname()}"
+    payload = (await credential.get_token(_SCOPE)).token.split(".")[1]
+    claims = json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))
+    return str(claims.get("upn") or claims.get("unique_name") or claims.get("appid") or claims["oid"])

@@ -1,0 +1,55 @@
+"""Operators' changes in the app's telemetry, beside the table that keeps them. docs/telemetry.md lists the fields."""
+
+import json
+import logging
+import os
+from functools import cache
+
+from ..telemetry.bounded import bounded_id, bounded_text
+
+_logger = logging.getLogger("idempotency.operators")
+_ABOUT_ITSELF = (
+    "APPLICATIONINSIGHTS_STATSBEAT_DISABLED_ALL",
+    "APPLICATIONINSIGHTS_SDKSTATS_DISABLED",
+    "APPLICATIONINSIGHTS_CONTROLPLANE_DISABLED",
+)
+"""Keep the exporter from telling Microsoft how it does, and from asking for orders: a command lives for seconds."""
+
+
+def log(who: str, action: str, subject: str, message_id: str, why: str) -> None:
+    """Say what is about to be done, as the table does."""
+    fields = {
+        "who": who,
+        "action": action,
+        "subject": subject,
+        "messageId": bounded_id(message_id),
+        "why": bounded_text(why),
+    }
+    sentence = f"{who}: {action} {subject}, message {json.dumps(fields['messageId'])}: {json.dumps(fields['why'])}"
+    _logger.info("%s", sentence, extra={"event": "OperatorActed", **fields})
+
+
+@cache
+def export_to(connection_string: str, *, keyless: bool) -> None:
+    """Have all that is told sent to an Application Insights, what is left at the end of the process included.
+
+    `keyless`: as the person who is signed in. What does not arrive is lost: the table has it.
+    """
+    # Not before: they take half a second to load, and most commands change nothing.
+    from azure.identity import DefaultAzureCredential
+    from azure.monitor.opentelemetry.exporter import AzureMonitorLogExporter
+    from opentelemetry.instrumentation.logging.handler import LoggingHandler
+    from opentelemetry.sdk._logs import LoggerProvider
+    from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
+    from opentelemetry.sdk.resources import Resource
+
+    os.environ |= dict.fromkeys(_ABOUT_ITSELF, "true")
+    exporter = AzureMonitorLogExporter(
+        connection_string=connection_string,
+        credential=DefaultAzureCredential() if keyless else None,
+        disable_offline_storage=True,
+    )
+    provider = LoggerProvider(Resource.create({"service.name": "operators"}))
+    provider.add_log_record_processor(BatchLogRecordProcessor(exporter))
+    _logger.addHandler(LoggingHandler(logger_provider=provider))
+    _logger.setLevel(logging.INFO)

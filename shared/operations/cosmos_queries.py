@@ -1,0 +1,163 @@
+"""Every Cosmos DB query that operations run. Each one uses an index, or stays within one partition, and has a limit."""
+
+import json
+from collections.abc import Callable, Collection, Mapping
+from contextlib import AbstractAsyncContextManager, aclosing, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from azure.cosmos.aio import ContainerProxy
+
+from ..app import Runtime
+from ..idempotency import Marker
+from ..idempotency.partition_key import PartitionKey
+from ..idempotency.proof.document_ids import OUTBOX_PREFIX
+from ..stores.cosmos_paging import Query
+
+MAX_RESULTS = 10_000
+MESSAGE_ID_PATH = "/marker/messageId/?"
+"""With this index, a marker can be found without knowing its message's source."""
+_PAGE = 1_000
+_OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "parked")
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """A document, or some of its fields, and where it is."""
+
+    container: str
+    partition: str
+    body: Mapping[str, Any]
+
+    @property
+    def id(self) -> str:
+        return str(self.body["id"])
+
+    @property
+    def written_at(self) -> datetime:
+        return datetime.fromtimestamp(self.body["_ts"], UTC)
+
+    @property
+    def expires_at(self) -> datetime | None:
+        ttl = self.body.get("ttl") or -1
+        return self.written_at + timedelta(seconds=ttl) if ttl > 0 else None
+
+    @property
+    def marker(self) -> Marker | None:
+        """None for a document without one, and for one that only a newer version of the app can read."""
+        with suppress(KeyError, TypeError, ValueError):
+            return Marker.from_json(self.body["marker"])
+        return None
+
+
+class CosmosQueries:
+    """Methods raise `InvalidRequest` or `ServiceUnavailable`."""
+
+    def __init__(self, runtime: Runtime, calling: Callable[[], AbstractAsyncContextManager[None]]) -> None:
+        self._runtime = runtime
+        self._calling = calling
+
+    async def by_id(self, container: str, ids: Collection[str]) -> list[Stored]:
+        """Documents with one of these ids, in any partition."""
+        values = {f"id{position}": id for position, id in enumerate(sorted(ids))}
+        return await self._select(container, f"c.id IN ({', '.join('@' + name for name in values)})", values)
+
+    def indexes_message_ids(self, container: str) -> bool:
+        return MESSAGE_ID_PATH in self._runtime.topology.container(container).indexed_paths
+
+    async def by_message_id(self, container: str, message_id: str, limit: int) -> list[Stored]:
+        """Markers of a message id from any source. Without the index, searches the newest `limit` documents."""
+        if self.indexes_message_ids(container):
+            return await self._select(container, "c.marker.messageId = @id", {"id": message_id}, limit=limit)
+        newest = await self._select(container, "true ORDER BY c._ts DESC", {}, fields=("marker", "ttl"), limit=limit)
+        return [each for each in newest if (marker := each.marker) and marker.message_id == message_id]
+
+    async def newest(self, container: str, partition: str, limit: int) -> list[Stored]:
+        """Id, type and marker of a partition's newest documents. None if no partition can have this name."""
+        try:
+            self._key(container).value(partition)
+        except ValueError:
+            return []
+        fields = ("type", "marker", "ttl")
+        return await self._select(
+            container, "true ORDER BY c._ts DESC", {}, partition=partition, fields=fields, limit=limit
+        )
+
+    async def published(self, container: str, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
+        """The outbox documents that were committed with these markers."""
+        values = {f"key{position}": key for position, key in enumerate(sorted(keys))}
+        listed = ", ".join("@" + name for name in values)
+        where = f"STARTSWITH(c.id, '{OUTBOX_PREFIX}') AND (c.key IN ({listed}) OR c.outboxKey IN ({listed}))"
+        return await self._select(container, where, values, partition=partition, limit=limit)
+
+    async def unsent(self, container: str, before: datetime, limit: int = MAX_RESULTS) -> list[Stored]:
+        """Outbox documents that wait to be sent, oldest first, without their content."""
+        where = "c.type = 'outbox' AND c.unsent <= @before ORDER BY c.unsent"
+        return await self._select(container, where, {"before": before.timestamp()}, fields=_OUTBOX_FIELDS, limit=limit)
+
+    async def parked_outbox(self, container: str) -> list[Stored]:
+        """Outbox documents that the relay no longer tries to send, without their content."""
+        return await self._select(container, "c.type = 'outbox' AND c.parked.at > ''", {}, fields=_OUTBOX_FIELDS)
+
+    async def expired_claims(self, container: str, now: datetime) -> list[Stored]:
+        """Markers of messages that started an external call, and that no worker is processing."""
+        return await self._select(container, "c.type = 'marker' AND c.claimedUntil <= @now", {"now": now.timestamp()})
+
+    async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
+        """A consumer's line documents that wait for a message."""
+        return await self._select(container, "c.id = @id AND ARRAY_LENGTH(c.awaited) > 0", {"id": id})
+
+    async def processed_since(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
+        """Consumer and time of the newest markers."""
+        where = "c._ts >= @second AND c.marker.processedAt >= @since ORDER BY c._ts DESC"
+        values = {"second": int(since.timestamp()), "since": since.isoformat()}
+        rows = await self._rows(container, "c.marker.consumer, c.marker.processedAt", where, values, limit)
+        return [(row["consumer"], datetime.fromisoformat(row["processedAt"])) for row in rows]
+
+    async def properties(self, container: str) -> Mapping[str, Any]:
+        """A container's definition. Raises what the SDK raises."""
+        return await (await self._container(container)).read()
+
+    async def _select(
+        self,
+        container: str,
+        where: str,
+        values: Mapping[str, Any],
+        *,
+        partition: str | None = None,
+        fields: Collection[str] = (),
+        limit: int = MAX_RESULTS,
+    ) -> list[Stored]:
+        key = self._key(container)
+        names = dict.fromkeys(("id", "_ts", *(level.names[0] for level in key.levels), *fields))
+        selected = ", ".join(f"c[{json.dumps(name)}]" for name in names) if fields else "*"
+        scope = {} if partition is None else {"partition_key": key.value(partition)}
+        found = []
+        for row in await self._rows(container, selected, where, values, limit, **scope):
+            with suppress(ValueError):  # another writer's document, without a valid partition key
+                found.append(Stored(container, key.of(row), row))
+        return found
+
+    async def _rows(
+        self, container: str, selected: str, where: str, values: Mapping[str, Any], limit: int, **scope: Any
+    ) -> list[Mapping[str, Any]]:
+        text = f"SELECT {selected} FROM c WHERE {where}"  # noqa: S608 - values are parameters
+        if "ORDER BY" in where:  # the SDK reads a sorted query whole
+            text += f" OFFSET 0 LIMIT {limit}"
+        rows = []
+        async with self._calling():
+            query = Query(await self._container(container), text, values, page_size=min(limit, _PAGE), **scope)
+            async with aclosing(query.items()) as items:
+                async for row in items:
+                    rows.append(row)
+                    if len(rows) == limit:
+                        break
+        return rows
+
+    async def _container(self, name: str) -> ContainerProxy:
+        client = await self._runtime.clients.cosmos()
+        return client.get_database_client(self._runtime.topology.database).get_container_client(name)
+
+    def _key(self, container: str) -> PartitionKey:
+        return PartitionKey.parse(self._runtime.stores[container].partition_property)

@@ -1,0 +1,279 @@
+"""The dead-letter queues of Service Bus queues and subscriptions."""
+
+import json
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import batched, chain
+from types import MappingProxyType
+from typing import Any
+
+from azure.servicebus import ServiceBusReceivedMessage, ServiceBusSubQueue
+from azure.servicebus.aio import ServiceBusReceiver
+from azure.servicebus.amqp import AmqpMessageBodyType
+from azure.servicebus.exceptions import MessageLockLostError
+
+from ..app import Service
+from ..idempotency import Delivery, Property
+from ..transports.resubmission import as_first_sent, producer_properties
+from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
+from .errors import Gaps, InvalidRequest, ServiceUnavailable, gather
+from .failed_messages import FailedMessage, OpenMessage, Selection
+from .identification import aliases_of
+from .services import Services
+
+_PAGE = 250
+"""Messages in one request: few enough to settle long before their locks expire."""
+_WAIT = 5.0
+"""Seconds for the broker to hand over the messages that it has."""
+_ADDED_BY_BROKER = frozenset({"DeadLetterReason", "DeadLetterErrorDescription"})
+_BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
+_MAX_TIME_TO_LIVE = timedelta(milliseconds=2**32 - 1)
+"""The AMQP header cannot hold more. A longer one is left to the entity's default."""
+
+type _Page = Sequence[ServiceBusReceivedMessage]
+
+
+@dataclass(frozen=True, slots=True)
+class _Entity:
+    name: str
+    subscription: str | None = None
+
+    def __str__(self) -> str:
+        return f"{self.name}/{self.subscription}" if self.subscription else self.name
+
+
+class DeadLetters:
+    """`FailedMessages` of every queue and subscription in the topology, with or without a consumer.
+
+    Any other queue or `topic/subscription` is read when its path is given as the consumer.
+    """
+
+    command = "dead-letters"
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._entities: dict[str, _Entity] = {}
+        for name, declared in services.consumers.items():
+            if isinstance(declared, QueueConsumer):
+                self._entities[name] = _Entity(declared.queue)
+            elif isinstance(declared, SubscriptionConsumer):
+                self._entities[name] = _Entity(declared.topic, declared.subscription)
+        topology = services.topology
+        subscriptions = [_Entity(name, each) for name, topic in topology.topics.items() for each in topic.subscriptions]
+        for entity in (*map(_Entity, topology.queues), *subscriptions):
+            if entity not in self._entities.values():
+                self._entities[f"/{entity}" if str(entity) in services.consumers else str(entity)] = entity
+
+    async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
+        """All queues are read concurrently: the SDK takes a second to open a link."""
+        named = {name.rpartition(":")[0] for name in selection.names if _sequence_number(name)}
+        consumers = [selection.consumer] if selection.consumer else named if selection.names else self._entities
+        reads = [self._find(each, selection) for each in sorted(consumers) if self._has_queue(each)]
+        return list(chain(*await gather(gaps.collect(read) if gaps else read for read in reads)))
+
+    async def search(self, matches: Callable[[OpenMessage], bool], limit: int, gaps: Gaps) -> list[FailedMessage]:
+        """The matches among the first `limit` messages of each queue."""
+
+        async def search(consumer: str) -> list[FailedMessage]:
+            found, read = list[FailedMessage](), 0
+            async with aclosing(self._queue(consumer)) as queue:
+                async for page in queue.peek():
+                    found += [each.failed for each in map(queue.opened, page) if matches(each)]
+                    if (read := read + len(page)) >= limit:
+                        gaps.note(f"Only the first {read:,} dead-lettered messages of {consumer} were searched.")
+                        break
+            return found
+
+        return list(chain(*await gather(gaps.collect(search(each)) for each in self._entities)))
+
+    async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
+        """To lock a message, those before it are locked too, and released at the end."""
+        wanted = {_sequence_number(message.name) for message in messages}
+        if not wanted:
+            return
+        async with aclosing(self._queue(messages[0].consumer)) as queue:
+            async for page in queue.receive(set(wanted)) if lock else queue.peek(set(wanted)):
+                if found := [message for message in page if message.sequence_number in wanted]:
+                    wanted -= {message.sequence_number for message in found}
+                    yield [queue.opened(message) for message in found]
+
+    async def probe(self, consumer: str) -> None:
+        """Check that a consumer's dead-letter queue can be read."""
+        await self._find(consumer, Selection(names=frozenset({f"{consumer}:1"})))
+
+    async def _find(self, consumer: str, selection: Selection) -> Sequence[FailedMessage]:
+        numbers = {_sequence_number(name) for name in selection.names if name.rpartition(":")[0] == consumer}
+        now = datetime.now(UTC)
+        async with aclosing(self._queue(consumer)) as queue:
+            pages = queue.peek(numbers if selection.names else None)
+            found = [queue.opened(message).failed async for page in pages for message in page]
+        return [message for message in found if selection.matches(message, now)]
+
+    def _has_queue(self, consumer: str) -> bool:
+        return consumer in self._entities or consumer not in self._services.consumers
+
+    def _queue(self, consumer: str) -> "_Queue":
+        if consumer in self._entities:
+            return _Queue(self._services, consumer, self._entities[consumer])
+        entity = _Entity(*consumer.rsplit("/", 1))
+        if not entity.name or entity in self._entities.values():
+            raise InvalidRequest(f"Unknown consumer {consumer!r}. Use one of: {', '.join(self._entities)}.")
+        return _Queue(self._services, consumer, entity)
+
+
+class _Queue:
+    """One dead-letter queue, and the messages that this command has locked in it."""
+
+    def __init__(self, services: Services, consumer: str, entity: _Entity) -> None:
+        self._services = services
+        self._consumer = consumer
+        self._entity = entity
+        self._receiver: ServiceBusReceiver | None = None
+        self._locked: dict[int, ServiceBusReceivedMessage] = {}
+
+    async def peek(self, wanted: Collection[int] | None = None) -> AsyncIterator[_Page]:
+        """All messages, or only the pages that hold the wanted sequence numbers."""
+        start = 1
+        while wanted is None or (wanted := [number for number in wanted if number >= start]):
+            start, count = (min(wanted), min(len(wanted), _PAGE)) if wanted else (start, _PAGE)
+            page = await self._call("peek_messages", count, sequence_number=start, timeout=_WAIT)
+            if not page:
+                return
+            yield page
+            start = page[-1].sequence_number + 1
+
+    async def receive(self, wanted: set[int]) -> AsyncIterator[_Page]:
+        """Lock messages until the wanted ones were among them. One whose lock expires meanwhile is locked again."""
+        seen, again = set[int](), 0
+        while not seen >= wanted:
+            page = await self._call("receive_messages", _PAGE, max_wait_time=_WAIT)
+            received = {message.sequence_number: message for message in page}
+            self._locked |= received
+            again += len(received.keys() & seen)
+            seen |= received.keys()
+            if not page or again > len(seen):  # all came again, and some of the wanted never
+                return
+            yield [received[number] for number in sorted(received)]
+
+    def opened(self, message: ServiceBusReceivedMessage) -> OpenMessage:
+        async def remove(state: str) -> None:  # noqa: ARG001 - only parked rows have one
+            await self._call("complete_message", message)
+            del self._locked[message.sequence_number or 0]
+
+        declared = self._services.consumers.get(self._consumer)
+        received = _delivery(getattr(declared, "source", self._entity.name), message)
+        properties = producer_properties(received.properties)
+        delivery = replace(as_first_sent(received), properties=properties)
+        return OpenMessage(
+            failed=FailedMessage(
+                name=f"{self._consumer}:{message.sequence_number}",
+                consumer=self._consumer,
+                source=self._entity.name,
+                reason=message.dead_letter_reason or "",
+                description=message.dead_letter_error_description or "",
+                message_id=delivery.message_id,
+                since=_utc(message.enqueued_time_utc),
+                body_bytes=len(delivery.body),
+                aliases=aliases_of(declared, delivery),
+            ),
+            delivery=delivery,
+            remove=remove,
+            broker_properties=_broker_properties(message),
+            delivery_count=message.delivery_count,
+            was_resubmitted=len(properties) < len(received.properties),
+        )
+
+    async def aclose(self) -> None:
+        """Release the messages that are still locked. If that fails, their locks expire."""
+        try:
+            with suppress(ServiceUnavailable):
+                for messages in batched(self._locked.values(), _PAGE):
+                    await gather(map(self._release, messages))
+        finally:
+            if self._receiver:
+                await self._receiver.close()
+
+    async def _release(self, message: ServiceBusReceivedMessage) -> None:
+        try:
+            await self._call("abandon_message", message)
+        except ServiceUnavailable as error:
+            if not isinstance(error.__cause__, MessageLockLostError):
+                raise
+
+    async def _call(self, method: str, *arguments: object, **options: object) -> Any:
+        async with self._services.calling(Service.SERVICE_BUS, str(self._entity), timeout=None):
+            self._receiver = self._receiver or self._connect()
+            return await self._services.throttle.call(partial(getattr(self._receiver, method), *arguments, **options))
+
+    def _connect(self) -> ServiceBusReceiver:
+        client, entity, dead = self._services.service_bus(), self._entity, ServiceBusSubQueue.DEAD_LETTER
+        if entity.subscription:
+            return client.get_subscription_receiver(entity.name, entity.subscription, sub_queue=dead)
+        return client.get_queue_receiver(entity.name, sub_queue=dead)
+
+
+def _delivery(source: str, message: ServiceBusReceivedMessage) -> Delivery:
+    properties = {str(_text(name)): _text(value) for name, value in (message.application_properties or {}).items()}
+    return Delivery(
+        source=source,
+        message_id=None if message.message_id is None else str(message.message_id),
+        body=_body(message),
+        attempt=2,  # it was delivered before, so its marker is read first
+        properties=MappingProxyType({name: each for name, each in properties.items() if name not in _ADDED_BY_BROKER}),
+        content_type=message.content_type,
+        subject=message.subject,
+        partition_key=message.partition_key,
+        session_id=message.session_id,
+        correlation_id=message.correlation_id,
+        enqueued_at=_utc(message.enqueued_time_utc),
+    )
+
+
+def _broker_properties(message: ServiceBusReceivedMessage) -> dict[str, Any]:
+    """A dead-lettered message does not expire, but the SDK that sent it also wrote its lifetime as two times."""
+    sent, lifetime = message.raw_amqp_message.properties, message.time_to_live
+    if not lifetime and sent and 0 < (sent.creation_time or 0) < (sent.absolute_expiry_time or 0):
+        lifetime = timedelta(milliseconds=(sent.absolute_expiry_time or 0) - (sent.creation_time or 0))
+    values = {name: getattr(message, name) for name in _BROKER_PROPERTIES}
+    if lifetime and lifetime < _MAX_TIME_TO_LIVE:
+        values["time_to_live"] = lifetime
+    return {name: value for name, value in values.items() if value}
+
+
+def _body(message: ServiceBusReceivedMessage) -> bytes:
+    """An AMQP value or sequence, which no trigger can bind, becomes its text or its JSON."""
+    if message.body_type is AmqpMessageBodyType.DATA:
+        return b"".join(message.body)
+    value = list(message.body) if message.body_type is AmqpMessageBodyType.SEQUENCE else message.body
+    if value is None or isinstance(value, bytes):
+        return value or b""
+    return json.dumps(_decoded(value), default=str).encode()
+
+
+def _decoded(value: object) -> object:
+    if isinstance(value, dict):
+        return {str(_text(name)): _decoded(each) for name, each in value.items()}
+    return list(map(_decoded, value)) if isinstance(value, list) else _text(value)
+
+
+def _text(value: Any) -> Property:
+    """The SDK returns both strings and bytes as bytes. Valid UTF-8 is taken as a string."""
+    if not isinstance(value, bytes):
+        return value  # type: ignore[no-any-return]  # UUIDs, too, are resubmitted as they came
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return value
+
+
+def _utc(moment: datetime | None) -> datetime:
+    return (moment or datetime.fromtimestamp(0, UTC)).replace(tzinfo=UTC)
+
+
+def _sequence_number(name: str) -> int:
+    """0 for a name that no dead-lettered message can have."""
+    consumer, _, number = name.rpartition(":")
+    return int(number) if consumer and number.isdecimal() and len(number) < len(str(2**63)) else 0

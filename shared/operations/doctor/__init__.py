@@ -1,0 +1,19 @@
+"""Checks configuration and connectivity. Each module has the checks of one service."""
+
+import asyncio
+from collections.abc import Callable
+from itertools import chain
+
+from ..services import Services
+from . import database, event_hubs, service_bus
+from .checks import Finding, run_check
+
+
+async def run_checks(services: Services, report: Callable[[Finding], None]) -> list[Finding]:
+    """Run all checks concurrently, and report them in their order."""
+    checks = chain(database.checks(services), service_bus.checks(services), event_hubs.checks(services))
+    async with asyncio.TaskGroup() as group:
+        tasks = [group.create_task(run_check(services, check)) for check in checks]
+        for task in tasks:
+            report(await task)
+    return [task.result() for task in tasks]

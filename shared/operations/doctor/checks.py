@@ -1,0 +1,76 @@
+"""A check and its result."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from enum import StrEnum
+
+from azure.core.exceptions import HttpResponseError
+from azure.eventhub.exceptions import AuthenticationError
+from azure.servicebus.exceptions import ServiceBusAuthorizationError
+
+from ...app import Service
+from ..errors import InvalidRequest, ServiceUnavailable
+from ..services import Services, causes
+
+_NO_TOKEN = "client-error"  # noqa: S105 - the SDK's condition for a missing hub or an invalid key
+_TIMEOUT = 20.0
+"""Seconds for each check, and so for all of them."""
+
+
+class CheckFailed(Exception):
+    """The text says what is wrong and what to do."""
+
+
+class Verdict(StrEnum):
+    OK = "ok"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+    """The operator lacks the role to check it."""
+
+
+_MARKS = {Verdict.OK: "ok", Verdict.FAILED: "BAD", Verdict.UNKNOWN: "?"}
+
+
+@dataclass(frozen=True, slots=True)
+class Role:
+    """The Azure role that a check needs."""
+
+    service: Service
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    what: str
+    role: Role
+    run: Callable[[], Awaitable[str | None]]
+    """Returns any detail. Raises `CheckFailed`, `PermissionError`, and what the SDKs raise."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    check: str
+    verdict: Verdict
+    detail: str | None
+
+    def __str__(self) -> str:
+        return f"{_MARKS[self.verdict]:<5}{self.check}" + (f": {self.detail}" if self.detail else "")
+
+
+async def run_check(services: Services, check: Check) -> Finding:
+    try:
+        async with services.calling(check.role.service, timeout=_TIMEOUT):
+            return Finding(check.what, Verdict.OK, await check.run())
+    except (CheckFailed, InvalidRequest, ServiceUnavailable) as error:
+        if any(map(_is_forbidden, causes(error))):
+            return Finding(check.what, Verdict.UNKNOWN, f"not checked, needs the role {check.role.name}")
+        return Finding(check.what, Verdict.FAILED, str(error))
+
+
+def _is_forbidden(error: BaseException) -> bool:
+    match error:
+        case HttpResponseError(status_code=403) | PermissionError() | ServiceBusAuthorizationError():
+            return True
+        case AuthenticationError(error=condition):
+            return condition != _NO_TOKEN
+    return False

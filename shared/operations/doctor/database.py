@@ -1,0 +1,81 @@
+"""Cosmos DB: containers, commits, leases. Probes write documents of their own, in a partition of their own, and remove
+them."""
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from functools import partial
+from uuid import uuid4
+
+from azure.cosmos.exceptions import CosmosResourceNotFoundError
+
+from ...app import Service
+from ...idempotency import Conflict, Create, Delete, PreconditionFailed, Replace, Store
+from ...idempotency.partition_key import PartitionKey
+from ..services import Services
+from .checks import Check, CheckFailed, Role
+
+_READER = Role(Service.COSMOS, "Cosmos DB Built-in Data Reader")
+_WRITER = Role(Service.COSMOS, "Cosmos DB Built-in Data Contributor")
+_SKEW_SECONDS = 5.0
+"""Between this machine and the database. Claims are judged with as much to spare."""
+
+
+def checks(services: Services) -> Iterator[Check]:
+    """All of them."""
+    for name, store in services.runtime.stores.items():
+        fit = "has its partition key, TTL enabled, one write region and a supported consistency level"
+        yield Check(f"container {name} {fit}", _READER, partial(_opens, store))
+        safe = "batches are atomic, ETags are enforced, clocks agree"
+        if not PartitionKey.parse(store.partition_property).includes_id:  # its partitions cannot hold a batch
+            yield Check(f"container {name}: {safe}", _WRITER, partial(_commits, services, name))
+    if services.runtime.relays:
+        yield Check(
+            f"container {services.topology.lease_container} can hold change feed leases",
+            _READER,
+            partial(_leases, services),
+        )
+
+
+async def _opens(store: Store) -> None:
+    """Opening it checks all that; see shared/stores/cosmos_account.py."""
+    await store.read(PartitionKey.parse(store.partition_property).placeholder("doctor"), "doctor")
+
+
+async def _commits(services: Services, container: str) -> None:
+    store = services.runtime.stores[container]
+    await _opens(store)  # connecting takes time, which is not clock skew
+    probe, now = f"doctor-{uuid4()}", datetime.now(UTC)
+    partition, one, two = PartitionKey.parse(store.partition_property).placeholder(probe), f"{probe}-1", f"{probe}-2"
+    first, second = ({"id": id, "type": "probe"} for id in (one, two))
+    [etag] = await store.commit(partition, [Create(one, first, ttl=60)])
+    try:
+        for document in await services.queries.by_id(container, {one}):
+            if abs(skew := (document.written_at - now).total_seconds()) > _SKEW_SECONDS:
+                raise CheckFailed(f"The database is {skew:.0f} s ahead of this machine. Synchronize the clock.")
+        try:
+            await store.commit(partition, [Create(two, second, ttl=60), Create(one, first, ttl=60)])
+            raise CheckFailed("A document could be created twice.")
+        except Conflict:
+            if await store.read(partition, two):
+                raise CheckFailed("Part of a failed batch was written.") from None
+        await store.commit(partition, [Replace(one, first, etag, ttl=60)])
+        try:
+            await store.commit(partition, [Replace(one, first, etag, ttl=60)])
+            raise CheckFailed("A write with a stale ETag succeeded.")
+        except PreconditionFailed:
+            pass
+    finally:
+        if left := await store.read(partition, one):
+            await store.commit(partition, [Delete(one, left.etag)])
+
+
+async def _leases(services: Services) -> None:
+    """As the host asks for it, which cannot make it without a key."""
+    try:
+        properties = await services.queries.properties(services.topology.lease_container)
+    except CosmosResourceNotFoundError:
+        raise CheckFailed("It does not exist, so the outbox relay cannot run. Deploy the infrastructure.") from None
+    if (paths := properties["partitionKey"]["paths"]) != ["/id"]:
+        raise CheckFailed(f"It is partitioned by {', '.join(paths)}, not by /id. Recreate it.")
+    if (seconds := properties.get("defaultTtl") or -1) > 0:
+        raise CheckFailed(f"Leases expire after {seconds} s, which restarts the change feed. Turn TTL off.")

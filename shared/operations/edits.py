@@ -1,0 +1,115 @@
+"""Changes to a failed message before it is resubmitted."""
+
+import difflib
+import hashlib
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from ..app import Declared
+from ..idempotency import Delivery, IdempotentConsumer, Property
+from ..transports.cloud_events import deliveries_in, in_binary
+from .errors import InvalidRequest
+from .identification import deliveries_of, reads_of
+
+_MAX_DIFF_LINES = 5_000
+"""Of each body: comparing takes quadratic time."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Edit:
+    """False if it changes nothing."""
+
+    body: bytes | None = field(default=None, repr=False)
+    new_id: str | None = None
+    """Makes it another message: for one that reused an id, or has none."""
+    partition_key: str | None = None
+    """Also the session id of a message that has one: Service Bus requires them to be equal."""
+    properties: Mapping[str, Property] = field(default_factory=dict, repr=False)
+    """Application properties to set."""
+    remove_properties: tuple[str, ...] = ()
+
+    def __bool__(self) -> bool:
+        return self != Edit()
+
+    @property
+    def is_for_one_message(self) -> bool:
+        return self.body is not None or self.new_id is not None
+
+    def parameters(self) -> dict[str, Any]:
+        """For the audit trail."""
+        parameters = {
+            "body_sha256": self.body is not None and hashlib.sha256(self.body).hexdigest(),
+            "new_id": self.new_id,
+            "partition_key": self.partition_key,
+            "set_properties": sorted(self.properties),
+            "remove_properties": self.remove_properties,
+        }
+        return {name: value for name, value in parameters.items() if value}
+
+    def apply(self, declared: Declared, message: Delivery) -> Delivery:
+        """The edited message. Raises `InvalidRequest` for a new id that the consumer would not read."""
+        if not self:
+            return message
+        kept = {name: value for name, value in message.properties.items() if name not in self.remove_properties}
+        message = replace(message, properties={**kept, **self.properties}, legacy=())
+        if self.body is not None:
+            message = replace(message, body=self.body, rejection=None)
+        if (key := self.partition_key) is not None:
+            message = replace(message, partition_key=key or None, session_id=message.session_id and key)
+        if self.new_id is None:
+            return message
+        if "--new-id" not in (options := identity_options(declared, message)):
+            raise InvalidRequest(
+                f"--new-id has no effect: {declared.consumer.name} does not identify this message by its message id."
+                + (f" Use {' '.join(options)}." if options else " Ask the producer to send it again.")
+            )
+        if not message.meaning and (events := deliveries_in(message, len(message.body))) and events[0].meaning:
+            return in_binary(replace(events[0], message_id=self.new_id))
+        return replace(message, message_id=self.new_id)
+
+
+def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:
+    """The options of `resubmit` that give a message another identity."""
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer):
+        return ("--new-id", "ID")
+    return options_for(declared, message, consumer.identity)
+
+
+def options_for(declared: Declared, message: Delivery, function: Callable[[Delivery], object]) -> tuple[str, ...]:
+    """The options of `resubmit` that change what an `identity` or `partition` function reads, with placeholders."""
+    deliveries = deliveries_of(declared, message)
+    reads = reads_of(function, deliveries[0] if deliveries else message)
+    in_envelope = [each.body for each in deliveries] != [message.body]
+    options: list[str] = []
+    if "body" in reads.fields or (in_envelope and reads.fields & {"message_id", "meaning", "subject"}):
+        options += ["--body", "FILE"]
+    if "message_id" in reads.fields and not in_envelope:
+        options += ["--new-id", "ID"]
+    if reads.fields & {"partition_key", "session_id"}:
+        options += ["--partition-key", "KEY"]
+    for name in sorted(reads.properties):
+        options += ["--property", f"{name}=VALUE"]
+    return tuple(options)
+
+
+def diff(original: Delivery, edited: Delivery) -> list[str]:
+    """The lines of a unified diff over id, keys, properties and body. They are not escaped."""
+    return list(difflib.unified_diff(_lines(original), _lines(edited), "original", "edited", lineterm="", n=1))
+
+
+def _lines(message: Delivery) -> list[str]:
+    head = {"message id": message.message_id, "partition key": message.partition_key, "session id": message.session_id}
+    body = message.body.decode(errors="backslashreplace").splitlines()
+    if len(body) == 1:  # compact JSON: one field for each line, with numbers as they were written
+        body = re.split(r'(?<=,)\s*(?=["{])', body[0])
+    if len(body) > _MAX_DIFF_LINES:
+        rest = hashlib.sha256("\n".join(body[_MAX_DIFF_LINES:]).encode()).hexdigest()
+        body[_MAX_DIFF_LINES:] = [f"(more lines, SHA-256 {rest})"]
+    return [
+        *(f"{name}: {value}" for name, value in head.items() if value is not None),
+        *(f"property {name}: {value!r}" for name, value in sorted(message.properties.items())),
+        *body,
+    ]

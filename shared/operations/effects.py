@@ -1,0 +1,165 @@
+"""External calls that no commit accounts for: in doubt, or completed for a message that did not commit."""
+
+import json
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any
+
+from ..app import Service
+from ..idempotency import (
+    Document,
+    Done,
+    IdempotentConsumer,
+    InboxMarker,
+    StoredClaim,
+    close_claim,
+    lift_refusal,
+    resolve_effect,
+)
+from ..idempotency.proof.marker import MARKER_PREFIX
+from .audit import Audit
+from .cosmos_queries import Stored
+from .errors import InvalidRequest
+from .pending import WHY, Pending, Step, changing, named
+from .services import Services
+
+IN_DOUBT, UNACCOUNTED, UNCOMMITTED = "in-doubt call", "unaccounted call", "uncommitted message"
+_UNRESOLVED = ("in-doubt", "invalid-result")
+
+
+async def find(services: Services) -> list[Pending]:
+    """Claims that no worker is processing, also those of a consumer that no longer exists."""
+    found: list[Stored] = []
+    for name in services.runtime.stores:
+        if "/claimedUntil/?" in services.topology.container(name).indexed_paths:
+            found += await services.queries.expired_claims(name, datetime.now(UTC))
+    copies = Counter(each.id for each in found)
+    return [item for each in found if (item := _pending(services, each, qualified=copies[each.id] > 1))]
+
+
+def parse_result(text: str) -> Done:
+    """Raises `InvalidRequest` for invalid JSON."""
+    try:
+        return Done(json.loads(text))
+    except (ValueError, RecursionError) as error:
+        raise InvalidRequest(f"The result is not valid JSON: {error}.") from error
+
+
+async def resolve(
+    services: Services, name: str, audit: Audit | None, *, effect: str, result: Done | None, correct: bool = False
+) -> Pending:
+    """Record that a call happened, with its `result`, or did not. `correct` changes an earlier record."""
+    parameters = {"effect": effect, "done": result is not None, **({"result": result.result} if result else {})}
+    change = partial(resolve_effect, step=effect, answer=result, correct=correct)
+    return await _change(services, name, audit, "correct" if correct else "resolve", change, parameters)
+
+
+async def lift(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Let a refused or unaccounted message run again. Completed calls are not repeated."""
+    return await _change(services, name, audit, "lift", lift_refusal)
+
+
+async def close(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Record that the calls were reversed or completed by hand. Copies of the message are then refused."""
+    return await _change(services, name, audit, "close", close_claim)
+
+
+def unresolved(item: Pending) -> list[str]:
+    """The effects that `resolve` applies to."""
+    return [call["effect"] for call in item.calls if call["state"] in _UNRESOLVED]
+
+
+async def _change(
+    services: Services,
+    name: str,
+    audit: Audit | None,
+    action: str,
+    change: Callable[..., Awaitable[None]],
+    parameters: Mapping[str, Any] | None = None,
+) -> Pending:
+    """A refused request changes nothing, so it leaves no audit record."""
+    item = await _by_name(services, name)
+    change = partial(change, _consumer(services, item), item.partition, item.stored.id)
+    try:
+        async with services.calling(Service.COSMOS):
+            await change(dry_run=True)
+    except (LookupError, ValueError) as error:
+        raise InvalidRequest(str(error).replace("Request a correction", "Add --correct")) from error
+    if audit:
+        async with changing(services, audit, action, item, parameters):
+            await change()
+    return item
+
+
+async def _by_name(services: Services, name: str) -> Pending:
+    """Also finds a claim that the provider refused, which is not listed."""
+    key, _, partition = name.partition(":")
+    found = [
+        item
+        for container in services.runtime.stores
+        for stored in await services.queries.by_id(container, {MARKER_PREFIX + key})
+        if (item := _pending(services, stored, qualified=bool(partition)))
+    ]
+    if len(found) > 1 and not partition:
+        raise InvalidRequest(f"{key} exists in several partitions. Write {key}:PARTITION.")
+    return named(found, name, "effects")
+
+
+def _consumer(services: Services, item: Pending) -> IdempotentConsumer[Any]:
+    """For a consumer that no longer exists, another one in its container supplies store and retention."""
+    for declared in sorted(services.consumers.values(), key=lambda each: each.consumer.name != item.owner):
+        consumer, container = declared.consumer, services.runtime.container_of(declared)
+        if container == item.stored.container and isinstance(consumer, IdempotentConsumer):
+            if consumer.name == item.owner:
+                return consumer
+            if isinstance(consumer.placement, InboxMarker):
+                return replace(consumer, name=item.owner, effects=())
+    raise InvalidRequest(f"This app has no consumer {item.owner}. Run the command from a version that has it.")
+
+
+def _pending(services: Services, stored: Stored, *, qualified: bool) -> Pending | None:
+    claim = StoredClaim.of(stored.partition, Document(id=stored.id, body=stored.body, etag=stored.body["_etag"]))
+    if claim is None:
+        return None
+    marker, refusal = claim.marker, claim.claim.refusal
+    name = f"{marker.key}:{stored.partition}" if qualified else marker.key
+    declared = services.consumers.get(marker.consumer)
+    shapes = {each.name: each.expected_result for each in getattr(declared and declared.consumer, "effects", ())}
+    calls = [
+        {
+            "effect": step.id,
+            "state": step.state.value,
+            "idempotency_key": step.idempotency_key,
+            "result": step.result,
+            "expected_result": shapes.get(step.effect),
+        }
+        for step in claim.steps
+    ]
+    wait = "" if refusal else "Wait if the message is still queued. "
+    if call := next((step for step in claim.steps if step.state in _UNRESOLVED), None):
+        shape = shapes.get(call.effect) or "what the effect's function returns, not the provider's raw response"
+        state = IN_DOUBT if refusal or call.state == "invalid-result" else UNCOMMITTED
+        advice = (
+            f"{wait}Ask the provider about idempotency key {call.idempotency_key}. RESULT is JSON: {shape}."
+            " If the call did not happen, use --not-done."
+        )
+        step = Step(advice, ("effects", "resolve", name, call.id, "--done", "RESULT", *WHY))
+    else:
+        state = UNACCOUNTED if refusal else UNCOMMITTED
+        lift = " To process the message instead, fix the cause and use `effects lift`." if refusal else ""
+        step = Step(f"{wait}Reverse the completed calls by hand.{lift}", ("effects", "close", name, *WHY))
+    return Pending(
+        name=name,
+        owner=marker.consumer,
+        message_id=marker.message_id,
+        partition=stored.partition,
+        since=claim.claim.until,
+        state=state,
+        description=refusal.description if refusal else "Its external calls have started, and it has not committed.",
+        next_step=step,
+        stored=stored,
+        calls=calls,
+    )

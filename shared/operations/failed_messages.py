@@ -1,0 +1,130 @@
+"""Failed messages, wherever they are kept: in a dead-letter queue or in the table of parked events."""
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from typing import Any, Protocol
+
+from ..idempotency import Delivery
+from .errors import Gaps, InvalidRequest
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailedMessage:
+    """A failed message as it is listed, without its content."""
+
+    name: str
+    """Its name in commands, such as `orders:17`."""
+    consumer: str
+    """May name a consumer that no longer exists. For a queue or subscription without one, this is its path."""
+    source: str
+    """The queue, topic, event hub or `http/<route>`."""
+    reason: str
+    description: str
+    message_id: str | None
+    """The producer's id."""
+    since: datetime
+    """When it was enqueued or parked."""
+    body_bytes: int
+    state: str | None = None
+    """What an operator did with a parked event; None while it needs attention."""
+    aliases: frozenset[str] = field(default=frozenset(), repr=False)
+    """The ids under which its consumer knows it: those of its CloudEvents, or the value of a custom identity."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OpenMessage:
+    """A failed message with its content."""
+
+    failed: FailedMessage
+    delivery: Delivery = field(repr=False)
+    """Under the producer's identity. A dead-lettered CloudEvent is still in its envelope; a parked one is not."""
+    remove: Callable[[str], Awaitable[None]] = field(repr=False)
+    """Remove the message, or set the state of its row. Needs `lock=True`."""
+    broker_properties: Mapping[str, Any] = field(default_factory=dict)
+    """Those that `Delivery` lacks, by their names in `ServiceBusMessage`."""
+    delivery_count: int | None = None
+    was_resubmitted: bool = False
+
+    def details(self) -> dict[str, Any]:
+        """Everything except the body and the values of application properties, which may be personal data."""
+        failed, delivery = self.failed, self.delivery
+        details = {
+            "name": failed.name,
+            "consumer": failed.consumer,
+            "reason": failed.reason,
+            "description": failed.description,
+            "state": failed.state,
+            "source": delivery.source,
+            "message_id": delivery.message_id,
+            "since": failed.since.isoformat(),
+            "subject": delivery.subject,
+            "session_id": delivery.session_id,
+            "partition_key": delivery.partition_key,
+            "correlation_id": delivery.correlation_id,
+            "content_type": delivery.content_type,
+            **self.broker_properties,
+            "delivery_count": self.delivery_count,
+            "was_resubmitted": self.was_resubmitted or None,
+            "property_names": sorted(delivery.properties) or None,
+            "body_bytes": len(delivery.body),
+        }
+        return {name: value for name, value in details.items() if value is not None}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Selection:
+    """Filters for failed messages. The default selects all that need attention."""
+
+    names: frozenset[str] = frozenset()
+    consumer: str | None = None
+    message_id: str | None = None
+    reason: str | None = None
+    older_than: timedelta | None = None
+    younger_than: timedelta | None = None
+    settled: bool = False
+    """Include parked events that were resubmitted or discarded."""
+
+    def matches(self, message: FailedMessage, now: datetime) -> bool:
+        age = now - message.since
+        return (
+            (not self.names or message.name in self.names)
+            and (self.settled or not message.state)
+            and self.consumer in (None, message.consumer)
+            and self.message_id in (None, message.message_id, *message.aliases)
+            and self.reason in (None, message.reason)
+            and (self.older_than is None or age >= self.older_than)
+            and (self.younger_than is None or age <= self.younger_than)
+        )
+
+
+class FailedMessages(Protocol):
+    """`DeadLetters` or `ParkedEvents`. Methods raise `InvalidRequest` or `ServiceUnavailable`."""
+
+    command: str
+    """The command that lists them."""
+
+    async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
+        """By consumer, in order of arrival. With `gaps`, a queue that cannot be read is reported there."""
+        ...
+
+    def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
+        """The content of one consumer's messages, in batches. Omits those that are gone or locked by another."""
+        ...
+
+
+async def open_by_name(source: FailedMessages, name: str) -> OpenMessage:
+    """Read one message without locking it. Raises `InvalidRequest` if it does not exist."""
+    for message in await source.find(Selection(names=frozenset({name}), settled=True)):
+        if opened := await peek(source, message):
+            return opened
+    raise InvalidRequest(f"{name} was not found. `{source.command} list` shows the names.")
+
+
+async def peek(source: FailedMessages, message: FailedMessage) -> OpenMessage | None:
+    """Read one message without locking it; None if it is gone."""
+    async with aclosing(source.open([message], lock=False)) as batches:
+        async for batch in batches:
+            return batch[0]
+    return None

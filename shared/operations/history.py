@@ -1,0 +1,168 @@
+"""The history of a message or a partition, from the database, the brokers, the audit trail and telemetry."""
+
+import asyncio
+import json
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from itertools import chain
+
+from ..idempotency import Marker
+from ..idempotency.work.lines import AWAITED
+from ..idempotency.work.outbox_documents import field_of
+from . import sessions
+from .audit import find_actions
+from .cosmos_queries import Stored
+from .dead_letters import DeadLetters
+from .duplicates import duplicate_deliveries
+from .errors import Gaps
+from .failed_messages import FailedMessage, OpenMessage
+from .identification import search_terms
+from .insights import NoTelemetry
+from .markers import MarkerSearch, Processing, published_id
+from .parked import ParkedEvents
+from .services import Services
+from .text import moment
+
+UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
+_MAX_DEAD_LETTERS = 2_000
+"""Searched in each queue: four seconds at the throttled rate."""
+_MAX_PARKED = 10_000
+_MAX_AUDIT_ROWS = 1_000
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Event:
+    """Something that happened to a message, or because of it."""
+
+    at: datetime
+    who: str
+    """A consumer or an operator."""
+    what: str
+    """In a word or two."""
+    text: str
+    message_id: str = ""
+    sends: str = ""
+    """The id of the message that it published."""
+    failed: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    events: Sequence[Event]
+    """Oldest first."""
+    documents: Sequence[str]
+    """One line for each partition, with its newest business documents."""
+
+
+async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
+    """`id`: a message id, an HTTP idempotency key, a partition or a marker's key. `source`: of a CloudEvent."""
+    search = MarkerSearch(services, gaps)
+    found = await gaps.collect(search.find(id, source))
+    markers = [each.marker for each in found]
+    terms = {
+        id,
+        *(each.message_id for each in markers),
+        *(published_id(out) for each in found for out in each.published),
+    }
+
+    def matches(message: OpenMessage) -> bool:
+        return not terms.isdisjoint(search_terms(services.consumers.get(message.failed.consumer), message.delivery))
+
+    dead, parked, blocked, duplicates, actions = await asyncio.gather(
+        DeadLetters(services).search(matches, _MAX_DEAD_LETTERS, gaps),
+        gaps.collect(ParkedEvents(services).search(terms, matches, _MAX_PARKED, gaps)),
+        gaps.collect(_blocked(services, terms, gaps)),
+        _duplicates(services, markers, gaps),
+        gaps.collect(_actions(services, terms, gaps)),
+    )
+    failures = [*(_failure("dead-lettered", each) for each in dead), *(_failure("parked", each) for each in parked)]
+    return History(sorted(chain(*map(_processing, found), failures, blocked, duplicates, actions)), search.documents)
+
+
+def _failure(what: str, message: FailedMessage) -> Event:
+    state = f" ({message.state})" if message.state else ""
+    text = f"{message.name}{state}, message {message.message_id}, {message.reason}: {message.description}"
+    return Event(message.since, message.consumer, what, text, message.message_id or "", failed=True)
+
+
+async def _blocked(services: Services, terms: set[str], gaps: Gaps) -> list[Event]:
+    if gaps.errors:  # the database has failed already
+        return []
+    return [
+        Event(
+            each.since, each.owner, "session blocked", f"{each.name}: {each.description}", each.message_id, failed=True
+        )
+        for each in await sessions.find(services)
+        if terms & {each.partition, *(entry["messageId"] for entry in each.stored.body[AWAITED])}
+    ]
+
+
+async def _actions(services: Services, terms: Collection[str], gaps: Gaps) -> list[Event]:
+    if not services.has_storage:
+        return []
+    events = []
+    for each in await find_actions(services, terms, max_rows=_MAX_AUDIT_ROWS, gaps=gaps):
+        parameters = f" {json.dumps(each.parameters, ensure_ascii=False)}" if each.parameters else ""
+        text = f"{each.subject}{parameters}, outcome {each.outcome}, reason: {each.why}"
+        events.append(
+            Event(each.at, each.who, each.action, text, each.message_id, failed=each.outcome.startswith("failed"))
+        )
+    return events
+
+
+async def _duplicates(services: Services, markers: Sequence[Marker], gaps: Gaps) -> list[Event]:
+    try:
+        found = await duplicate_deliveries(services, markers)
+    except NoTelemetry as why:
+        gaps.note(f"Duplicate deliveries are not shown (Application Insights: {why}).")
+        return []
+    return [
+        Event(
+            each.at,
+            each.marker.consumer,
+            "duplicate delivery",
+            f"changed nothing: delivery {each.delivery_attempt}, attempt {each.attempt_id}, key {each.marker.key}",
+            each.marker.message_id,
+        )
+        for each in found
+    ]
+
+
+def _processing(processing: Processing) -> Iterator[Event]:
+    marker, expiry = processing.marker, processing.stored.expires_at
+    parts = [
+        f"message {marker.message_id} from {marker.source}",
+        f"delivery {marker.delivery_attempt}, attempt {marker.attempt_id}, key {marker.key}",
+        *([] if marker.claim else [f"result {json.dumps(marker.result, ensure_ascii=False)}"]),
+        f"marker expires {moment(expiry)}" if expiry else "marker does not expire",
+    ]
+    who, id = marker.consumer, marker.message_id
+    state, failed = _state(marker)
+    yield Event(marker.processed_at, who, state, ", ".join(parts), id, failed=failed)
+    for name, effect in marker.effects.items():
+        text = f"completed: {json.dumps(effect.result, ensure_ascii=False)}" if effect.done else "outcome unknown"
+        yield Event(effect.begun_at, who, f"effect {name}", text, id, failed=failed and not effect.done)
+    for stored in processing.published:
+        at, state, failed = _sending(stored)
+        text = f"message {published_id(stored)} to {field_of(stored.body, 'destination')}, {state}"
+        yield Event(at, who, "published", text, id, published_id(stored), failed)
+
+
+def _state(marker: Marker) -> tuple[str, bool]:
+    match marker.claim:
+        case None:
+            return "processed", False
+        case claim if claim.refusal:
+            return claim.refusal.reason.value, True
+        case claim if claim.is_live(datetime.now(UTC)):
+            return "in progress", False
+    return "not committed", True
+
+
+def _sending(stored: Stored) -> tuple[datetime, str, bool]:
+    if sent := stored.body.get("sentAt"):
+        return datetime.fromisoformat(sent), "sent", False
+    if refusal := stored.body.get("parked") or stored.body.get("refused"):
+        return datetime.fromisoformat(refusal["at"]), f"refused: {refusal['reason']}, {refusal['description']}", True
+    return datetime.fromtimestamp(stored.body["unsent"], UTC), "not sent yet", False

@@ -1,0 +1,128 @@
+"""How a consumer identifies a failed message: its deliveries, key and partition, and the fields that they come from."""
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, fields
+from typing import Any
+
+from ..app import Declared
+from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Property
+from ..idempotency.identity.named import named_partition
+from ..idempotency.partition_key import PartitionKey
+from ..transports.cloud_events import deliveries_in, in_binary
+from ..transports.event_hubs import StreamConsumer
+from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
+from ..transports.webhooks import WebhookConsumer, parked_deliveries
+
+
+def entity_of(declared: Declared) -> str | None:
+    """The queue, topic or event hub that a consumer reads; None for other triggers."""
+    match declared:
+        case QueueConsumer(queue=name) | SubscriptionConsumer(topic=name) | StreamConsumer(hub=name):
+            return name
+    return None
+
+
+def as_broker_message(message: Delivery) -> Delivery:
+    """A parked CloudEvent has lost its envelope, so its attributes travel as properties."""
+    return in_binary(message) if message.meaning else message
+
+
+def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
+    """What the consumer receives when a message is resubmitted. A batch of CloudEvents has several."""
+    if isinstance(declared, WebhookConsumer):
+        return parked_deliveries(declared, message)
+    if entity_of(declared):
+        return deliveries_in(as_broker_message(message), declared.consumer.max_body_bytes)
+    return (message,)
+
+
+def key_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> DeduplicationKey | None:
+    """None if the app's code finds no usable id, whatever it raises."""
+    with suppress(Exception):
+        return DeduplicationKey.of(consumer.name, delivery.source, consumer.identity(delivery))
+    return None
+
+
+def partition_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str | None:
+    """None if the app's code finds no usable partition, whatever it raises."""
+    with suppress(Exception):
+        return named_partition(consumer.partition(delivery), consumer.store)
+    return None
+
+
+def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str | None:
+    """The id of the document that carries, or would carry, the marker."""
+    with suppress(Exception):
+        if key := key_of(consumer, delivery):
+            return consumer.placement.marker_id(delivery, key)
+    return None
+
+
+def aliases_of(declared: Declared | None, message: Delivery) -> frozenset[str]:
+    """The ids that markers and blocked sessions record for a message."""
+    if declared is None or not isinstance(consumer := declared.consumer, IdempotentConsumer):
+        return frozenset()
+    deliveries = deliveries_of(declared, message)
+    keys = (key.text for each in deliveries if (key := key_of(consumer, each)))
+    return frozenset({*keys, *(each.message_id or "" for each in deliveries)})
+
+
+def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
+    """The ids, keys and partitions by which `explain` finds a failed message."""
+    terms = {message.message_id, message.session_id, message.partition_key}
+    for delivery in deliveries_of(declared, message) if declared else ():
+        consumer, partition = declared and declared.consumer, None
+        if isinstance(consumer, IdempotentConsumer):
+            partition = partition_of(consumer, delivery)
+            if key := key_of(consumer, delivery):
+                terms |= {key.text, key.digest}
+        if consumer and not partition:
+            partition = _partition_in_body(consumer.store.partition_property, delivery.body)
+        terms |= {delivery.message_id, partition}
+    return {term for term in terms if term}
+
+
+def _partition_in_body(definition: str, body: bytes) -> str | None:
+    """For a body that fails validation: the field that is named like the partition key, in any naming style."""
+    with suppress(ValueError, RecursionError, AttributeError):
+        wanted = PartitionKey.parse(definition).levels[-1].names[-1].replace("_", "").lower()
+        for name, value in json.loads(body).items():
+            if name.replace("_", "").lower() == wanted and isinstance(value, str | int):
+                return str(value)
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class Reads:
+    """The parts of a delivery that a function looked at."""
+
+    fields: set[str]
+    properties: set[str]
+
+
+def reads_of(function: Callable[[Delivery], object], delivery: Delivery) -> Reads:
+    """Run an app's `identity` or `partition` function, to learn which edit can change its result."""
+    reads = Reads(set(), set())
+
+    class Properties(Mapping[str, Property]):
+        def __getitem__(self, name: str) -> Property:
+            reads.properties.add(name)
+            return delivery.properties[name]
+
+        def __iter__(self) -> Iterator[str]:
+            return iter(delivery.properties)
+
+        def __len__(self) -> int:
+            return len(delivery.properties)
+
+    class Observed(Delivery):
+        def __getattribute__(self, name: str) -> Any:
+            reads.fields.add(name)
+            return Properties() if name == "properties" else super().__getattribute__(name)
+
+    observed = Observed(**{each.name: getattr(delivery, each.name) for each in fields(delivery) if each.init})
+    with suppress(Exception):
+        function(observed)
+    return reads

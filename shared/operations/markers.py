@@ -1,0 +1,146 @@
+"""Finds the markers of a message or a partition, and those of the messages that they published."""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain, product
+
+from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Marker
+from ..idempotency.proof.document_ids import OUTBOX_PREFIX
+from ..idempotency.proof.marker import MARKER_PREFIX
+from ..idempotency.work.outbox_documents import field_of, message_id_of
+from .cosmos_queries import MESSAGE_ID_PATH, Stored
+from .errors import Gaps, gather
+from .identification import entity_of, marker_id_of
+from .services import Services
+
+_MAX_DOCUMENTS = 100
+"""Read from one partition. Also the number of markers and of published messages that are followed at each step."""
+_MAX_UNINDEXED = 1_000
+_MAX_DEPTH = 4
+"""A message, the messages that it published, those that they published, and so on."""
+_SHOWN_DOCUMENTS = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Processing:
+    """One message, as one consumer processed it."""
+
+    marker: Marker
+    stored: Stored
+    published: Sequence[Stored]
+
+
+def published_id(stored: Stored) -> str:
+    """The message id of an outbox document's message."""
+    return message_id_of(stored.body)
+
+
+class MarkerSearch:
+    """One search. A limit that it reaches is noted in `gaps`."""
+
+    def __init__(self, services: Services, gaps: Gaps) -> None:
+        self.documents: list[str] = []
+        """One line for each partition of the requested id, with its newest business documents."""
+        self._services = services
+        self._queries = services.queries
+        self._containers = list(services.runtime.stores)
+        self._gaps = gaps
+
+    async def find(self, id: str, source: str | None) -> list[Processing]:
+        found = await self._by_ids({id}, source)
+        elsewhere = sorted({(each.container, each.partition) for each in found if each.partition != id})
+        found += chain(*await gather(self._partition(name, id) for name in self._containers))
+        if not source:
+            unkeyed = await self._from_any_source(id, scan=not found and not self.documents)
+            elsewhere += {(each.container, each.partition) for each in unkeyed if each.partition != id} - set(elsewhere)
+            found += unkeyed
+        for container, partition in elsewhere[:_SHOWN_DOCUMENTS]:
+            self._list_documents(await self._queries.newest(container, partition, _SHOWN_DOCUMENTS + 1))
+        known: dict[tuple[str, str, str], Processing] = {}
+        for _ in range(_MAX_DEPTH):
+            new = await self._with_published([each for each in found if _place(each) not in known])
+            known |= {_place(each.stored): each for each in new}
+            caused = self._limited([published_id(stored) for each in new for stored in each.published])
+            if not caused:
+                break
+            found = await self._by_ids(caused, None)
+        else:
+            self._gaps.note(f"Published messages were followed for {_MAX_DEPTH - 1} steps.")
+        return list(known.values())
+
+    async def _by_ids(self, ids: Collection[str], source: str | None) -> list[Stored]:
+        reads = (self._queries.by_id(name, set(self._marker_ids(name, ids, source))) for name in self._containers)
+        return [
+            each
+            for each in chain(*await gather(reads))
+            if (marker := each.marker) and (each.id.startswith(MARKER_PREFIX) or marker.message_id in ids)
+        ]
+
+    def _marker_ids(self, container: str, ids: Collection[str], source: str | None) -> Iterator[str]:
+        """Where the consumers of a container would have stored the markers of these ids."""
+        yield from (MARKER_PREFIX + id for id in ids)
+        for declared in self._services.consumers.values():
+            consumer = declared.consumer
+            if (
+                not isinstance(consumer, IdempotentConsumer)
+                or self._services.runtime.container_of(declared) != container
+            ):
+                continue
+            route = f"http/{getattr(declared, 'route', '')}"
+            entity = source or entity_of(declared)
+            for each_source, id in product([entity] if entity else [route, f"{route}/anonymous"], ids):
+                # The id may also be the value of the field or property that the consumer takes as the identity.
+                yield MARKER_PREFIX + DeduplicationKey(consumer.name, each_source, (id,)).digest
+                if marker_id := marker_id_of(consumer, Delivery(source=each_source, message_id=id, body=b"")):
+                    yield marker_id
+
+    async def _from_any_source(self, id: str, *, scan: bool) -> list[Stored]:
+        """The key of an HTTP request includes its caller, and that of a CloudEvent its source. Neither is known."""
+        indexed = [name for name in self._containers if self._queries.indexes_message_ids(name)]
+        others = [name for name in self._containers if name not in indexed]
+        found = list(chain(*await gather(self._queries.by_message_id(name, id, _MAX_DOCUMENTS) for name in indexed)))
+        if scan and others and not found:
+            found += chain(*await gather(self._queries.by_message_id(name, id, _MAX_UNINDEXED) for name in others))
+            if not found:
+                self._gaps.note(
+                    f"HTTP keys and CloudEvent ids were searched in the newest {_MAX_UNINDEXED:,} documents of"
+                    f" {', '.join(others)}. For older ones, pass --source or index {MESSAGE_ID_PATH}."
+                )
+        return found
+
+    async def _partition(self, container: str, partition: str) -> list[Stored]:
+        newest = await self._queries.newest(container, partition, _MAX_DOCUMENTS + 1)
+        if len(newest) > _MAX_DOCUMENTS:
+            self._gaps.note(f"Only the newest {_MAX_DOCUMENTS} documents of {container} {partition} were read.")
+        self._list_documents(newest)
+        return [each for each in newest[:_MAX_DOCUMENTS] if each.marker]
+
+    def _list_documents(self, newest: Sequence[Stored]) -> None:
+        business = [each for each in newest if not each.id.startswith((MARKER_PREFIX, OUTBOX_PREFIX))]
+        if names := [f"{each.body.get('type', '')} {each.id}".strip() for each in business[:_SHOWN_DOCUMENTS]]:
+            more = ", ..." if len(newest) > _SHOWN_DOCUMENTS else ""
+            self.documents.append(f"{newest[0].container} {newest[0].partition}: {', '.join(names)}{more}")
+
+    async def _with_published(self, found: Sequence[Stored]) -> list[Processing]:
+        partitions = defaultdict[tuple[str, str], dict[str, tuple[Marker, Stored]]](dict)
+        for stored in self._limited(found):
+            if marker := stored.marker:
+                partitions[stored.container, stored.partition][marker.key] = marker, stored
+        processed = []
+        for (container, partition), markers in partitions.items():
+            outbox = self._limited(await self._queries.published(container, partition, markers, _MAX_DOCUMENTS + 1))
+            for key, (marker, stored) in markers.items():
+                processed.append(
+                    Processing(marker, stored, [each for each in outbox if field_of(each.body, "key") == key])
+                )
+        return processed
+
+    def _limited[T](self, items: Sequence[T]) -> Sequence[T]:
+        if len(items) > _MAX_DOCUMENTS:
+            self._gaps.note(f"Only {_MAX_DOCUMENTS} related messages were followed.")
+        return items[:_MAX_DOCUMENTS]
+
+
+def _place(stored: Stored) -> tuple[str, str, str]:
+    return stored.container, stored.partition, stored.id

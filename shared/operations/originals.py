@@ -1,0 +1,43 @@
+"""The content of edited and discarded messages, kept for the audit trail.
+
+It is stored in a table, not in blobs: the role that writes this account's blobs could also replace the app's code.
+"""
+
+import base64
+import json
+import zlib
+from collections.abc import Mapping
+from typing import Any
+
+from .failed_messages import OpenMessage
+from .services import Services
+from .text import plain
+
+TABLE = "OperatorOriginals"
+_CHUNK_BYTES = 60_000
+"""A binary column holds 64 KiB."""
+
+
+def snapshot(message: OpenMessage) -> dict[str, Any]:
+    """Everything about a message."""
+    delivery = message.delivery
+    content = {"properties": delivery.properties, "headers": delivery.headers, "meaning": delivery.meaning}
+    return message.details() | {name: value for name, value in content.items() if value} | {"body": delivery.body}
+
+
+async def save(services: Services, key: str, originals: Mapping[str, Mapping[str, Any]]) -> None:
+    """Store the originals of one audit row, by subject, as compressed JSON."""
+    data = zlib.compress(json.dumps(originals, default=plain).encode())
+    for start in range(0, len(data), _CHUNK_BYTES):
+        row = {"PartitionKey": key, "RowKey": f"{start:012d}", "Schema": 1, "Data": data[start : start + _CHUNK_BYTES]}
+        await services.write_row(TABLE, row)
+
+
+async def load(services: Services, key: str, subject: str) -> dict[str, Any] | None:
+    """What `save` stored of a subject; None if it has been deleted since."""
+    rows = services.read_rows(TABLE, "PartitionKey eq @key", key=key)
+    data = b"".join([row["Data"] async for row in rows])
+    original: dict[str, Any] | None = json.loads(zlib.decompress(data)).get(subject) if data else None
+    if original and "body" in original:
+        original["body"] = base64.b64decode(original["body"]["base64"])
+    return original

@@ -1,0 +1,108 @@
+"""Published messages that have not been sent."""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from ..app import Service
+from ..idempotency import Delete, Document, Replace, SendRefusal
+from ..idempotency.proof.document_ids import OUTBOX_PREFIX
+from ..idempotency.work.outbox_documents import field_of
+from .audit import Audit
+from .cosmos_queries import Stored
+from .errors import InvalidRequest
+from .pending import WHY, Pending, Step, changing, named
+from .services import Services
+
+PARKED, REFUSED, LATE = "parked outbox message", "refused outbox message", "late outbox message"
+_LATE_AFTER = timedelta(minutes=5)
+"""A published message is sent within a second, and the sweep looks for those older than this."""
+_NEVER_SENDABLE = (SendRefusal.TOO_LARGE, SendRefusal.UNSENDABLE)
+
+
+async def find(services: Services) -> list[Pending]:
+    """Messages that are late or parked, also in a container whose consumers no longer publish."""
+    found: list[Stored] = []
+    for name in services.runtime.stores:
+        if "/unsent/?" in services.topology.container(name).indexed_paths:
+            found += await services.queries.unsent(name, datetime.now(UTC) - _LATE_AFTER)
+            found += await services.queries.parked_outbox(name)
+    return [_pending(each) for each in found]
+
+
+async def oldest_unsent(services: Services) -> datetime | None:
+    """When the oldest unsent message was committed; None if all were sent."""
+    now = datetime.now(UTC)
+    found = [each for name in services.runtime.relays for each in await services.queries.unsent(name, now, 1)]
+    return min((datetime.fromtimestamp(each.body["unsent"], UTC) for each in found), default=None)
+
+
+async def send(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Hand a parked message back to the relay."""
+    item, document = await _read(services, name, "parked", "is not parked: the relay still retries it")
+    if audit:
+        async with changing(services, audit, "send", item) as store:
+            await store.commit(item.partition, [_with_state(document, unsent=datetime.now(UTC).timestamp())])
+    return item
+
+
+async def give_up(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Park a message, so that those behind it are sent."""
+    item, document = await _read(services, name, "unsent", "is already parked: send or discard it")
+    if audit:
+        at = datetime.now(UTC).isoformat()
+        why = {"reason": SendRefusal.REFUSED.value, "description": f"Given up: {audit.why}", "at": at}
+        async with changing(services, audit, "give-up", item) as store:
+            await store.commit(item.partition, [_with_state(document, parked=document.body.get("refused", why))])
+    return item
+
+
+async def discard(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Delete a parked message. The audit trail keeps its document."""
+    item, document = await _read(services, name, "parked", "is not parked: run `outbox give-up` first")
+    if audit:
+        async with changing(services, audit, "Discarded", item, original={"document": document.body}) as store:
+            await store.commit(item.partition, [Delete(document.id, document.etag)])
+    return item
+
+
+async def _read(services: Services, name: str, state: str, otherwise: str) -> tuple[Pending, Document]:
+    item = named(await find(services), name, "outbox")
+    async with services.calling(Service.COSMOS):
+        document = await services.runtime.stores[item.stored.container].read(item.partition, item.stored.id)
+    if document is None or state not in document.body:
+        raise InvalidRequest(f"{name} {otherwise}.")
+    return item, document
+
+
+def _with_state(document: Document, **state: object) -> Replace:
+    body = {name: value for name, value in document.body.items() if name not in ("unsent", "parked", "refused")}
+    return Replace(document.id, body | state, document.etag)
+
+
+def _pending(stored: Stored) -> Pending:
+    body, name = stored.body, stored.id.removeprefix(OUTBOX_PREFIX)
+    refusal = body.get("parked") or body.get("refused")
+    state = PARKED if "parked" in body else REFUSED if refusal else LATE
+    return Pending(
+        name=name,
+        owner=str(field_of(body, "destination")),
+        message_id=name,
+        partition=stored.partition,
+        since=datetime.fromisoformat(refusal["at"]) if refusal else datetime.fromtimestamp(body["unsent"], UTC),
+        state=state,
+        description=f"{refusal['reason']}: {refusal['description']}" if refusal else "Not sent yet.",
+        next_step=_next_step(name, state, refusal),
+        stored=stored,
+    )
+
+
+def _next_step(name: str, state: str, refusal: Mapping[str, Any] | None) -> Step:
+    if not refusal:
+        return Step("Check that the app is running and can reach the broker.", ("doctor",))
+    if state == REFUSED:
+        advice = "Fix the cause; the relay retries every minute. To release the messages behind it instead:"
+        return Step(advice, ("outbox", "give-up", name, *WHY))
+    if refusal["reason"] in _NEVER_SENDABLE:
+        return Step("The broker cannot accept it. Inform its receivers.", ("outbox", "discard", name, *WHY))
+    return Step("Fix the destination or the app's role.", ("outbox", "send", name, *WHY))

@@ -1,0 +1,100 @@
+"""The table of parked events, which event hubs and webhooks have in place of a dead-letter queue."""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from itertools import batched
+
+from ..app import Service
+from ..parking.reading import ParkedRows
+from ..transports.parking import Kept
+from ..transports.resubmission import producer_properties
+from .errors import Gaps, InvalidRequest, gather
+from .failed_messages import FailedMessage, OpenMessage, Selection
+from .services import Services
+
+_BATCH = 100
+"""Events whose bodies are in memory together."""
+_NAME_DIGITS = 12
+"""Of a row's digest: enough to tell a million rows apart."""
+_SEARCHED_BODIES = 200
+"""Each takes a request of its own."""
+
+
+class ParkedEvents:
+    """`FailedMessages` of every row, whatever its trigger, and whether or not its consumer still exists."""
+
+    command = "parked"
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._rows: dict[FailedMessage, Kept] = {}
+
+    async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
+        if gaps:
+            return await gaps.collect(self.find(selection))
+        now, messages = datetime.now(UTC), [message async for message in self._all()]
+        known = {*self._services.consumers, *(message.consumer for message in messages)}
+        if selection.consumer and selection.consumer not in known:
+            raise InvalidRequest(f"Unknown consumer {selection.consumer!r}. Use one of: {', '.join(sorted(known))}.")
+        return [message for message in messages if selection.matches(message, now)]
+
+    async def search(
+        self, ids: Collection[str], matches: Callable[[OpenMessage], bool], limit: int, gaps: Gaps
+    ) -> list[FailedMessage]:
+        """Among the first `limit` rows: those with one of the ids, and the matches among the newest open ones."""
+        rows = list[FailedMessage]()
+        async for message in self._all():
+            if len(rows) == limit:
+                gaps.note(f"Only the first {limit:,} parked events were searched.")
+                break
+            rows.append(message)
+        found = [row for row in rows if row.message_id in ids]
+        others = sorted((row for row in rows if not row.state and row.message_id not in ids), key=lambda row: row.since)
+        if len(others) > _SEARCHED_BODIES:
+            gaps.note(f"Only the newest {_SEARCHED_BODIES} parked events were searched by partition.")
+        async for batch in self.open(others[-_SEARCHED_BODIES:], lock=False):
+            found += [each.failed for each in batch if matches(each)]
+        return found
+
+    async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:  # noqa: ARG002
+        """Rows have no locks. If two operators resubmit one event, the second copy is a duplicate."""
+        for batch in batched(messages, _BATCH):
+            yield await gather(map(self._opened, batch))
+
+    async def _all(self) -> AsyncIterator[FailedMessage]:
+        if not self._services.has_storage and Service.STORAGE not in self._services.runtime.declarations.services:
+            return
+        async with self._services.calling(Service.STORAGE):
+            rows = ParkedRows(self._services.storage).all()
+        async for row in self._services.each(Service.STORAGE, rows):
+            message = FailedMessage(
+                name=f"{row.consumer}:{row.place[1].rpartition('-')[2][:_NAME_DIGITS]}",
+                consumer=row.consumer,
+                source=row.position.hub,
+                reason=row.reason,
+                description=row.description,
+                message_id=row.message_id,
+                since=row.changed_at,
+                body_bytes=row.body_bytes,
+                state=row.state,
+            )
+            self._rows[message] = row
+            yield message
+
+    async def _opened(self, message: FailedMessage) -> OpenMessage:
+        table, row = ParkedRows(self._services.storage), self._rows[message]
+
+        async def remove(state: str) -> None:
+            async with self._services.calling(Service.STORAGE):
+                await table.mark(row, state)
+
+        async with self._services.calling(Service.STORAGE):
+            delivery = await table.opened(row)
+        properties = producer_properties(delivery.properties)
+        return OpenMessage(
+            failed=message,
+            delivery=replace(delivery, properties=properties),
+            remove=remove,
+            was_resubmitted=len(properties) < len(delivery.properties),
+        )

@@ -1,0 +1,175 @@
+"""Predicts what resubmitting a message would do, with the consumer's own parser and markers. No handler runs."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from enum import StrEnum
+from itertools import batched
+from typing import Any, NoReturn
+
+from ..idempotency import (
+    Busy,
+    Delivery,
+    Document,
+    Duplicate,
+    IdempotentConsumer,
+    InboxMarker,
+    LatestStateConsumer,
+    Operation,
+    Place,
+    Rejected,
+    Rejection,
+    Store,
+    Superseded,
+    TransientFailure,
+    UnitOfWork,
+    silent,
+)
+from ..idempotency.flow.failures import place_of
+from ..idempotency.store import MOST_PLACES
+from ..idempotency.store_features import read_across
+from ..transports.consuming import Consumes
+from .identification import marker_id_of, partition_of
+
+RETRY_BUDGET = 10.0
+"""Seconds for which an outage is retried. An operator is waiting, and can run the command again."""
+
+
+class Advice(StrEnum):
+    SEND = "send"
+    """It has not been processed, and its consumer can read it."""
+    DONE = "done"
+    """It has been processed with this content."""
+    SKIP = "skip"
+    """It would fail again, or could be processed twice."""
+
+
+@dataclass(frozen=True, slots=True)
+class Prediction:
+    advice: Advice
+    why: str
+
+
+async def predict(
+    consumer: Consumes, messages: Sequence[Sequence[Delivery]], *, beyond_retention: bool = False
+) -> list[Prediction]:
+    """One prediction for each message, which may carry several deliveries. Raises `TransientFailure` in an outage.
+
+    `beyond_retention`: also send a message whose marker may have expired.
+    """
+    deliveries = [delivery for message in messages for delivery in message]
+    if isinstance(consumer, IdempotentConsumer):
+        now, retention = consumer.clock.now(), None if beyond_retention else retention_of(consumer)
+        reader = replace(read_only(consumer), store=await _Prefetched.of(consumer, deliveries))
+        predictions = [await _from_marker(reader, delivery, now, retention) for delivery in deliveries]
+    elif isinstance(consumer, LatestStateConsumer):
+        predictions = [_from_content(consumer, delivery) for delivery in deliveries]
+    else:
+        raise TypeError(f"Cannot predict how {consumer.name} handles a resubmitted message.")
+    remaining = iter(predictions)
+    return [_combined([next(remaining) for _ in message]) for message in messages]
+
+
+def read_only(consumer: IdempotentConsumer[Any]) -> IdempotentConsumer[Any]:
+    """A copy that parses messages and reads markers but never writes. An unprocessed message ends as `Stale`."""
+
+    async def unprocessed(message: object, work: UnitOfWork) -> None:  # noqa: ARG001 - a handler's signature
+        raise Superseded("Not previously processed.")
+
+    return replace(consumer, handler=unprocessed, effects=(), versions=None, line=None, cache=None, hook=silent)
+
+
+def retention_of(consumer: Consumes) -> timedelta | None:
+    """How long its markers live; None if they do not expire, or if it has none."""
+    placement = consumer.placement if isinstance(consumer, IdempotentConsumer) else None
+    return placement.retention.duration if isinstance(placement, InboxMarker) else None
+
+
+def raised(error: Exception) -> str:
+    """Describes an exception from the app's code. Its text may quote the body, so only type and place are given."""
+    return f"The app's code raised {place_of(error)}. Fix the code or edit the message."
+
+
+async def _from_marker(
+    reader: IdempotentConsumer[Any], delivery: Delivery, now: datetime, retention: timedelta | None
+) -> Prediction:
+    try:
+        outcome = await reader.consume(delivery, patience=0)
+    except TransientFailure as failure:  # such as a marker from a newer version
+        return Prediction(Advice.SKIP, str(failure))
+    except Exception as error:  # noqa: BLE001 - one message must not stop the others
+        return Prediction(Advice.SKIP, raised(error))
+    match outcome:
+        case Duplicate(processed_at=at):
+            return Prediction(Advice.DONE, f"Processed at {at:%Y-%m-%d %H:%M:%S} with the same content.")
+        case Rejected(reason=reason, description=description):
+            return Prediction(Advice.SKIP, f"{reason}: {description}")
+        case Busy(description=description):
+            return Prediction(Advice.SKIP, description)
+    if retention and delivery.enqueued_at and delivery.enqueued_at + retention <= now:
+        return Prediction(
+            Advice.SKIP,
+            f"Older than the marker retention of {retention.days} days, so it could be processed twice."
+            " Check whether its documents exist; if not, add --beyond-retention.",
+        )
+    return Prediction(Advice.SEND, "Not previously processed.")
+
+
+def _from_content(consumer: LatestStateConsumer[Any], delivery: Delivery) -> Prediction:
+    if len(delivery.body) > consumer.max_body_bytes:
+        return Prediction(Advice.SKIP, f"TooLarge: The body exceeds {consumer.max_body_bytes:,} bytes.")
+    try:
+        if delivery.rejection:
+            raise delivery.rejection
+        consumer.state(consumer.parse(delivery))
+    except Rejection as rejection:
+        return Prediction(Advice.SKIP, f"{rejection.reason}: {rejection.description}")
+    except Exception as error:  # noqa: BLE001 - one message must not stop the others
+        return Prediction(Advice.SKIP, raised(error))
+    return Prediction(Advice.SEND, "Applied unless a newer version is stored.")
+
+
+def _combined(predictions: Sequence[Prediction]) -> Prediction:
+    """A message with several events is sent whole, and its processed events are duplicates."""
+    for advice in (Advice.SKIP, Advice.SEND):
+        if found := [each for each in predictions if each.advice is advice]:
+            return found[0]
+    return predictions[0] if predictions else Prediction(Advice.DONE, "The batch is empty.")
+
+
+@dataclass(frozen=True, slots=True)
+class _Prefetched:
+    """A read-only `Store` that has read the markers of many messages in one request."""
+
+    store: Store
+    documents: Mapping[Place, Document | None]
+
+    @classmethod
+    async def of(cls, consumer: IdempotentConsumer[Any], deliveries: Sequence[Delivery]) -> "_Prefetched":
+        places = [(partition_of(consumer, each), marker_id_of(consumer, each)) for each in deliveries]
+        documents: dict[Place, Document | None] = {
+            (partition, id): None for partition, id in places if partition and id
+        }
+        for some in batched(list(documents), MOST_PLACES):
+            documents |= await read_across(consumer.store, some)
+        return cls(consumer.store, documents)
+
+    @property
+    def partition_property(self) -> str:
+        return self.store.partition_property
+
+    async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
+        if (partition, id) in self.documents:
+            return self.documents[partition, id]
+        return await self.store.read(partition, id, bookmark=bookmark)
+
+    async def read_many(
+        self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
+    ) -> Mapping[str, Document]:
+        return {id: found for id in ids if (found := await self.read(partition, id, bookmark=bookmark))}
+
+    async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
+        return {place: found for place in places if (found := await self.read(*place))}
+
+    async def commit(self, partition: str, operations: Sequence[Operation]) -> NoReturn:
+        raise NotImplementedError

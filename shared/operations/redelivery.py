@@ -1,0 +1,200 @@
+"""Delivers a failed message to its consumer again: through its broker, or in this process if it has none."""
+
+import hashlib
+import json
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol
+
+from azure.servicebus import ServiceBusMessage
+from azure.servicebus.aio import ServiceBusSender
+from azure.servicebus.exceptions import MessageSizeExceededError
+
+from ..app import Declared, Service
+from ..idempotency import Busy, Delivery, Outgoing, Rejected, TransientFailure
+from ..relay.service_bus import message_of
+from ..transports.event_hubs import StreamConsumer
+from ..transports.resubmission import sent_again
+from ..transports.service_bus import QueueConsumer, Subscribed, SubscriptionConsumer
+from .errors import InvalidRequest
+from .failed_messages import OpenMessage
+from .identification import as_broker_message, deliveries_of
+from .prediction import RETRY_BUDGET, raised
+from .services import Services
+
+_MAX_PARTITION_KEY = 128
+
+
+@dataclass(frozen=True, slots=True)
+class Copy:
+    """A failed message, and its content after any edit."""
+
+    original: OpenMessage
+    delivery: Delivery
+
+    @property
+    def name(self) -> str:
+        return self.original.failed.name
+
+    @property
+    def has_grown(self) -> bool:
+        return len(self.delivery.body) > len(self.original.delivery.body)
+
+
+class Redelivery(Protocol):
+    """The way to one consumer."""
+
+    async def check(self, copy: Copy) -> None:
+        """Raises `ValueError` for a message that the broker would refuse. Sends nothing."""
+        ...
+
+    async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
+        """Deliver in order. Returns, by name, why a message is already known to have failed again."""
+        ...
+
+    async def aclose(self) -> None: ...
+
+
+def redelivery_to(services: Services, declared: Declared) -> Redelivery:
+    match declared:
+        case QueueConsumer() | SubscriptionConsumer():
+            return _ServiceBus(services, declared)
+        case StreamConsumer():
+            return _EventHub(services, declared)
+    return _InProcess(services, declared)
+
+
+class _ServiceBus:
+    def __init__(self, services: Services, declared: Subscribed[Any]) -> None:
+        self._services = services
+        self._declared = declared
+        self._entity = declared.queue if isinstance(declared, QueueConsumer) else declared.topic
+        self._calling = partial(services.calling, Service.SERVICE_BUS, self._entity, timeout=None)
+        self._sender: ServiceBusSender | None = None
+
+    async def check(self, copy: Copy) -> None:
+        self._message(copy)
+        if self._declared.session_lock and not copy.delivery.session_id:
+            raise ValueError(f"{self._entity} requires a session id.")
+        if copy.has_grown:
+            async with self._calling():
+                batch = await self._services.throttle.call(self._link().create_message_batch)
+            if len(copy.original.delivery.body) < batch.max_size_in_bytes:  # Premium takes larger single messages
+                batch.add_message(self._message(copy))
+
+    async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
+        # An entity with partitions or sessions takes only one key in a request.
+        by_key = defaultdict[object, list[ServiceBusMessage]](list)
+        for message in map(self._message, copies):
+            by_key[message.session_id, message.partition_key or message.session_id].append(message)
+        async with self._calling():
+            for messages in by_key.values():
+                await self._send(messages)
+        return {}
+
+    async def aclose(self) -> None:
+        if self._sender:
+            await self._sender.close()
+
+    async def _send(self, messages: list[ServiceBusMessage]) -> None:
+        request = partial(self._link().send_messages, messages if len(messages) > 1 else messages[0])
+        try:
+            await self._services.throttle.call(request, sends=len(messages))
+        except MessageSizeExceededError as error:
+            if not (half := len(messages) // 2):
+                raise InvalidRequest(f"A message is too large for {self._entity}. Shorten or discard it.") from error
+            await self._send(messages[:half])
+            await self._send(messages[half:])
+
+    def _message(self, copy: Copy) -> ServiceBusMessage:
+        message = message_of(_outgoing(copy, self._entity, self._declared.consumer.name))
+        for name, value in copy.original.broker_properties.items():
+            setattr(message, name, value)
+        return message
+
+    def _link(self) -> ServiceBusSender:
+        client = self._services.service_bus()
+        connect = client.get_queue_sender if isinstance(self._declared, QueueConsumer) else client.get_topic_sender
+        self._sender = self._sender or connect(self._entity)
+        return self._sender
+
+
+class _EventHub:
+    def __init__(self, services: Services, declared: StreamConsumer[Any]) -> None:
+        self._brokers = services.runtime.clients.brokers
+        self._declared = declared
+        self._calling = partial(services.calling, Service.EVENT_HUBS, declared.hub)
+        self._sender = self._brokers.sender(services.topology.destination(declared.hub))
+
+    async def check(self, copy: Copy) -> None:
+        if len(copy.delivery.partition_key or "") > _MAX_PARTITION_KEY:
+            raise ValueError(f"A partition key has at most {_MAX_PARTITION_KEY} characters.")
+        if copy.has_grown:
+            async with self._calling(), self._brokers.event_hubs().client(self._declared.hub) as client:
+                limit = (await client.create_batch()).max_size_in_bytes
+            if len(copy.delivery.body) >= limit:
+                raise ValueError(f"An event has at most {limit:,} bytes.")
+
+    async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
+        remaining = [_outgoing(copy, self._declared.hub, self._declared.consumer.name) for copy in copies]
+        while remaining:
+            async with self._calling():
+                sent = {message.message_id for message in await self._sender.send(remaining)}
+            remaining = [message for message in remaining if message.message_id not in sent]
+        return {}
+
+    async def aclose(self) -> None:
+        await self._sender.close()
+
+
+@dataclass(frozen=True, slots=True)
+class _InProcess:
+    """A webhook's sender was told 204 and will not repeat the event, and only it can sign a request."""
+
+    services: Services
+    declared: Declared
+
+    async def check(self, copy: Copy) -> None: ...
+
+    async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
+        return {copy.name: failure for copy in copies if (failure := await self._process(copy))}
+
+    async def aclose(self) -> None: ...
+
+    async def _process(self, copy: Copy) -> str | None:
+        deliveries = deliveries_of(self.declared, copy.delivery)
+        async with self.services.calling(Service.COSMOS, timeout=None):
+            try:
+                outcomes = await self.declared.consumer.consume_all(deliveries, patience=RETRY_BUDGET)
+            except TransientFailure:
+                raise
+            except Exception as error:  # noqa: BLE001 - one message must not stop the others
+                return raised(error)
+        for outcome in outcomes:
+            match outcome:
+                case Rejected(reason=reason, description=description):
+                    return f"{reason}: {description}"
+                case Busy(description=description):
+                    return description
+        return None
+
+
+def _outgoing(copy: Copy, entity: str, consumer: str) -> Outgoing:
+    """The message under an id that is new to the broker, but the same for every attempt to send this copy."""
+    failed, message = copy.original.failed, as_broker_message(copy.delivery)
+    identity = [failed.name, failed.since.isoformat(), message.source, message.message_id, consumer]
+    edited = [message.partition_key, sorted(message.properties.items())]
+    digest = hashlib.sha256(json.dumps([*identity, *edited], default=repr).encode() + message.body).hexdigest()
+    return Outgoing(
+        message_id=f"resubmitted-{digest[:40]}",
+        body=message.body,
+        subject=message.subject,
+        content_type=message.content_type,
+        properties={**message.properties, **sent_again(message, entity, consumer)},
+        session_id=message.session_id,
+        partition_key=message.partition_key,
+        correlation_id=message.correlation_id,
+        due=None,
+    )

@@ -1,0 +1,222 @@
+"""Resubmits or discards failed messages, so that nothing is lost and nothing is processed twice.
+
+The order is: predict, write the audit record, send, and only then remove the failed message. After an interruption the
+same command can run again: the broker drops the second copy, or the consumer finds its marker. The same holds for two
+operators at once.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from functools import partial
+from itertools import groupby
+
+from ..app import Declared, Service
+from ..idempotency.work.lines import REPLACES
+from .audit import Audit, Subject
+from .edits import Edit, diff
+from .errors import InvalidRequest, first_line, gather
+from .failed_messages import FailedMessage, FailedMessages, OpenMessage
+from .identification import deliveries_of, search_terms
+from .originals import snapshot
+from .prediction import Advice, Prediction, predict
+from .redelivery import Copy, Redelivery, redelivery_to
+from .services import Services
+from .sessions import SessionOrder
+
+RESUBMITTED, FOUND_DONE, DISCARDED = "Resubmitted", "Done", "Discarded"
+"""Stored as actions in the audit trail, and as states of parked rows."""
+
+
+class Disposition(StrEnum):
+    """What happened to a failed message, or would happen."""
+
+    RESUBMITTED = "resubmitted"
+    ALREADY_PROCESSED = "already processed"
+    DISCARDED = "discarded"
+    SKIPPED = "skipped"
+    FAILED = "failed again"
+    UNAVAILABLE = "unavailable"
+
+    @property
+    def removes(self) -> bool:
+        """Whether the message no longer needs attention."""
+        return self in (Disposition.RESUBMITTED, Disposition.ALREADY_PROCESSED, Disposition.DISCARDED)
+
+    def label(self, *, dry_run: bool) -> str:
+        verb = "removed (already processed)" if self is Disposition.ALREADY_PROCESSED else self.value
+        return f"would be {verb}" if dry_run and self.removes else verb
+
+
+_DISPOSITIONS = {
+    Advice.SEND: Disposition.RESUBMITTED,
+    Advice.DONE: Disposition.ALREADY_PROCESSED,
+    Advice.SKIP: Disposition.SKIPPED,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    name: str
+    outcome: Disposition
+    detail: str
+    diff: Sequence[str] = ()
+    """Of an edited message."""
+
+
+type Report = Callable[[Result], None]
+"""Called once for each message. What it has been told stays true if the operation then fails."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Resubmission:
+    services: Services
+    source: FailedMessages
+    audit: Audit | None
+    """None for a dry run."""
+    edit: Edit = field(default_factory=Edit)
+    beyond_retention: bool = False
+    """Also send a message whose marker may have expired."""
+    to: str | None = None
+    """The consumer that takes over messages whose own consumer no longer exists."""
+
+    async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
+        """Resubmit each consumer's messages in order. Raises `InvalidRequest` or `ServiceUnavailable`."""
+        self._validate(messages)
+        for consumer, group in groupby(messages, key=lambda message: message.consumer):
+            declared = self.services.consumers.get(self.to or consumer)
+            if declared is None:
+                detail = f"This app has no consumer {consumer}. Name its successor with --to, or discard the message."
+                for message in group:
+                    report(Result(message.name, Disposition.SKIPPED, detail))
+                continue
+            async with aclosing(redelivery_to(self.services, declared)) as redelivery:
+                resubmit = partial(self._resubmit, declared, redelivery, SessionOrder(declared))
+                await _in_batches(self.source, list(group), resubmit, report, lock=self.audit is not None)
+
+    def _validate(self, messages: Sequence[FailedMessage]) -> None:
+        consumers = self.services.consumers
+        if self.edit.is_for_one_message and len(messages) != 1:
+            raise InvalidRequest(f"A new body or id applies to one message, but {len(messages)} are selected.")
+        if self.to and self.to not in consumers:
+            raise InvalidRequest(f"Unknown consumer {self.to!r}. Use one of: {', '.join(consumers)}.")
+        if self.to and any(message.consumer in consumers for message in messages):
+            raise InvalidRequest("--to applies only to messages whose consumer no longer exists.")
+
+    async def _resubmit(
+        self, declared: Declared, redelivery: Redelivery, order: SessionOrder, batch: Sequence[OpenMessage]
+    ) -> list[Result]:
+        copies = [self._copy(declared, each) for each in batch]
+        deliveries = [deliveries_of(declared, copy.delivery) for copy in copies]
+        async with self.services.calling(Service.COSMOS):
+            predicted = await predict(declared.consumer, deliveries, beyond_retention=self.beyond_retention)
+        checked = [await _checked(redelivery, *pair) for pair in zip(copies, predicted, strict=True)]
+        async with self.services.calling(Service.COSMOS):
+            planned = [(copies[index], prediction) for index, prediction in await order.plan(deliveries, checked)]
+        failures = await self._carry_out(self.audit, declared, redelivery, planned) if self.audit else {}
+        return [
+            Result(
+                copy.name,
+                Disposition.FAILED if copy.name in failures else _DISPOSITIONS[prediction.advice],
+                failures.get(copy.name, prediction.why),
+                diff(copy.original.delivery, copy.delivery) if self.edit else (),
+            )
+            for copy, prediction in planned
+        ]
+
+    def _copy(self, declared: Declared, message: OpenMessage) -> Copy:
+        delivery = self.edit.apply(declared, message.delivery)
+        if self.edit and getattr(declared.consumer, "line", None):  # it keeps its position in a blocked session
+            first, *_ = deliveries_of(declared, message.delivery) or [message.delivery]
+            delivery = replace(delivery, properties={**delivery.properties, REPLACES: first.message_id or ""})
+        return Copy(message, delivery)
+
+    async def _carry_out(
+        self, audit: Audit, declared: Declared, redelivery: Redelivery, planned: Sequence[tuple[Copy, Prediction]]
+    ) -> dict[str, str]:
+        """Returns, by name, why a message failed again."""
+        options = {"beyond_retention": self.beyond_retention, "to": self.to}
+        parameters = self.edit.parameters() | {name: value for name, value in options.items() if value}
+        failures: dict[str, str] = {}
+        for advice, action in ((Advice.SEND, RESUBMITTED), (Advice.DONE, FOUND_DONE)):
+            copies = [copy for copy, prediction in planned if prediction.advice is advice]
+            subjects = [self._subject(declared, copy) for copy in copies]
+            async with audit.recording(action, subjects, parameters) as failed:
+                if copies and advice is Advice.SEND:
+                    failures |= await redelivery.deliver(copies)
+                    failed.update(failures)
+                await gather(copy.original.remove(action) for copy in copies if copy.name not in failures)
+        return failures
+
+    def _subject(self, declared: Declared, copy: Copy) -> Subject:
+        original = copy.original
+        terms = search_terms(declared, original.delivery)
+        if not self.edit:
+            return Subject(copy.name, original.failed.message_id, terms)
+        kept = snapshot(original) | {"diff": diff(original.delivery, copy.delivery)}
+        return Subject(copy.name, original.failed.message_id, terms | search_terms(declared, copy.delivery), kept)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Discard:
+    """Removes failed messages without processing them. The audit trail keeps their content."""
+
+    services: Services
+    source: FailedMessages
+    audit: Audit | None
+    """None for a dry run."""
+
+    async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
+        """Raises `InvalidRequest` or `ServiceUnavailable`."""
+        for _, group in groupby(messages, key=lambda message: message.consumer):
+            await _in_batches(self.source, list(group), self._discard, report, lock=self.audit is not None)
+
+    async def _discard(self, batch: Sequence[OpenMessage]) -> list[Result]:
+        if self.audit:
+            declared = self.services.consumers.get(batch[0].failed.consumer)
+            subjects = [
+                Subject(each.failed.name, each.failed.message_id, search_terms(declared, each.delivery), snapshot(each))
+                for each in batch
+            ]
+            async with self.audit.recording(DISCARDED, subjects):
+                await gather(each.remove(DISCARDED) for each in batch)
+        return [Result(each.failed.name, Disposition.DISCARDED, "The audit trail keeps a copy.") for each in batch]
+
+
+async def _checked(redelivery: Redelivery, copy: Copy, prediction: Prediction) -> Prediction:
+    if prediction.advice is Advice.SEND:
+        try:
+            await redelivery.check(copy)
+        except ValueError as error:
+            return Prediction(Advice.SKIP, f"The broker would refuse it: {first_line(error)}.")
+    return prediction
+
+
+async def _in_batches(
+    source: FailedMessages,
+    messages: Sequence[FailedMessage],
+    process: Callable[[Sequence[OpenMessage]], Awaitable[Sequence[Result]]],
+    report: Report,
+    *,
+    lock: bool,
+) -> None:
+    """When cancelled, it finishes the current batch: Ctrl-C leaves no message both sent and dead-lettered."""
+    remaining = dict.fromkeys(message.name for message in messages)
+
+    async def finish(batch: Sequence[OpenMessage]) -> None:
+        for result in await process(batch):
+            remaining.pop(result.name, None)
+            report(result)
+
+    async with aclosing(source.open(messages, lock=lock)) as batches:
+        async for batch in batches:
+            task = asyncio.create_task(finish(batch))
+            try:
+                await asyncio.shield(task)
+            except asyncio.CancelledError:
+                await task
+                raise
+    for name in remaining:
+        report(Result(name, Disposition.UNAVAILABLE, "Not found, or locked by another receiver."))

@@ -1,0 +1,166 @@
+"""The app and its Azure services as operations use them. Nothing connects before it is needed."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from functools import cached_property
+from http import HTTPStatus
+from typing import Any
+
+from azure.core.credentials_async import AsyncTokenCredential
+from azure.core.exceptions import AzureError, ClientAuthenticationError, ResourceExistsError, ResourceNotFoundError
+from azure.data.tables.aio import TableClient
+from azure.servicebus.aio import ServiceBusClient
+from azure.servicebus.exceptions import (
+    MessagingEntityNotFoundError,
+    ServiceBusAuthenticationError,
+    ServiceBusAuthorizationError,
+)
+
+from ..app import Runtime, Service, SettingsError
+from ..idempotency import TransientFailure
+from ..parking.storage_account import Clients
+from ..relay.sender import SendingRefused
+from ..stores.cosmos_account import ContainerUnusable
+from .cosmos_queries import CosmosQueries
+from .errors import InvalidRequest, ServiceUnavailable, first_line
+from .target import Target
+from .throttle import Throttle
+
+TIMEOUT = 30.0
+"""Seconds for one call, or for one page of results."""
+_NAMES = {
+    Service.COSMOS: "Cosmos DB",
+    Service.SERVICE_BUS: "Service Bus",
+    Service.EVENT_HUBS: "Event Hubs",
+    Service.STORAGE: "Azure Storage",
+}
+_DENIED = (ClientAuthenticationError, ServiceBusAuthorizationError)
+_MISCONFIGURED = (ContainerUnusable, MessagingEntityNotFoundError, SendingRefused)
+
+
+class Services:
+    """One app in one target environment. Close it after use."""
+
+    def __init__(self, runtime: Runtime, target: Target) -> None:
+        self.runtime = runtime
+        self.target = target
+        self.consumers = runtime.consumers
+        self.topology = runtime.topology
+        self.queries = CosmosQueries(runtime, lambda: self.calling(Service.COSMOS))
+        self.throttle = Throttle()
+        self.insights = target.settings.get("APPLICATIONINSIGHTS_CONNECTION_STRING")
+        self._tables: dict[str, TableClient] = {}
+
+    @classmethod
+    def of(cls, app: object, target: Target) -> "Services":
+        """`app`: the user's function app."""
+        return cls(Runtime(app, target.settings), target)
+
+    def service_bus(self) -> ServiceBusClient:
+        """The SDK's client. It does not retry: call it through `throttle`."""
+        return self.runtime.clients.brokers.service_bus().client()
+
+    @property
+    def has_storage(self) -> bool:
+        """Whether the target names a storage account."""
+        connection = self.runtime.declarations.connections.storage
+        return any(value and name.partition("__")[0] == connection for name, value in self.target.settings.items())
+
+    @cached_property
+    def storage(self) -> Clients:
+        """The table and the blobs of parked events."""
+        clients = self.runtime.clients.storage()
+        self.runtime.on_close(clients.close)
+        return clients
+
+    @property
+    def credential(self) -> AsyncTokenCredential | None:
+        """The operator's identity; None if the storage account is entered with a key."""
+        return self.storage.identity
+
+    async def write_row(self, table: str, row: Mapping[str, Any]) -> None:
+        """Insert or merge a row in the app's storage account. The first row creates its table."""
+        async with self.calling(Service.STORAGE):
+            try:
+                await self._table(table).upsert_entity(row)
+            except ResourceNotFoundError:
+                with suppress(ResourceExistsError):
+                    await self._table(table).create_table()
+                await self._table(table).upsert_entity(row)
+
+    def read_rows(self, table: str, where: str, **values: str) -> AsyncIterator[Mapping[str, Any]]:
+        """The rows that match an OData filter; none if the table does not exist yet."""
+
+        async def rows() -> AsyncIterator[Mapping[str, Any]]:
+            with suppress(ResourceNotFoundError):
+                async for row in self._table(table).query_entities(where, parameters=values):
+                    yield row
+
+        return self.each(Service.STORAGE, rows())
+
+    def _table(self, name: str) -> TableClient:
+        if name not in self._tables:
+            parked = self.storage.table
+            self._tables[name] = TableClient(parked.url, name, credential=parked.credential, retry_total=1)
+            self.runtime.on_close(self._tables[name].close)
+        return self._tables[name]
+
+    @asynccontextmanager
+    async def calling(
+        self, service: Service, subject: str = "", *, timeout: float | None = TIMEOUT
+    ) -> AsyncIterator[None]:
+        """Give calls a deadline, and raise their failure as `InvalidRequest` or `ServiceUnavailable`.
+
+        `subject`: the queue or hub, for the message.
+        """
+        try:
+            async with asyncio.timeout(timeout):
+                yield
+        except Exception as error:
+            # Event Hubs has an exception hierarchy of its own, and is imported only by apps that use it.
+            from_sdk = isinstance(error, AzureError) or type(error).__module__.startswith("azure.")
+            if from_sdk or isinstance(
+                error, TransientFailure | SettingsError | SendingRefused | ContainerUnusable | OSError
+            ):
+                raise self._explained(service, subject, error) from error
+            raise
+
+    async def each[T](self, service: Service, results: AsyncIterator[T]) -> AsyncIterator[T]:
+        """Iterate over paged results as in `calling`, with a deadline for each step."""
+        while True:
+            async with self.calling(service):
+                result = await anext(results, None)
+            if result is None:
+                return
+            yield result
+
+    async def close(self) -> None:
+        await self.runtime.close()
+
+    def _explained(self, service: Service, subject: str, error: Exception) -> Exception:
+        name = _NAMES[service] + (f" ({subject})" if subject else "")
+        check = f"Check the {self.runtime.declarations.connections[service]} setting in {self.target.name}"
+        for cause in causes(error):
+            status = getattr(cause, "status_code", None)
+            if isinstance(cause, SettingsError):
+                return InvalidRequest(
+                    f"Cannot connect to {_NAMES[service]} with {self.target.name}. {first_line(cause)}."
+                )
+            if isinstance(cause, _DENIED) or status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+                return InvalidRequest(f"{name} denied access. {check}, your sign-in and your roles.")
+            if isinstance(cause, ServiceBusAuthenticationError) and "client-error" in str(cause):
+                return InvalidRequest(f"{name} does not exist or denied access. {check}.")
+            if isinstance(cause, _MISCONFIGURED) or status == HTTPStatus.NOT_FOUND:
+                return InvalidRequest(f"{name} refused the request: {first_line(cause)}. {check}.")
+        name = _NAMES[service]  # an outage is reported once, not for each queue
+        if isinstance(error, TimeoutError):
+            return ServiceUnavailable(f"{name} did not respond in time. {check}.")
+        return ServiceUnavailable(f"{name} is unavailable: {first_line(error)}. {check}.")
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """An exception and the exceptions that caused it."""
+    while error:
+        yield error
+        error = error.__cause__

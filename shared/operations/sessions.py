@@ -1,0 +1,103 @@
+"""Sessions that are blocked behind a failed message."""
+
+from collections.abc import Mapping, Sequence
+from itertools import batched
+from typing import Any
+
+from ..app import Declared
+from ..idempotency import Delivery, IdempotentConsumer
+from ..idempotency import unblock as unblock_line
+from ..idempotency.store import MOST_PLACES
+from ..idempotency.store_features import read_across
+from ..idempotency.work.lines import AWAITED, line_id, position
+from .audit import Audit
+from .identification import key_of, partition_of
+from .pending import WHY, Pending, Step, changing, named
+from .prediction import Advice, Prediction
+from .services import Services
+
+
+async def find(services: Services) -> list[Pending]:
+    """Blocked sessions. `status.with_next_steps` refines the next step from the dead-letter queue."""
+    found = []
+    for name, declared in services.consumers.items():
+        if not getattr(declared.consumer, "line", None):
+            continue
+        for stored in await services.queries.blocked_sessions(services.runtime.container_of(declared), line_id(name)):
+            first, *behind = stored.body[AWAITED]
+            session = f"{name}:{stored.partition}"
+            found.append(
+                Pending(
+                    name=session,
+                    owner=name,
+                    message_id=first["messageId"] or "",
+                    partition=stored.partition,
+                    since=stored.written_at,
+                    state="blocked session",
+                    description=f"Waits for {first['messageId']} ({first['reason']}), with {len(behind)} behind it.",
+                    next_step=Step(
+                        "If the message was just resubmitted, wait. Otherwise continue without it.",
+                        ("sessions", "unblock", session, *WHY),
+                    ),
+                    stored=stored,
+                )
+            )
+    return found
+
+
+async def unblock(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Let a session continue without the messages that it waits for. They stay dead-lettered."""
+    session = named(await find(services), name, "sessions")
+    if audit:
+        async with changing(services, audit, "unblock", session) as store:
+            await unblock_line(store, session.partition, session.owner)
+    return session
+
+
+class SessionOrder:
+    """Follows blocked sessions through one resubmission, to send their messages in the order that they wait for."""
+
+    def __init__(self, declared: Declared) -> None:
+        self._consumer = declared.consumer
+        self._awaited: dict[str | None, list[Mapping[str, Any]]] = {None: []}
+
+    async def plan(
+        self, messages: Sequence[Sequence[Delivery]], predictions: Sequence[Prediction]
+    ) -> list[tuple[int, Prediction]]:
+        """The index of each message, in sending order, and its prediction: skipped if it would be `Blocked`."""
+        consumer = self._consumer
+        if not isinstance(consumer, IdempotentConsumer) or not consumer.line:
+            return list(enumerate(predictions))
+        partitions = {partition_of(consumer, delivery) for message in messages for delivery in message}
+        unread = [(each, line_id(consumer.name)) for each in partitions if each and each not in self._awaited]
+        for places in batched(unread, MOST_PLACES):
+            found = await read_across(consumer.store, places)
+            self._awaited |= {place[0]: list(found[place].body[AWAITED]) if place in found else [] for place in places}
+
+        def turn(index: int) -> int:
+            awaited, at = self._locate(consumer, messages[index][0]) if messages[index] else ([], None)
+            return len(awaited) if at is None else at
+
+        order = sorted(range(len(messages)), key=turn)
+        return [(index, self._advance(consumer, messages[index], predictions[index])) for index in order]
+
+    def _advance(
+        self, consumer: IdempotentConsumer[Any], message: Sequence[Delivery], prediction: Prediction
+    ) -> Prediction:
+        for delivery in message if prediction.advice is not Advice.SKIP else ():
+            awaited, at = self._locate(consumer, delivery)
+            if at is not None and prediction.advice is Advice.DONE:
+                del awaited[at]
+                return Prediction(Advice.SEND, "Already processed. The duplicate releases its session.")
+            if at == 0:
+                del awaited[0]
+            elif awaited and prediction.advice is Advice.SEND:
+                why = f"Blocked: its session waits for {awaited[0]['messageId']}. See `sessions list`."
+                return Prediction(Advice.SKIP, why)
+        return prediction
+
+    def _locate(
+        self, consumer: IdempotentConsumer[Any], delivery: Delivery
+    ) -> tuple[list[Mapping[str, Any]], int | None]:
+        awaited, key = self._awaited[partition_of(consumer, delivery)], key_of(consumer, delivery)
+        return awaited, position(awaited, key.digest if key else "", delivery)

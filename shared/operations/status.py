@@ -1,0 +1,106 @@
+"""Everything that needs attention, in the order in which to deal with it."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from ..idempotency import Reason
+from . import effects, outbox, sessions
+from .dead_letters import DeadLetters
+from .errors import Gaps, gather
+from .failed_messages import FailedMessage, FailedMessages, Selection, peek
+from .parked import ParkedEvents
+from .pending import Pending, Step
+from .remedies import next_step
+from .services import Services
+
+SOURCES: Mapping[str, Callable[[Services], FailedMessages]] = {"dead-letters": DeadLetters, "parked": ParkedEvents}
+PENDING = {"effects": effects.find, "sessions": sessions.find, "outbox": outbox.find}
+"""Both by the command that lists them."""
+
+type _Failed = Mapping[FailedMessages, Sequence[FailedMessage]]
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """Items of one consumer with one reason. Time, description and next step are those of the oldest."""
+
+    command: str
+    """The command that lists them."""
+    owner: str
+    """The consumer, or the destination of outbox messages."""
+    reason: str
+    count: int
+    since: datetime
+    description: str
+    next_step: Step
+
+
+async def status(services: Services, gaps: Gaps) -> list[Group]:
+    """In-doubt calls and blocked sessions come first: their messages cannot be resubmitted before."""
+    failed, pending = await asyncio.gather(
+        _failed(services, gaps), gather(gaps.collect(find(services)) for find in PENDING.values())
+    )
+    groups = []
+    for command, items in zip(PENDING, pending, strict=True):
+        for oldest, count in _grouped(items, lambda item: (item.owner, item.state)):
+            step = await _step(services, command, oldest, failed, gaps)
+            groups.append(Group(command, oldest.owner, oldest.state, count, oldest.since, oldest.description, step))
+    of_messages = []
+    for source, messages in failed.items():
+        for first, count in _grouped(messages, lambda message: (message.consumer, message.reason)):
+            step = await next_step(services, source, first)
+            of_messages.append(
+                Group(source.command, first.consumer, first.reason, count, first.since, first.description, step)
+            )
+    return groups + sorted(of_messages, key=lambda group: group.since)
+
+
+async def with_next_steps(services: Services, command: str, items: Sequence[Pending], gaps: Gaps) -> list[Pending]:
+    """Items from `PENDING`, with next steps that take their failed messages into account."""
+    if not any(_awaits_message(command, item) for item in items):
+        return list(items)
+    failed = await _failed(services, gaps)
+    return [replace(item, next_step=await _step(services, command, item, failed, gaps)) for item in items]
+
+
+async def _failed(services: Services, gaps: Gaps) -> _Failed:
+    sources = [source(services) for source in SOURCES.values()]
+    return dict(zip(sources, await gather(source.find(Selection(), gaps) for source in sources), strict=True))
+
+
+def _awaits_message(command: str, item: Pending) -> bool:
+    return command == "sessions" or item.state == effects.UNCOMMITTED
+
+
+async def _step(services: Services, command: str, item: Pending, failed: _Failed, gaps: Gaps) -> Step:
+    """An item's own step gives up on its message. If that message can be resubmitted, that comes first."""
+    if not _awaits_message(command, item):
+        return item.next_step
+    for source, messages in failed.items():
+        for message in messages:
+            if message.consumer != item.owner or item.message_id not in (message.message_id or "", *message.aliases):
+                continue
+            if command == "sessions" and await _is_out_of_order(source, message):
+                advice = "It was refused again. If it arrived out of order, unblock, then resubmit in business order."
+                return replace(item.next_step, advice=advice)
+            return await next_step(services, source, message)
+    return Step("Its message could not be looked up.", ("doctor",)) if gaps.errors else item.next_step
+
+
+async def _is_out_of_order(source: FailedMessages, message: FailedMessage) -> bool:
+    """A message that needs one behind it is refused however often it is resubmitted."""
+    if message.reason != Reason.REFUSED:
+        return False
+    opened = await peek(source, message)
+    return opened is not None and opened.was_resubmitted
+
+
+def _grouped[T: (Pending, FailedMessage)](items: Iterable[T], key: Callable[[T], Hashable]) -> list[tuple[T, int]]:
+    """The oldest item of each group, and the group's size."""
+    groups: dict[Hashable, list[T]] = defaultdict(list)
+    for item in sorted(items, key=lambda item: item.since):
+        groups[key(item)].append(item)
+    return [(group[0], len(group)) for group in groups.values()]

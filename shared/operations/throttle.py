@@ -1,0 +1,43 @@
+"""Paces calls to Service Bus, and retries those that it throttles.
+
+A Standard namespace has 1,000 credits a second, and each message that is sent, received or peeked takes one (Microsoft
+Learn, "Throttling operations on Azure Service Bus").
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sized
+
+from azure.servicebus.exceptions import ServiceBusServerBusyError
+
+_CREDITS_PER_SECOND = 500
+"""Leaves half for the app."""
+_RETRY_DELAYS = (2.0, 2.0, 4.0, 8.0, 8.0)
+"""Seconds. The service asks for two; the sum is well within a message lock."""
+_TIMEOUT = 20.0
+"""Seconds for one attempt."""
+
+
+class Throttle:
+    """Shared by all calls of one command."""
+
+    def __init__(self) -> None:
+        self._paid_until = 0.0
+
+    async def call[T](self, request: Callable[[], Awaitable[T]], *, sends: int = 0) -> T:
+        """Make a request. It is charged for the messages that it `sends` and those that it returns."""
+        now, delays = asyncio.get_running_loop().time, iter(_RETRY_DELAYS)
+        while True:
+            while (wait := self._paid_until - now()) > 0:  # noqa: ASYNC110 - concurrent calls extend the wait
+                await asyncio.sleep(wait)
+            started = now()
+            try:
+                async with asyncio.timeout(_TIMEOUT):
+                    result = await request()
+            except ServiceBusServerBusyError:
+                if (delay := next(delays, None)) is None:
+                    raise
+                self._paid_until = max(self._paid_until, now() + delay)
+            else:
+                credits = sends + (len(result) if isinstance(result, Sized) else 0)
+                self._paid_until = max(self._paid_until, started) + credits / _CREDITS_PER_SECOND
+                return result

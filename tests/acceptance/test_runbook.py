@@ -1,0 +1,197 @@
+"""Every trigger and every failure reason: produce it, run the next steps as `status` prints them, and end with nothing
+that needs attention. The app runs in the real worker, and all cases share one run."""
+
+import asyncio
+import json
+import os
+import re
+import shlex
+from collections import defaultdict
+from contextlib import AsyncExitStack
+from datetime import timedelta
+from unittest.mock import patch
+
+import aiohttp
+import pytest
+from azure.eventhub import EventData
+from azure.servicebus import ServiceBusMessage
+
+from local.stack import Stack
+from local.stack.host import start_host
+from local.stack.launcher import ROOT, Launcher
+from shared.app import Trigger, declarations_of
+from shared.cli.main import main
+from shared.idempotency import Create, Delivery, Reason
+from shared.operations.checkpoints import readings
+from shared.operations.remedies import REMEDIES
+from shared.operations.services import Services
+from shared.operations.target import Target
+from tests.hotel import app, booking
+from tests.terminal import Terminal
+
+CONSUMERS = declarations_of(app).consumers
+EXPIRED, EXHAUSTED = "TTLExpiredException", "MaxDeliveryCountExceeded"
+ANYWHERE = (*(reason.value for reason in Reason if reason is not Reason.BLOCKED), "Declined")
+FAULTS = {
+    "bookings": (*ANYWHERE, EXPIRED, EXHAUSTED),
+    "news/billing": (*ANYWHERE, EXPIRED, EXHAUSTED),
+    "stays": (*ANYWHERE, EXPIRED, "Blocked", "OutOfOrder"),
+    "doors/$Default": ANYWHERE,
+    "portal": ANYWHERE,
+    "agency": ("NoStableKey",),  # neither its id property nor its partition key
+    "rates/$Default": ("Malformed",),
+    "desk": ("Unaccounted",),  # every other failure is the response, and leaves nothing behind
+}
+REASONS = {"Declined": "Refused", "OutOfOrder": "Blocked"}
+"""Where a fault is not named like the reason that it causes."""
+NIGHTS = {"TooLarge": 0, "Unaccounted": 0, "FingerprintMismatch": 3, "Blocked": 2, "OutOfOrder": 3}
+"""In the end, where it is not 1. Messages with 0 are discarded."""
+MAX_ROUNDS = 10
+
+
+def room_of(consumer, fault):
+    return f"{CONSUMERS[consumer].source}-{fault}"
+
+
+def messages(room, fault):
+    """Message id and body."""
+    return {
+        "Malformed": [(room, booking(room, nights="many"))],
+        "NoStableKey": [("null", booking(room))],
+        "TooLarge": [(room, booking(room, padding=" " * 2_000))],
+        "FingerprintMismatch": [(room, booking(room, nights=2))],
+        "Blocked": [(room, booking(room, fault="Refused")), (f"{room}-2", booking(room, after=1))],
+        "OutOfOrder": [(f"{room}-{after}", booking(room, after=after)) for after in (1, 0, 2)],
+    }.get(fault, [(room, booking(room, fault=fault))])
+
+
+class Incident:
+    def __init__(self, stack, services, http, folder):
+        self.stack, self.services, self.http, self.folder = stack, services, http, folder
+        self.cli = Terminal(folder, stack.services.settings())
+        self.rooms = services.runtime.stores["rooms"]
+        self.host = None
+
+    async def send(self, consumer, faults, **options):
+        declaration, bus = CONSUMERS[consumer], self.services.service_bus()
+        source = declaration.source
+        rooms = {room_of(consumer, fault): fault for fault in faults}
+        sent = [(room, *each) for room, fault in rooms.items() for each in messages(room, fault)]
+        if declaration.trigger is Trigger.EVENT_HUB:
+            async with self.services.runtime.clients.brokers.event_hubs().client(source) as hub:
+                for room, id, body in sent:
+                    event = EventData(body)
+                    event.message_id = id
+                    await hub.send_event(event, partition_key=room)
+        elif declaration.trigger in (Trigger.HTTP, Trigger.WEBHOOK):
+            for _, id, body in sent:
+                event = {"ce-specversion": "1.0", "ce-id": id, "ce-source": source, "ce-type": "booked"}
+                headers = {"Idempotency-Key": id, "Content-Type": "application/json", **event}
+                for _ in range(3):  # as Event Grid retries
+                    async with self.http.post(f"{self.host.url}/api/{source}", data=body, headers=headers) as response:
+                        if response.ok:
+                            break
+        else:
+            async with (bus.get_topic_sender if declaration.group else bus.get_queue_sender)(source) as sender:
+                for room, id, body in sent:
+                    session = room if consumer == "stays" else None
+                    await sender.send_messages(ServiceBusMessage(body, message_id=id, session_id=session, **options))
+
+    async def before_the_app_runs(self, consumer, faults):
+        declaration, bus = CONSUMERS[consumer], self.services.service_bus()
+        if EXHAUSTED in faults:
+            await self.send(consumer, [EXHAUSTED])
+            connect = bus.get_subscription_receiver if declaration.group else bus.get_queue_receiver
+            async with connect(*consumer.split("/")) as receiver:
+                for _ in range(self.services.topology.queue("bookings").max_delivery_count):
+                    await receiver.abandon_message(*await receiver.receive_messages(1))
+        if EXPIRED in faults:
+            await self.send(consumer, [EXPIRED], time_to_live=timedelta(hours=1))
+        if "FingerprintMismatch" in faults:
+            room = room_of(consumer, "FingerprintMismatch")
+            first = Delivery(source=declaration.source, message_id=room, body=booking(room))
+            await self.services.consumers[consumer].consumer.consume(first)
+
+    async def is_quiet(self):
+        if any(queue.waiting for queue in (await self.stack.service_bus.statistics()).values()):
+            return False
+        for hub, statistics in (await self.stack.event_hubs.statistics()).items():
+            read = {id: each.read for id, each in (await readings(self.services, hub, "$Default")).items()}
+            if any(each.events and read.get(each.id) != each.last_sequence_number for each in statistics.partitions):
+                return False
+        return not (await self.host.status()).in_flight
+
+    async def status(self):
+        async with asyncio.timeout(90):
+            while not await self.is_quiet():  # noqa: ASYNC110 - it waits for other processes
+                await asyncio.sleep(0.2)
+        ran = await self.cli("status", "--json")
+        assert ran.code == bool(ran.json["groups"]), ran
+        return ran.json["groups"]
+
+    def as_typed(self, group):
+        """The printed command, with values for its placeholders."""
+        blocking = re.match(r"Waits for .* \((\w+)\)", group["description"])
+        room = room_of(group["owner"], blocking[1] if blocking else group["reason"])
+        (file := self.folder / room).write_bytes(booking(room))
+        values = {"FILE": str(file), "ID": f"{room}-new", "KEY": room, "RESULT": '{"chargeId": "ch-1"}'}
+        _, *words = shlex.split(group["next_step"]["command"])
+        return tuple(values.get(word, word) for word in words)
+
+    async def follow(self, groups):
+        """One operator for each consumer works from the top. Only a later step may have to wait for the next round."""
+        steps = defaultdict(dict)
+        for group in groups:
+            steps[group["owner"]][self.as_typed(group)] = None
+        with patch.dict(os.environ):
+            codes = await asyncio.gather(*(asyncio.to_thread(list, map(main, each)) for each in steps.values()))
+        assert all(first == 0 and set(later) <= {0, 1} for first, *later in codes), (codes, steps)
+
+
+def test_the_table_has_every_reason_and_every_trigger_that_keeps_failures():
+    assert {REASONS.get(fault, fault) for faults in FAULTS.values() for fault in faults} == set(REMEDIES)
+    assert {CONSUMERS[name].trigger for name in FAULTS} == set(Trigger) - {Trigger.TIMER}
+
+
+@pytest.fixture
+async def incident(tmp_path):
+    (topology := tmp_path / "topology.json").write_text(json.dumps(declarations_of(app).topology.to_json()))
+    (tmp_path / "function_app.py").write_text("from tests.hotel import app\n")
+    (tmp_path / "host.json").write_text((ROOT / "host.json").read_text())
+    async with (
+        Stack.running(host=False, azurite=True, topology=topology, logs=tmp_path) as stack,
+        aiohttp.ClientSession() as http,
+        AsyncExitStack() as exits,
+    ):
+        settings = stack.services.settings()
+        services = Services.of(app, Target("the test", settings))
+        exits.push_async_callback(services.close)
+        incident = Incident(stack, services, http, tmp_path)
+        await asyncio.gather(*(incident.before_the_app_runs(*each) for each in FAULTS.items()))
+        await stack.service_bus.advance_clock(3601)
+        incident.host = await start_host(
+            Launcher(exits, http, tmp_path), 0, tmp_path, settings | {"PYTHONPATH": str(ROOT)}
+        )
+        later = {name: [each for each in faults if each not in (EXPIRED, EXHAUSTED)] for name, faults in FAULTS.items()}
+        await asyncio.gather(*(incident.send(*each) for each in later.items()))
+        yield incident
+
+
+@pytest.mark.timeout(400)  # a hundred commands, each of which waits for the SDK to open its links
+async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident):
+    cases = [(consumer, fault) for consumer, faults in FAULTS.items() for fault in faults]
+    groups = await incident.status()
+    listed = {(group["owner"], group["reason"]) for group in groups if group["command"] in ("dead-letters", "parked")}
+    assert listed == {(consumer, REASONS.get(fault, fault)) for consumer, fault in cases if consumer != "desk"}
+    assert ("desk", "effects") in {(group["owner"], group["command"]) for group in groups}
+    for case in cases:  # "Remove the cause", "Fix the code"
+        await incident.rooms.commit(room_of(*case), [Create("fixed", {"id": "fixed"})])
+    for _ in range(MAX_ROUNDS):
+        await incident.follow(groups)
+        if not (groups := await incident.status()):
+            break
+    assert groups == []
+    totals = {case: await incident.rooms.read(room_of(*case), "total") for case in cases}
+    assert {case: total.body["nights"] if total else 0 for case, total in totals.items()} == {
+        case: NIGHTS.get(case[1], 1) for case in cases
+    }

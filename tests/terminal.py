@@ -1,0 +1,52 @@
+"""Runs the command line in this process, as an operator would type it."""
+
+import asyncio
+import json
+import os
+from collections.abc import Mapping
+from contextlib import redirect_stderr, redirect_stdout
+from dataclasses import dataclass
+from io import StringIO
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from shared.cli.main import main
+
+WHY = ("--why", "The producer was fixed.")
+
+
+@dataclass(frozen=True)
+class Run:
+    code: int
+    out: str
+    err: str
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.out)
+
+
+async def run(*arguments: object, times: int = 1) -> Run:
+    """In a thread, because local services may be running on this event loop. `times`: so many at once."""
+    with redirect_stdout(StringIO()) as out, redirect_stderr(StringIO()) as err, patch.dict(os.environ):
+        codes = await asyncio.gather(*(asyncio.to_thread(main, list(map(str, arguments))) for _ in range(times)))
+    return Run(min(codes), out.getvalue(), err.getvalue())
+
+
+class Terminal:
+    """Runs commands on one app with one settings file."""
+
+    def __init__(self, folder: Path, settings: Mapping[str, str], app: str = "tests.hotel:app") -> None:
+        self.settings = dict(settings)
+        self.file = folder / "my settings.json"
+        self._app = app
+
+    async def __call__(self, *arguments: object, times: int = 1) -> Run:
+        self.file.write_text(json.dumps({"Values": self.settings}))
+        return await run("--app", self._app, "--settings", self.file, *arguments, times=times)
+
+    async def json(self, *arguments: object, code: int = 0) -> Any:
+        ran = await self(*arguments, "--json")
+        assert ran.code == code, ran
+        return ran.json

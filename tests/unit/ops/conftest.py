@@ -1,0 +1,102 @@
+"""The hotel app without a host: Service Bus and Cosmos DB in this process, and one Azurite for all tests."""
+
+import json
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+
+import aiohttp
+import pytest_asyncio
+from azure.data.tables.aio import TableServiceClient
+from azure.servicebus import ServiceBusMessage
+
+from local.cosmos.service import Cosmos
+from local.service_bus import ServiceBus
+from local.stack.azurite import start_azurite
+from local.stack.launcher import Launcher
+from shared.app import declarations_of
+from shared.idempotency import Delivery, Reason
+from shared.operations.failed_messages import Selection
+from shared.operations.parked import ParkedEvents
+from shared.operations.services import Services
+from shared.operations.target import Target
+from shared.transports.parking import ParkedEvent, Position
+from tests.hotel import app
+from tests.terminal import Terminal
+
+TOPOLOGY = declarations_of(app).topology.to_json()
+TIME_TO_LIVE = declarations_of(app).topology.queue("bookings").default_message_time_to_live
+
+
+@dataclass
+class Hotel:
+    services: Services
+    cli: Terminal
+    bus: ServiceBus
+    cosmos: Cosmos
+
+    @property
+    def rooms(self):
+        return self.services.runtime.stores["rooms"]
+
+    async def nights(self, room: str) -> int:
+        total = await self.rooms.read(room, "total")
+        return total.body["nights"] if total else 0
+
+    async def deliver(self, body: bytes, id: str, consumer: str = "bookings", **fields):
+        """As the app would process it."""
+        delivery = replace(Delivery(source=consumer, message_id=id, body=body), **fields)
+        return await self.services.consumers[consumer].consumer.consume(delivery)
+
+    async def dead_letter(self, *messages: ServiceBusMessage, queue: str = "bookings") -> None:
+        """Let messages expire. They are named `<queue>:1`, `<queue>:2` and so on."""
+        async with self.services.service_bus().get_queue_sender(queue) as sender:
+            for start in range(0, len(messages), 500):
+                await sender.send_messages(messages[start : start + 500])
+        self.bus.advance(TIME_TO_LIVE.total_seconds() + 1)
+
+    def counts(self, queue: str = "bookings") -> tuple[int, int]:
+        """Active and dead-lettered messages."""
+        counts = self.bus.statistics()["queues"][queue]
+        return counts["active"], counts["dead_letter"]
+
+    async def queued(self, queue: str = "bookings", **options):
+        async with self.services.service_bus().get_queue_receiver(queue, **options) as receiver:
+            return await receiver.peek_messages(100, sequence_number=1)
+
+    async def park(self, body: bytes, id: str, consumer: str = "portal", description: str = "No.", **fields) -> str:
+        """Park a webhook's event, and return its name."""
+        delivery = Delivery(source="/portal", message_id=id, body=body, meaning=("booked", ""), **fields)
+        position = Position(hub="http/portal", partition="webhook", sequence_number=0)
+        before = await ParkedEvents(self.services).find(Selection())
+        await self.services.runtime.parking.park(
+            ParkedEvent(
+                consumer=consumer, position=position, delivery=delivery, reason=Reason.REFUSED, description=description
+            )
+        )
+        [parked] = set(await ParkedEvents(self.services).find(Selection())) - set(before)
+        return parked.name
+
+
+@pytest_asyncio.fixture(scope="package", loop_scope="session")
+async def azurite(tmp_path_factory):
+    async with AsyncExitStack() as exits:
+        session = await exits.enter_async_context(aiohttp.ClientSession())
+        launcher = Launcher(exits, session, tmp_path_factory.mktemp("azurite"))
+        yield (await start_azurite(launcher, (0, 0, 0))).connection_string
+
+
+@pytest_asyncio.fixture
+async def hotel(azurite, tmp_path):
+    (topology := tmp_path / "topology.json").write_text(json.dumps(TOPOLOGY))
+    async with TableServiceClient.from_connection_string(azurite) as tables:
+        async for table in tables.list_tables():
+            await tables.delete_table(table.name)
+    async with ServiceBus.serving(topology) as bus, Cosmos.serving(topology=topology) as cosmos:
+        settings = {
+            "ServiceBusConnection": bus.connection_string,
+            "CosmosConnection": cosmos.connection_string,
+            "AzureWebJobsStorage": azurite,
+        }
+        services = Services.of(app, Target("the test", settings))
+        yield Hotel(services, Terminal(tmp_path, settings), bus, cosmos)
+        await services.close()

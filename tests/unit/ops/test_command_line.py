@@ -1,0 +1,116 @@
+"""Exit codes, errors, JSON, and text from producers."""
+
+import re
+import shlex
+import socket
+import subprocess
+import sys
+
+import click
+import pytest
+from click.shell_completion import BashComplete
+
+from shared.cli.group import COMMANDS, group
+from shared.operations.text import shell_words
+from tests.hotel import booking
+from tests.terminal import run
+
+ODD = "order:new:7 [/bold] $(echo x) it's \x1b[31m\u202e\n"
+
+
+def actions():
+    for name in COMMANDS:
+        command = group.resolve_command(click.Context(group), [name])[1]
+        yield from getattr(command, "commands", {name: command}).values()
+
+
+def test_every_command_has_json_and_help():
+    for command in actions():
+        assert command.help
+        assert ["--json"] in [each.opts for each in command.params], command.name
+
+
+def test_help_imports_no_sdk():
+    program = "import sys; from shared.cli.main import main; main(['--help']); sys.exit('azure.core' in sys.modules)"
+    assert b"dead-letters" in subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stdout  # noqa: S603
+
+
+def test_completion():
+    completion = BashComplete(group, {}, "idempotent-consumers", "")
+    assert [each.value for each in completion.get_completions([], "dead")] == ["dead-letters"]
+    assert [each.value for each in completion.get_completions(["parked", "discard"], "--dr")] == ["--dry-run"]
+
+
+async def test_an_app_that_cannot_be_imported(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "broken_app.py").write_text("\n1 / 0\n")
+    for app, cause in ((tmp_path, "No module function_app"), (tmp_path / "broken_app.py", "(broken_app.py, line 2)")):
+        ran = await run("status", "--app", app)
+        assert (ran.code, cause in ran.err, ran.err.count("\n")) == (2, True, 1)
+
+
+async def test_a_mistake_is_one_line_and_exit_code_2(hotel):
+    for command in (
+        "dead-letters resubmit bookings:99 --why x",
+        "dead-letters resubmit bookigns:1 --why x",
+        "dead-letters discard nonsense --why x",
+        "dead-letters discard --why x",
+        "dead-letters discard --all",
+        "dead-letters list --older-than soon",
+        "parked list --consumer nobody",
+        "parked show portal:0",
+        "parked resubmit --all --body missing.json --dry-run",
+        "sessions unblock stays:1 --why x",
+        "effects resolve 0 charge --why x",
+        "effects close 0 --dry-run",
+        "outbox send 0 --why x",
+        "audit show 0",
+    ):
+        ran = await hotel.cli(*command.split(), "--json")
+        assert (ran.code, ran.err) == (2, f"Error: {ran.json['error']}\n"), command
+
+
+async def test_a_wrong_setting_is_named(hotel):
+    right = hotel.cli.settings["CosmosConnection"]
+    for value in (None, "nonsense", re.sub("AccountKey=[^;]*", "AccountKey=a2V5", right)):
+        hotel.cli.settings["CosmosConnection"] = value
+        ran = await hotel.cli("sessions", "list")
+        assert (ran.code, ran.err.count("\n")) == (2, 1)
+        assert re.search("Cosmos DB.*CosmosConnection", ran.err)
+    assert (await hotel.cli("parked", "list")).code == 0, "it does not need that setting"
+
+
+async def test_an_outage_leaves_partial_results(hotel):
+    await hotel.deliver(booking("1"), "m")
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        settings = hotel.cli.settings
+        settings["ServiceBusConnection"] = re.sub(
+            r":\d+", f":{closed.getsockname()[1]}", settings["ServiceBusConnection"]
+        )
+        explained, status = await hotel.cli("explain", "m"), await hotel.cli("status")
+    assert (explained.code, "processed" in explained.out) == (3, True)
+    assert (status.code, "Nothing needs attention" in status.out) == (3, False)
+    assert re.fullmatch("Error: Service Bus .*ServiceBusConnection.*\n", status.err)
+
+
+@pytest.mark.parametrize("columns", ["", "200"], ids=["pipe", "terminal"])
+async def test_control_characters_are_escaped_and_ids_are_not_rewritten(hotel, monkeypatch, columns):
+    monkeypatch.setenv("OPS_COLUMNS", columns)
+    name = await hotel.park(ODD.encode(), ODD, description=ODD, properties={"note": ODD})
+    for command in (["parked", "list"], ["parked", "show", name, "--body", "--properties"]):
+        out = (await hotel.cli(*command)).out
+        assert (out.replace("\n", "").isprintable(), "order:new:7 [/bold]" in out, r"\x1b[31m" in out) == (True,) * 3
+
+
+async def test_a_suggested_command_is_quoted_and_names_its_target(hotel):
+    await hotel.deliver(booking("it's $(echo x)", fault="Refused"), "m", "stays")
+    _, *arguments = shlex.split((await hotel.cli("sessions", "list")).out.splitlines()[-1])
+    ran = await run(*arguments)
+    assert (ran.code, ran.out.startswith(f"Target: {hotel.cli.file} (")) == (0, True)
+
+
+@pytest.mark.parametrize("word", [ODD, "a b $(echo x) 'é'", "doors/$Default:1"])
+def test_a_shell_reads_back_what_was_quoted(word):
+    assert shell_words([word]).isprintable()
+    assert subprocess.check_output(["bash", "-c", shell_words(["printf", "%s", word])]).decode() == word  # noqa: S603, S607

@@ -1,0 +1,72 @@
+"""What is said of a message before it is sent again."""
+
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from shared.idempotency import IdempotentConsumer, InboxMarker, Outcome, RetentionWindow
+from shared.operations.prediction import Advice, predict
+from shared.stores.memory import MemoryStore
+from tests import examples
+from tests.clock import ManualClock
+from tests.handlers import PlaceOrder, order_id_of, place_order
+
+KEPT = timedelta(days=28)
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock()
+
+
+@pytest.fixture
+def consumer(clock: ManualClock) -> IdempotentConsumer[Any]:
+    return IdempotentConsumer(
+        name="place_order",
+        parse=PlaceOrder.from_delivery,
+        partition=order_id_of,
+        handler=place_order,
+        store=MemoryStore(partition_property="orderId", clock=clock),
+        placement=InboxMarker(RetentionWindow(int(KEPT.total_seconds()))),
+        publishes=(examples.ORDER_EVENTS,),
+        clock=clock,
+    )
+
+
+async def advice(consumer: IdempotentConsumer[Any], *deliveries: Any, **given: Any) -> tuple[Advice, str]:
+    [prediction] = await predict(consumer, [deliveries], **given)
+    return prediction.advice, prediction.why
+
+
+async def test_it_follows_from_the_marker(consumer, clock) -> None:
+    """Not done: send. Done: nothing to do. Done with other content: leave it. Looking changes nothing."""
+    order = examples.delivery(attempt=2, enqueued_at=clock.now())
+    for _ in range(2):
+        assert (await advice(consumer, order))[0] is Advice.SEND
+    _: Outcome = await consumer.consume(order)
+    assert (await advice(consumer, order))[0] is Advice.DONE
+    other = replace(order, body=examples.place_order_body(lines=1))
+    left, why = await advice(consumer, other)
+    assert (left, why.split(":")[0]) == (Advice.SKIP, "FingerprintMismatch")
+
+
+async def test_what_is_older_than_its_marker_goes_only_on_demand(consumer, clock) -> None:
+    """It may have been done, and nobody knows any more."""
+    order = examples.delivery(attempt=2, enqueued_at=clock.now())
+    await consumer.consume(order)
+    clock.advance(KEPT.total_seconds() + 1)
+    left, why = await advice(consumer, order)
+    assert (left, "--beyond-retention" in why) == (Advice.SKIP, True)
+    assert (await advice(consumer, order, beyond_retention=True))[0] is Advice.SEND
+
+
+async def test_a_message_of_several_events_goes_as_a_whole(consumer) -> None:
+    """One that is not done is reason enough, one that would do harm is reason to leave all; an empty one is done."""
+    done, new = examples.delivery(attempt=2), examples.delivery(examples.place_order_body("2"), message_id="2/placed")
+    bad = examples.delivery(b"{", message_id="3/placed")
+    await consumer.consume(done)
+    assert (await advice(consumer, done, new))[0] is Advice.SEND
+    assert (await advice(consumer, done, new, bad))[0] is Advice.SKIP
+    assert (await advice(consumer))[0] is Advice.DONE

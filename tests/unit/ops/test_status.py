@@ -1,0 +1,73 @@
+"""`status`, and the commands for work that waits in the database."""
+
+from azure.servicebus import ServiceBusMessage
+
+from shared.idempotency import Create, Processed
+from tests.hotel import booking
+from tests.terminal import WHY
+
+
+async def test_messages_without_a_consumer_are_listed(hotel):
+    await hotel.dead_letter(ServiceBusMessage(b"1"), ServiceBusMessage(b"2"), queue="retired")
+    name = await hotel.park(booking("1"), "e1", consumer="old-portal")
+    groups = {each["owner"]: each for each in (await hotel.cli.json("needs-a-person", code=1))["groups"]}
+    assert {owner: (each["count"], each["next_step"]["arguments"][:-2]) for owner, each in groups.items()} == {
+        "retired": (2, ["dead-letters", "discard", "retired:1"]),
+        "old-portal": (1, ["parked", "resubmit", name, "--to", "portal"]),
+    }
+    await hotel.cli.json("parked", "resubmit", name, *WHY, code=1)
+    await hotel.cli.json(*groups["old-portal"]["next_step"]["arguments"])
+    assert await hotel.nights("1") == 1
+
+
+async def test_outbox_messages_are_grouped_and_each_has_a_way_out(hotel):
+    refused = {"reason": "TooLarge", "description": "No.", "at": "2026-01-31T12:00:00+00:00"}
+    for id, state in (("a", {"refused": refused}), ("b", {}), ("c", {})):
+        body = {"id": f"outbox-{id}", "type": "outbox", "destination": "mail", "unsent": 1, "message": "kept", **state}
+        await hotel.rooms.commit("1", [Create(body["id"], body)])
+    groups = (await hotel.cli.json("status", code=1))["groups"]
+    assert [(each["count"], each["reason"]) for each in groups] == [
+        (2, "late outbox message"),
+        (1, "refused outbox message"),
+    ]
+    await hotel.cli.json("outbox", "discard", "a", "--dry-run", code=2)
+    for action in ("give-up", "discard"):
+        step = (await hotel.cli.json("outbox", "list", code=1))["items"][-1]["next_step"]["arguments"]
+        assert step[:3] == ["outbox", action, "a"]
+        await hotel.cli.json(*step)
+    assert await hotel.rooms.read("1", "outbox-a") is None
+    assert (await hotel.cli.json("audit", "show", "a"))["original"]["document"]["message"] == "kept"
+
+
+async def test_a_resolution_is_validated_and_can_be_corrected(hotel):
+    body = booking("room-7", fault="Uncertain")
+    await hotel.deliver(body, "m")
+    [item] = (await hotel.cli.json("claims", "list", code=1))["items"]
+    assert (item["partition"], "chargeId" in item["next_step"]["advice"]) == ("room-7", True)
+    resolve = ("effects", "resolve", item["name"])
+    for effect, result, cause in (
+        ("chrage", "{}", "chrage"),
+        ("charge", "x", "JSON"),
+        ("charge", '{"id": "9"}', "chargeId"),
+    ):
+        for mode in (["--dry-run"], WHY):
+            assert cause in (await hotel.cli.json(*resolve, effect, "--done", result, *mode, code=2))["error"]
+    await hotel.cli.json(*resolve, "charge", "--done", '{"chargeId": "wrong"}', *WHY)
+    right = (*resolve, "charge", "--done", '{"chargeId": "right"}', *WHY)
+    assert "--correct" in (await hotel.cli.json(*right, code=2))["error"]
+    await hotel.cli.json(*right, "--correct")
+    assert isinstance(await hotel.deliver(body, "m"), Processed)
+    assert (await hotel.rooms.read("room-7", "total")).body["charge"] == "right"
+    await hotel.cli.json(*right, "--correct", code=2)
+    actions = (await hotel.cli.json("audit", "list", "room-7"))["actions"]
+    assert [(each["action"], each["parameters"]["result"]["chargeId"]) for each in actions] == [
+        ("correct", "right"),
+        ("resolve", "wrong"),
+    ]
+
+
+async def test_a_session_whose_message_is_gone_is_unblocked(hotel):
+    await hotel.deliver(booking("1", fault="Refused"), "m", "stays")
+    [item] = (await hotel.cli.json("lines", "list", code=1))["items"]
+    await hotel.cli.json(*item["next_step"]["arguments"])
+    assert isinstance(await hotel.deliver(booking("1"), "next", "stays"), Processed)

@@ -1,0 +1,87 @@
+"""Which environment a command acts on, and how settings files are read."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from shared.cli.invocation import Invocation
+from shared.cli.output import Output
+from shared.operations.errors import InvalidRequest
+from shared.operations.settings_file import read_settings
+from shared.operations.target import DEV_SETTINGS, Target, find_target
+
+SHELL = {"ServiceBusConnection__fullyQualifiedNamespace": "shell.example"}
+
+
+def write(path, name, **more):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(json.dumps({"Values": {"CosmosConnection": name}, **more}))
+    return path
+
+
+def test_each_source_wins_whole_over_the_next(tmp_path):
+    def chosen(environment=SHELL, file=None):
+        return list(find_target(tmp_path, environment, file).settings.values())
+
+    write(tmp_path / "local.settings.json", "local")
+    assert (chosen({}), chosen()) == (["local"], ["shell.example"])
+    for name in ("prod", "test"):
+        write(tmp_path / ".azure" / name / "settings.json", name)
+    (tmp_path / ".azure/config.json").write_text('{"defaultEnvironment": "test"}')
+    assert (chosen(), chosen({"AZURE_ENV_NAME": "prod"})) == (["test"], ["prod"])
+    write(tmp_path / DEV_SETTINGS, "dev", Pid=os.getpid())
+    assert (chosen(), chosen(file=write(tmp_path / "given.json", "given"))) == (["dev"], ["given"])
+    with subprocess.Popen([sys.executable, "-S", "-c", ""]) as ended:
+        write(tmp_path / DEV_SETTINGS, "dev", Pid=ended.pid)
+    assert chosen() == ["test"]
+
+
+def test_an_unprovisioned_environment_does_not_fall_back_to_another(tmp_path):
+    write(tmp_path / "local.settings.json", "prod")
+    with pytest.raises(InvalidRequest, match="azd provision"):
+        find_target(tmp_path, {"AZURE_ENV_NAME": "test"})
+
+
+def test_the_apps_own_code_sees_only_the_targets_connections(tmp_path, monkeypatch):
+    monkeypatch.setenv("ServiceBusConnection", "prod")
+    before = dict(os.environ)
+    with Invocation("", Output(), settings_option=write(tmp_path / "given.json", "given")).exported_settings():
+        assert [os.environ.get(f"{each}Connection") for each in ("Cosmos", "ServiceBus")] == ["given", None]
+    assert os.environ == before
+
+
+def test_a_target_names_hosts_and_no_key():
+    settings = {"CosmosConnection": "AccountKey=secret;AccountEndpoint=https://db.example:443/", **SHELL}
+    assert str(Target("prod", settings)) == "prod (db.example:443, shell.example)"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_file_is_read_as_core_tools_reads_it(tmp_path, encoding):
+    text = '{ // note\r\n"values": {"a": "http://é/*x*/,}", /* b */ "b": true, "c": null, "d": 1.50, "e": 7,},}'
+    (file := tmp_path / "file").write_bytes(text.encode(encoding))
+    assert read_settings(file) == {"a": "http://é/*x*/,}", "b": "true", "d": "1.50", "e": "7"}
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        (b'{"Values": {\n"a": "secret" "b"}}', "line 2 .* column 15"),
+        (b"", "Invalid JSON"),
+        (b"[" * 5_000, "Invalid JSON"),
+        (b"[]", "JSON object"),
+        (b"{}", "Values"),
+        (b'{"IsEncrypted": true, "Values": {}}', "func settings decrypt"),
+        (b'{"Values": {"a": {}}}', "Setting a .* must be a string"),
+        (b'{"Values": {"a": "\xe9"}}', "UTF-8"),
+        (b" " * 300_000, "256 KiB"),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_an_unreadable_file_names_the_cause(tmp_path, content, cause):
+    (file := tmp_path / "file").write_bytes(content)
+    with pytest.raises(InvalidRequest, match=cause) as raised:
+        read_settings(file)
+    assert "secret" not in str(raised.value)
