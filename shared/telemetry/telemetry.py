@@ -7,7 +7,7 @@ from typing import Self
 from opentelemetry import metrics, trace
 
 from ..idempotency import Clock, Delivery, DeliveryEnded, Event, SystemClock, Unsent
-from . import logs
+from . import logs, tracebacks
 from .harmless import harmless
 from .metrics import Metrics
 from .producers import traceparent_for
@@ -35,7 +35,7 @@ class Telemetry:
         """A `Hook`."""
         if isinstance(event, DeliveryEnded) and (invocation := underway()):
             invocation.ended.append(event)
-        for tell in (self._metrics.tell, self._traces.tell, logs.tell):
+        for tell in (self._metrics.tell, self._traces.tell, tracebacks.tell, logs.tell):
             harmless(tell, event)
 
     def message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:

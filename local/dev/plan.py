@@ -1,0 +1,45 @@
+"""The input of the development server. It never imports the app: the command line describes it."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What one version of the app needs."""
+
+    topology: Mapping[str, Any]
+    """In the format of topology.json."""
+    connections: Mapping[str, str]
+    """The setting name of each service in use: cosmos, service_bus, event_hubs, storage."""
+    consumers: Sequence[str]
+    """One line for each consumer, to show at start-up."""
+    required_settings: Sequence[str]
+    """The app's own settings."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """How to run the app."""
+
+    app: Path
+    """The folder with host.json."""
+    settings_file: Path
+    """Where other commands find the running services. Logs are written beside it."""
+    describe: Sequence[str]
+    """A command that prints the app's `Plan` as JSON, or fails with the reason why the app cannot be loaded."""
+    console: Sequence[str]
+    """A command that serves the console and prints its address."""
+    settings: Mapping[str, str]
+    """Added to the app's settings."""
+    host: bool = True
+    free_ports: bool = False
+    data: Path | None = None
+    """Keeps the database and storage across restarts."""
+
+    @property
+    def state(self) -> Path:
+        """The folder for logs and generated files."""
+        return self.settings_file.parent

@@ -1,0 +1,161 @@
+"""Runs an app until Ctrl-C, and loads it again whenever one of its files is saved."""
+
+import asyncio
+import json
+import os
+import re
+import signal
+import sys
+import tempfile
+from contextlib import AsyncExitStack, suppress
+from importlib.util import cache_from_source
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import aiohttp
+import watchfiles
+
+from .. import settings_file
+from ..stack import FREE, WELL_KNOWN, ControlFailed, PartFailed, core_tools, run_until_signal
+from ..stack.following import following, show
+from ..stack.host import ANNOUNCEMENT, start_host
+from ..stack.isolation import excluded, isolated
+from ..stack.launcher import Launcher
+from ..stack.part import Command, Part, first_failure
+from ..stack.signals import SIGNAL_EXIT_BASE
+from .azurite import azurite_program
+from .locks import exclusive
+from .plan import Options, Plan
+from .processes import output_of
+from .services import Services
+
+IMPORT_SECONDS = 60.0
+_FAILURES = (PartFailed, ControlFailed, settings_file.SettingsFileError)
+
+
+def serve(options: Options) -> int:
+    """Run until Ctrl-C. Returns the exit code: 0 after Ctrl-C, 1 after a failure, otherwise 128 plus the signal."""
+    try:
+        code = run_until_signal(_serve(options))
+    except (*_FAILURES, OSError) as failure:
+        print(failure, file=sys.stderr)
+        return 1
+    show("Stopped.")
+    return 0 if code == SIGNAL_EXIT_BASE + signal.SIGINT else code
+
+
+async def _serve(options: Options) -> int:
+    async with AsyncExitStack() as exits:
+        exits.enter_context(exclusive(options.state, f"dev is already running for {options.app}."))
+        (options.state / ".gitignore").write_text("*\n")
+        data = options.data or Path(exits.enter_context(tempfile.TemporaryDirectory(prefix="dev-data-")))
+        exits.enter_context(exclusive(data, f"Another dev is using {data}. Choose another --data folder."))
+        exits.callback(options.settings_file.unlink, missing_ok=True)
+        launcher = Launcher(exits, await exits.enter_async_context(aiohttp.ClientSession()), options.state)
+        ports = FREE if options.free_ports else WELL_KNOWN
+        services = Services(launcher, ports, data, await azurite_program())
+        raise await _Server(options, launcher, services, ports.host).run()
+
+
+class _Server:
+    def __init__(self, options: Options, launcher: Launcher, services: Services, host_port: int) -> None:
+        self._options = options
+        self._launcher = launcher
+        self._services = services
+        self._host_port = host_port
+        self._saved = asyncio.Event()
+        self._version = AsyncExitStack()  # host and console, which run one version of the app
+        self._core_tools = AsyncExitStack()  # outlives a reload, because `func start` is running in its folder
+        self._core_tools_settings: dict[str, str] = {}
+
+    async def run(self) -> PartFailed:
+        """Serve until a service exits. An app that cannot be loaded is an error only at the first start."""
+        watching = asyncio.create_task(self._watch())
+        try:
+            async with self._core_tools, self._version:
+                await self._load()
+                while not (failure := await self._failure_before_next_save()):
+                    await self._reload()
+                return failure
+        finally:
+            watching.cancel()
+
+    async def _reload(self) -> None:
+        show("Reloading ...")
+        await self._version.aclose()
+        self._saved.clear()
+        try:
+            await self._load()
+        except _FAILURES as failure:
+            await self._version.aclose()
+            show(f"{failure}\nThe app is not running, and messages wait. Fix the error and save again.")
+
+    async def _load(self) -> None:
+        options = self._options
+        own = settings_file.read_values(options.app / settings_file.NAME) | dict(os.environ)
+        described = await output_of("Loading the app", options.describe, options.app, IMPORT_SECONDS, isolated(own, {}))
+        plan = Plan(**json.loads(described))
+        provided = {**await self._services.provide(plan), **options.settings}
+        settings = isolated(own, provided)
+        shared = {name: settings[name] for name in settings if name not in os.environ or name in plan.required_settings}
+        self._services.publish(shared | provided, options.settings_file)
+        if ignored := excluded(own, ()):
+            show(f"Ignoring Azure connections in your settings: {', '.join(ignored)}")
+        if missing := [name for name in plan.required_settings if name not in settings]:
+            show(f"Missing app settings: {', '.join(missing)}. Add them to Values in {settings_file.NAME}.")
+        console = await Part.start(Command("console", options.console, r"http://\S+\n", options.app, {}), options.state)
+        self._version.push_async_callback(console.stop)
+        await (self._start_host(settings) if options.host else self._prepare_core_tools(provided))
+        show("Services   " + ", ".join(sorted(part.name for part in self._launcher.parts)))
+        show("Consumers  " + "\n           ".join(plan.consumers))
+        show(f"Console    {(await console.announced())[0]}Ready. Ctrl-C stops everything.")
+        if options.host:
+            await self._version.enter_async_context(following(options.state / "host.log", _show_app_output))
+
+    async def _start_host(self, settings: dict[str, str]) -> None:
+        self._version.push_async_callback(self._launcher.stop, "host")
+        host = await start_host(self._launcher, self._host_port, self._options.app, settings, "--interactive")
+        self._host_port = urlsplit(host.url).port or 0
+        show(f"HTTP       {host.url}")
+
+    async def _prepare_core_tools(self, settings: dict[str, str]) -> None:
+        if settings != self._core_tools_settings:
+            await self._core_tools.aclose()
+            prepared = core_tools.prepared(self._options.app, settings, self._options.state)
+            show(self._core_tools.enter_context(prepared).instructions() + "\n")
+            self._core_tools_settings = settings
+
+    async def _failure_before_next_save(self) -> PartFailed | None:
+        failed = asyncio.create_task(first_failure(self._launcher.parts))
+        saved = asyncio.create_task(self._saved.wait())
+        try:
+            await asyncio.wait((failed, saved), return_when=asyncio.FIRST_COMPLETED)
+            return failed.result() if failed.done() else None
+        finally:
+            failed.cancel()
+            saved.cancel()
+
+    async def _watch(self) -> None:
+        async for changes in watchfiles.awatch(self._options.app, watch_filter=self._is_source):
+            for _, path in changes:
+                _forget_bytecode(path)
+            self._saved.set()
+
+    def _is_source(self, _change: watchfiles.Change, path: str) -> bool:
+        file = Path(os.path.relpath(path, self._options.app))
+        if any(part.startswith(".") or part in ("site-packages", "node_modules") for part in file.parts):
+            return False
+        if file.name == settings_file.NAME:
+            return self._options.host  # otherwise the file is generated, or Core Tools has read it already
+        return file.suffix == ".py" or file.name in ("host.json", "topology.json")
+
+
+def _forget_bytecode(source: str) -> None:
+    """Python compares size and whole seconds, so it would miss a quick edit that keeps the file's length."""
+    with suppress(OSError):
+        os.unlink(cache_from_source(source))
+
+
+def _show_app_output(line: str) -> None:
+    if not re.match(ANNOUNCEMENT, line):
+        show(line)

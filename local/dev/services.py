@@ -1,0 +1,113 @@
+"""The local services of one app. They are started when the app first needs them and keep their data on a reload."""
+
+import asyncio
+import json
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from azure.core.exceptions import ResourceNotFoundError
+from azure.storage.blob.aio import ContainerClient
+
+from ..stack import Cosmos, EventHubs, Monitor, Ports, ServiceBus
+from ..stack.azurite import Azurite, start_azurite
+from ..stack.channel import CONTROL_SECONDS
+from ..stack.cosmos import start_cosmos
+from ..stack.event_hubs import start_event_hubs
+from ..stack.following import show
+from ..stack.launcher import Launcher
+from ..stack.monitor import start_monitor
+from ..stack.service_bus import start_service_bus
+from .plan import Plan
+
+CHECKPOINTS = "azure-webjobs-eventhub"
+"""The blob container in which the Functions host keeps Event Hubs checkpoints."""
+
+
+class Services:
+    """Storage and the monitor always run: the host keeps its locks in one, and `send` and `explain` read the other."""
+
+    def __init__(self, launcher: Launcher, ports: Ports, data: Path, azurite: Path) -> None:
+        self._launcher = launcher
+        self._ports = ports
+        self._data = data
+        self._azurite_program = azurite
+        self._topology_file = launcher.logs / "topology.json"
+        self._database_topology: Mapping[str, Any] | None = None
+        self._running: dict[str, ServiceBus | EventHubs | Cosmos] = {}
+        self._storage: Azurite | None = None
+        self._monitor: Monitor | None = None
+
+    async def provide(self, plan: Plan) -> dict[str, str]:
+        """Start missing services, add new entities, and return the app settings. Raises PartFailed, ControlFailed."""
+        self._topology_file.write_text(json.dumps(plan.topology, indent=2), encoding="utf-8")
+        try:
+            async with asyncio.TaskGroup() as group:
+                storage = group.create_task(self._provide_storage())
+                monitor = group.create_task(self._provide_monitor())
+                for broker in plan.connections.keys() & {"service_bus", "event_hubs"}:
+                    group.create_task(self._provide_broker(broker, plan))
+                if "cosmos" in plan.connections:
+                    group.create_task(self._provide_database(plan))
+        except ExceptionGroup as failures:
+            raise failures.exceptions[0] from None
+        strings = {name: service.connection_string for name, service in self._running.items()}
+        return {
+            "FUNCTIONS_WORKER_RUNTIME": "python",
+            "AzureWebJobsStorage": storage.result(),
+            **{setting: strings.get(service, storage.result()) for service, setting in plan.connections.items()},
+            **monitor.result().settings(),
+        }
+
+    def publish(self, settings: Mapping[str, str], file: Path) -> None:
+        """Write the file through which other commands find these services."""
+        content = {
+            "IsEncrypted": False,
+            "Values": dict(settings),
+            "Pid": os.getpid(),
+            "Controls": {each.channel.part: each.channel.base for each in self._running.values()},
+            "DeliveryLog": self._monitor and str(self._monitor.logs),
+        }
+        draft = file.with_suffix(".tmp")
+        draft.touch(mode=0o600)  # it repeats the user's own settings
+        draft.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
+        draft.replace(file)
+
+    async def _provide_storage(self) -> str:
+        if self._storage is None:
+            ports = (self._ports.azurite_blob, self._ports.azurite_queue, self._ports.azurite_table)
+            (folder := self._data / "storage").mkdir(exist_ok=True)
+            self._storage = await start_azurite(self._launcher, ports, program=self._azurite_program, data=folder)
+            # Event hubs start empty, so a checkpoint from an earlier run would skip new events.
+            checkpoints = ContainerClient.from_connection_string(self._storage.connection_string, CHECKPOINTS)
+            async with asyncio.timeout(CONTROL_SECONDS), checkpoints:
+                with suppress(ResourceNotFoundError):
+                    await checkpoints.delete_container()
+        return self._storage.connection_string
+
+    async def _provide_monitor(self) -> Monitor:
+        self._monitor = self._monitor or await start_monitor(self._launcher, self._ports.monitor)
+        return self._monitor
+
+    async def _provide_broker(self, name: str, plan: Plan) -> None:
+        if broker := self._running.get(name):
+            for entity in (await broker.channel.call("POST", "/topology", plan.topology))["outdated"]:
+                show(f"The settings of {entity} have changed. Restart dev to apply them; this empties the brokers.")
+            return
+        start = start_service_bus if name == "service_bus" else start_event_hubs
+        port, control_port = getattr(self._ports, name), getattr(self._ports, f"{name}_control")
+        self._running[name] = await start(self._launcher, port, control_port, self._topology_file)
+
+    async def _provide_database(self, plan: Plan) -> None:
+        if plan.topology == self._database_topology:
+            return
+        before = self._running.get("cosmos")
+        port = (before and urlsplit(before.channel.base).port) or self._ports.cosmos
+        self._database_topology = None
+        await self._launcher.stop("cosmos")
+        file = self._data / "cosmos.sqlite"
+        self._running["cosmos"] = await start_cosmos(self._launcher, port, self._topology_file, file)
+        self._database_topology = plan.topology

@@ -1,0 +1,69 @@
+"""The `dev` command."""
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from ..operations.errors import InvalidRequest
+from ..operations.target import DEV_SETTINGS
+from .invocation import Invocation, common_options
+
+_WORKER_PYTHON = (3, 13)
+"""The oldest version that Microsoft's worker library, azure-functions-runtime, supports."""
+_SETTINGS = {"IDEMPOTENCY_LOG_TRACEBACKS": "true", "IDEMPOTENCY_LOG_EVERY_EVENT": "true"}
+
+
+@click.command("dev")
+@click.option("--no-host", is_flag=True, help="Start the services only, and print how to run `func start`.")
+@click.option("--free-ports", is_flag=True, help="Listen on any free ports instead of the emulators' usual ones.")
+@click.option(
+    "--data",
+    type=click.Path(file_okay=False, resolve_path=True, path_type=Path),
+    help="Keep the database and storage in this folder across restarts.",
+)
+@common_options
+@click.pass_obj
+def command(invocation: Invocation, no_host: bool, free_ports: bool, data: Path | None) -> int:
+    """Run the app and the services it needs on this machine, until Ctrl-C.
+
+    Prints one line for each delivery and reloads the app when a file is saved.
+    """
+    _check(invocation, host=not no_host)
+    if TYPE_CHECKING or __package__ == "shared.cli":  # in a checkout, the stand-ins are a top-level package
+        from local import dev
+    else:
+        from ..local import dev
+
+    folder = invocation.folder
+    return dev.serve(
+        dev.Options(
+            app=folder,
+            settings_file=folder / DEV_SETTINGS,
+            describe=_python("dev_plan"),
+            console=(*_python("__main__"), "console"),
+            settings=_SETTINGS,
+            host=not no_host,
+            free_ports=free_ports,
+            data=data,
+        )
+    )
+
+
+def _check(invocation: Invocation, *, host: bool) -> None:
+    if sys.platform == "win32":
+        raise InvalidRequest("dev needs Linux or macOS. On Windows, use WSL or a dev container.")
+    if host and sys.version_info < _WORKER_PYTHON:
+        raise InvalidRequest(
+            "dev needs Python 3.13 for its host. With this Python, use `dev --no-host` and func start."
+        )
+    if invocation.settings_option or invocation.output.as_json:
+        raise InvalidRequest(f"dev takes neither --settings nor --json. It writes its settings to {DEV_SETTINGS}.")
+    for name in ("function_app.py", "host.json"):
+        if not (invocation.folder / name).exists():
+            raise InvalidRequest(f"No {name} in {invocation.folder}. Run `{invocation.program} init`, or pass --app.")
+
+
+def _python(module: str) -> tuple[str, ...]:
+    return (sys.executable, "-m", f"{__package__}.{module}")

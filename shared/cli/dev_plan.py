@@ -1,0 +1,32 @@
+"""Prints what the app in the current folder needs, as JSON. `dev` runs it in a new process after each change."""
+
+import json
+import sys
+from contextlib import redirect_stdout
+
+from ..app import DeclarationError, declarations_of
+from ..operations.errors import InvalidRequest
+from .invocation import Invocation
+from .output import Output
+
+
+def _plan() -> dict[str, object]:
+    with redirect_stdout(sys.stderr):  # the app may print on import
+        declarations = declarations_of(Invocation("dev", Output()).load_app())
+    services = [service.name.lower() for service in declarations.services]
+    return {
+        "topology": declarations.topology.to_json(),
+        "connections": {service: getattr(declarations.connections, service) for service in services},
+        "consumers": [
+            f"{each.function_name}: {each.trigger.name.lower().replace('_', ' ')} {each.source} {each.group or ''}"
+            for each in declarations.consumers.values()
+        ],
+        "required_settings": list(declarations.settings),
+    }
+
+
+if __name__ == "__main__":
+    try:
+        json.dump(_plan(), sys.stdout)
+    except (InvalidRequest, DeclarationError) as error:
+        sys.exit(str(error))

@@ -1,0 +1,78 @@
+"""Follows a message through a running `dev`, by the broker's counters and the app's delivery log."""
+
+import asyncio
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+
+from ..idempotency import Destination, DestinationKind
+from .errors import ServiceUnavailable
+from .settings_file import read_object
+
+_CONTROL_SECONDS = 10.0
+_POLL_SECONDS = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """What became of one copy at the broker or at one consumer."""
+
+    outcome: str
+    consumer: str | None = None
+    detail: str = ""
+
+
+class DevDeliveries:
+    """Reads from the `dev` that wrote `settings_file`."""
+
+    def __init__(self, settings_file: Path) -> None:
+        content: Mapping[str, Any] = read_object(settings_file)
+        self._controls = content["controls"]
+        self._log = Path(content["deliverylog"])
+        self._offset = self._log.stat().st_size
+
+    async def counters(self, destination: Destination) -> Mapping[str, Any]:
+        """Service Bus's counters for a queue or topic; none for an event hub. Raises `ServiceUnavailable`."""
+        if destination.kind is DestinationKind.EVENT_HUB:
+            return {}
+        kind = "queues" if destination.kind is DestinationKind.QUEUE else "topics"
+        try:
+            url, timeout = f"{self._controls['service-bus']}/statistics", aiohttp.ClientTimeout(_CONTROL_SECONDS)
+            async with aiohttp.request("GET", url, timeout=timeout, raise_for_status=True) as response:
+                return dict((await response.json())[kind][destination.name])
+        except KeyError as error:
+            raise ServiceUnavailable(f"dev has not created {destination.name} yet. Check its output.") from error
+        except (aiohttp.ClientError, TimeoutError) as error:
+            raise ServiceUnavailable("The local Service Bus did not respond. Check the output of dev.") from error
+
+    async def results(self, correlation_id: str | None, consumers: Sequence[str], seconds: float) -> list[Result]:
+        """Wait until each consumer has finished with the message, or for `seconds`."""
+        waiting = dict.fromkeys(consumers, "")
+        results = []
+        deadline = asyncio.get_running_loop().time() + seconds
+        while waiting and asyncio.get_running_loop().time() < deadline:
+            await asyncio.sleep(_POLL_SECONDS)
+            for fields in await asyncio.to_thread(self._new_records):
+                if (
+                    fields.get("correlationId") != correlation_id
+                    or (name := fields.get("consumer", "")) not in consumers
+                ):
+                    continue
+                if fields.get("event") == "DeliveryEnded" and fields["outcome"] not in ("failed", "busy"):
+                    detail = ": ".join(fields[each] for each in ("reason", "description") if each in fields)
+                    results.append(Result(fields["outcome"], name, detail))
+                    waiting.pop(name, None)
+                elif name in waiting and "error" in fields:
+                    waiting[name] = f"Retrying after {fields['error'].rstrip('.')}. "
+        return results + [Result("pending", name, f"{why}See the output of dev.") for name, why in waiting.items()]
+
+    def _new_records(self) -> list[dict[str, str]]:
+        with self._log.open("rb") as log:
+            log.seek(self._offset)
+            lines = [line for line in log if line.endswith(b"\n")]
+        self._offset += sum(map(len, lines))
+        return [json.loads(line)["fields"] for line in lines]
