@@ -71,7 +71,7 @@ class Intake:
         if not operations:
             raise ValueError("A commit has at least one operation.")
         if len(operations) > self.limits.operations:
-            raise TooLarge(f"The commit has {len(operations)} operations; one commit takes {self.limits.operations}.")
+            raise TooLarge(f"The commit has {len(operations)} operations; the limit is {self.limits.operations}.")
         bodies = [self._body(partition, operation) for operation in operations]
         most = _LONGEST_CHARACTER * sum(map(_characters, bodies)) + len(bodies) * (_MAX_ID_BYTES + _ENVELOPE_BYTES)
         if most > min(self.limits.item_bytes, self.limits.request_bytes):
@@ -89,7 +89,7 @@ class Intake:
         own_ttl = body.pop(TTL, None)
         if not _STORE_MEMBERS.isdisjoint(body):
             reserved = sorted(_STORE_MEMBERS.intersection(body))
-            raise ValueError(f"Document {operation.id!r} carries members that belong to the store: {reserved}.")
+            raise ValueError(f"Document {operation.id!r} has fields that the store reserves. Remove {reserved}.")
         ttl = None if isinstance(operation, Upsert) else operation.ttl
         if ttl is None and own_ttl != _NEVER_EXPIRES:
             ttl = own_ttl
@@ -105,13 +105,11 @@ class Intake:
         for operation, body in zip(operations, bodies, strict=True):
             size = len(as_json(body).encode()) if body else 0
             if size > self.limits.item_bytes:
-                raise TooLarge(
-                    f"Document {operation.id} measures {size} bytes; one document takes {self.limits.item_bytes}."
-                )
+                raise TooLarge(f"Document {operation.id} measures {size} bytes; the limit is {self.limits.item_bytes}.")
             total += size + len(operation.id.encode()) + _ENVELOPE_BYTES
         if total > self.limits.request_bytes:
             raise TooLarge(
-                f"The commit measures {total} bytes with its envelope; one commit takes {self.limits.request_bytes}."
+                f"The commit measures {total} bytes with its envelope; the limit is {self.limits.request_bytes}."
             )
 
 
@@ -137,7 +135,7 @@ def check_partition(partition: str) -> None:
     if not partition:
         raise ValueError("A partition is a non-empty string: everything without one would share one partition.")
     if (size := len(partition.encode())) > _MAX_PARTITION_BYTES:
-        raise TooLarge(f"The partition key measures {size} bytes; the database takes {_MAX_PARTITION_BYTES}.")
+        raise TooLarge(f"The partition key measures {size} bytes; the limit is {_MAX_PARTITION_BYTES}.")
 
 
 def check_id(id: str) -> None:
@@ -147,7 +145,7 @@ def check_id(id: str) -> None:
     if any(character in id for character in _FORBIDDEN_IN_IDS):
         raise ValueError(f"Document id {id!r} contains one of {_FORBIDDEN_IN_IDS}: use a digest or an encoding.")
     if (size := len(id.encode())) > _MAX_ID_BYTES:
-        raise ValueError(f"Document id {id[:40]!r}… measures {size} bytes; the database takes {_MAX_ID_BYTES}.")
+        raise ValueError(f"Document id {id[:40]!r}… measures {size} bytes; the limit is {_MAX_ID_BYTES}.")
 
 
 def check_ids(partition: str, ids: Sequence[str]) -> None:
@@ -178,7 +176,7 @@ def _characters(value: object, place: str = "") -> int:
             count = _PUNCTUATION
             for name, member in value.items():
                 if not isinstance(name, str):
-                    raise TypeError(f"A member's name at {place or 'the top'} is not a string.")
+                    raise TypeError(f"A field name at {place or 'the top'} is not a string.")
                 if isinstance(member, str) and member.isascii() and name.isascii():  # as nearly all are
                     count += len(name) + len(member) + _PUNCTUATION
                 else:
@@ -191,17 +189,17 @@ def _characters(value: object, place: str = "") -> int:
             try:
                 return len(value.encode()) + _PUNCTUATION
             except UnicodeEncodeError:
-                raise Malformed(f"The text at {place or 'the top'} would not be valid Unicode.") from None
+                raise Malformed(f"The string at {place or 'the top'} is not valid Unicode.") from None
         case None:
             pass
         case int():
             if abs(value) > MAX_EXACT_INTEGER:
                 raise ValueError(
-                    f"The integer at {place} is beyond 2^53 and would come back changed: write it as text."
+                    f"The integer at {place} exceeds 2^53, so Cosmos DB would round it. Store it as a string."
                 )
         case float():
             if not math.isfinite(value):
                 raise ValueError(f"The number at {place} is not finite: JSON has no such number.")
         case _:
-            raise TypeError(f"The {type(value).__name__} at {place} is nothing that JSON can carry.")
+            raise TypeError(f"The {type(value).__name__} at {place} is not JSON serializable.")
     return _LONGEST_NUMBER

@@ -13,6 +13,7 @@ from shared.idempotency import (
     Create,
     Delete,
     Duplicate,
+    EntityAsMarker,
     LatestStateConsumer,
     Line,
     OutboxMessage,
@@ -93,6 +94,19 @@ async def test_a_copy_that_the_handler_now_refuses_is_a_duplicate(two):
 
     await Bench().consumer(store=two.theirs).consume(two.message())
     assert isinstance(await consumer(two.ours, refuse).consume(two.message()), Duplicate)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+async def test_an_id_that_another_process_freed_is_no_mismatch(two, database, count):
+    async def create(message, work):
+        work.create(message)
+
+    await two.they_write(Create("e0", {}))
+    database.server.replica.pause()
+    await two.they_write(Delete("e0", None))
+    copies = [delivery({"id": f"e{n}"}, message_id=f"e{n}", account=two.partition, attempt=2) for n in range(count)]
+    creating = consumer(two.ours, create, placement=EntityAsMarker(lambda each: each.message_id))
+    assert kinds(await creating.consume_all(copies)) == [Processed] * count
 
 
 async def write(message, work):

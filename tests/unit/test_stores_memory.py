@@ -10,9 +10,9 @@ from shared.stores.memory import MemoryStore
 @pytest.mark.parametrize(
     ("limits", "told"),
     [
-        (Limits(operations=1), "2 operations; one commit takes 1"),
-        (Limits(item_bytes=50), "Document b measures .* one document takes 50"),
-        (Limits(request_bytes=1100), "one commit takes 1100"),
+        (Limits(operations=1), "2 operations; the limit is 1"),
+        (Limits(item_bytes=50), "Document b measures .* the limit is 50"),
+        (Limits(request_bytes=1100), "the limit is 1100"),
     ],
 )
 async def test_limits_of_another_database(limits: Limits, told: str) -> None:

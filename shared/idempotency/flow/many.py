@@ -10,10 +10,9 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from ..errors import AlreadyExists, CommitConflict, Contended, Rejection, Superseded, TooLarge, TransientFailure
+from ..errors import AlreadyExists, CommitConflict, Contended, Reason, Rejection, Superseded, TooLarge, TransientFailure
 from ..proof.marker import Marker, Told
 from ..proof.placement import marker_in
-from ..proof.tombstones import is_tombstone
 from ..store import Document, Operation
 from ..store_features import read_many
 from ..work.unit_of_work import UnitOfWork
@@ -138,8 +137,8 @@ class Group[M]:
                     member.intake.judge(Told.REDELIVERED, marker, passed(self._parts))
                     self._learn(marker)
             except Rejection as rejection:
-                if (document := found.get(member.intake.marker_id)) and is_tombstone(document.body):
-                    raise  # the id may be free again, which each finds out alone
+                if rejection.reason is Reason.IDENTITY_MISMATCH:
+                    raise  # the entity in the way may have been deleted, which each finds out alone
                 member.course.refused(rejection)
 
     def _learn(self, marker: Marker) -> None:

@@ -16,6 +16,7 @@ from ..proof.marker import Told
 from ..proof.placement import marker_in
 from ..proof.tombstones import is_tombstone, recreate
 from ..store import Create, Operation
+from ..store_features import latest_bookmark
 from ..work.unit_of_work import UnitOfWork
 from .attempts import Attempts, LostRace, MarkerConflict
 from .claiming import Claiming
@@ -72,6 +73,9 @@ async def _look[M](
         if isinstance(rejection, IdentityMismatch) and document and is_tombstone(document.body):
             attempts.tombstones[document.id] = document  # another message's entity, deleted: the id is free
             return None
+        if attempts.bookmark is None and (latest := await latest_bookmark(parts.store, intake.partition)):
+            attempts.bookmark = latest  # the entity may have been deleted just now, or the claim resolved
+            return await _look(parts, intake, told, attempts, claiming)
         claiming.withdraw()
         raise
     if outcome is None:

@@ -99,10 +99,10 @@ def marker_in(document: Document | None) -> Marker | None:
     if document is None:
         return None
     if FIELD not in document.body:
-        raise IdentityMismatch(f"Document {document.id} is there and carries no marker: no message wrote it.")
+        raise IdentityMismatch(f"Document {document.id} already exists and no message created it. Use another id.")
     try:
         return Marker.from_json(document.body[FIELD])
-    except (KeyError, TypeError, ValueError) as error:
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
         if is_newer(document.body[FIELD]):
             raise TransientFailure(f"Marker {document.id} was written by a newer version of the app.") from error
-        raise IdentityMismatch(f"Document {document.id} is there, and its member {FIELD} is no marker.") from error
+        raise IdentityMismatch(f"Document {document.id} already exists, and its {FIELD} field is invalid.") from error
