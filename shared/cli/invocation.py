@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from ..operations.errors import InvalidRequest, first_line
-from ..operations.target import Target, find_target, is_connection
+from ..operations.target import Target, connections_in, find_target
 from ..operations.text import shell_words
 from .output import Output
 
@@ -80,7 +80,7 @@ class Invocation:
     def exported_settings(self) -> Iterator[None]:
         """Put the target's settings into the environment, where the app's own code reads them."""
         settings = dict(self.target.settings)
-        before = {name: os.environ.pop(name, None) for name in {*filter(is_connection, os.environ), *settings}}
+        before = {name: os.environ.pop(name, None) for name in {*connections_in(os.environ), *settings}}
         os.environ.update(settings)
         try:
             yield

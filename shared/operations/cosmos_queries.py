@@ -100,9 +100,12 @@ class CosmosQueries:
         """Outbox documents that the relay no longer tries to send, without their content."""
         return await self._select(container, "c.type = 'outbox' AND c.parked.at > ''", {}, fields=_OUTBOX_FIELDS)
 
-    async def expired_claims(self, container: str, now: datetime) -> list[Stored]:
+    async def idle_claims(self, container: str, now: datetime) -> list[Stored]:
         """Markers of messages that started an external call, and that no worker is processing."""
-        return await self._select(container, "c.type = 'marker' AND c.claimedUntil <= @now", {"now": now.timestamp()})
+        idle = "c.claimedUntil <= @now OR IS_DEFINED(c.marker.claim.refusal.reason)"
+        return await self._select(
+            container, f"c.type = 'marker' AND c.claimedUntil > 0 AND ({idle})", {"now": now.timestamp()}
+        )
 
     async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
         """A consumer's line documents that wait for a message."""

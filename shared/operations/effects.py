@@ -35,7 +35,7 @@ async def find(services: Services) -> list[Pending]:
     found: list[Stored] = []
     for name in services.runtime.stores:
         if "/claimedUntil/?" in services.topology.container(name).indexed_paths:
-            found += await services.queries.expired_claims(name, datetime.now(UTC))
+            found += await services.queries.idle_claims(name, datetime.now(UTC))
     copies = Counter(each.id for each in found)
     return [item for each in found if (item := _pending(services, each, qualified=copies[each.id] > 1))]
 
@@ -156,7 +156,7 @@ def _pending(services: Services, stored: Stored, *, qualified: bool) -> Pending 
         owner=marker.consumer,
         message_id=marker.message_id,
         partition=stored.partition,
-        since=claim.claim.until,
+        since=marker.processed_at,
         state=state,
         description=refusal.description if refusal else "Its external calls have started, and it has not committed.",
         next_step=step,

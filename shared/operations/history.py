@@ -15,7 +15,7 @@ from .audit import find_actions
 from .cosmos_queries import Stored
 from .dead_letters import DeadLetters
 from .duplicates import duplicate_deliveries
-from .errors import Gaps
+from .errors import Gaps, InvalidRequest
 from .failed_messages import FailedMessage, OpenMessage
 from .identification import search_terms
 from .insights import NoTelemetry
@@ -27,6 +27,7 @@ from .text import moment
 UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
 _MAX_DEAD_LETTERS = 2_000
 """Searched in each queue: four seconds at the throttled rate."""
+_MAX_ID = 2_048
 _MAX_PARKED = 10_000
 _MAX_AUDIT_ROWS = 1_000
 
@@ -57,6 +58,8 @@ class History:
 
 async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
     """`id`: a message id, an HTTP idempotency key, a partition or a marker's key. `source`: of a CloudEvent."""
+    if not 0 < len(id) <= _MAX_ID or any("\ud800" <= each <= "\udfff" for each in id + (source or "")):
+        raise InvalidRequest(f"An id must be valid Unicode, with 1 to {_MAX_ID:,} characters.")
     search = MarkerSearch(services, gaps)
     found = await gaps.collect(search.find(id, source))
     markers = [each.marker for each in found]

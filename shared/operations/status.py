@@ -48,13 +48,16 @@ async def status(services: Services, gaps: Gaps) -> list[Group]:
         for oldest, count in _grouped(items, lambda item: (item.owner, item.state)):
             step = await _step(services, command, oldest, failed, gaps)
             groups.append(Group(command, oldest.owner, oldest.state, count, oldest.since, oldest.description, step))
-    of_messages = []
-    for source, messages in failed.items():
-        for first, count in _grouped(messages, lambda message: (message.consumer, message.reason)):
-            step = await next_step(services, source, first)
-            of_messages.append(
-                Group(source.command, first.consumer, first.reason, count, first.since, first.description, step)
-            )
+
+    async def group_of(source: FailedMessages, first: FailedMessage, count: int) -> Group:
+        step = await next_step(services, source, first)
+        return Group(source.command, first.consumer, first.reason, count, first.since, first.description, step)
+
+    of_messages = await gather(
+        group_of(source, *group)
+        for source, messages in failed.items()
+        for group in _grouped(messages, lambda message: (message.consumer, message.reason))
+    )
     return groups + sorted(of_messages, key=lambda group: group.since)
 
 

@@ -13,8 +13,8 @@ from .settings_file import read_object, read_settings
 DEV_SETTINGS = Path(".idempotent-consumers/settings.json")
 """Written into the app folder by a running `dev`: the format of local.settings.json, plus "Pid"."""
 _CONNECTIONS = ("CosmosConnection", "ServiceBusConnection", "EventHubConnection", "AzureWebJobsStorage")
-_KEYLESS = ("accountEndpoint", "fullyQualifiedNamespace", "accountName")
-_HOST = re.compile(r"(?:^|endpoint=)\w+://([\w.:-]+)(?:[/;]|$)|accountname=(\w+)", re.IGNORECASE)
+_KEYLESS = ("__accountendpoint", "__fullyqualifiednamespace")
+_ENDPOINT = re.compile(r"(?:accountendpoint=https?|endpoint=sb)://([\w.:-]+)(?:[/;]|$)", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,17 +25,8 @@ class Target:
     """Where the settings come from, such as `azd environment prod`."""
     settings: Mapping[str, str] = field(repr=False)
 
-    def host(self, connection: str) -> str | None:
-        """The host or account that a connection setting points to."""
-        for suffix in _KEYLESS:
-            value = self.settings.get(f"{connection}__{suffix}", "")
-            if found := re.fullmatch(r"(?:\w+://)?([\w.:-]+)/?", value):
-                return found[1]
-        found = _HOST.search(self.settings.get(connection, ""))
-        return found[1] or found[2] if found else None
-
     def __str__(self) -> str:
-        hosts = list(filter(None, map(self.host, _CONNECTIONS)))[:2]
+        hosts = sorted({host for name, value in self.settings.items() if (host := _host(name, value))})
         return f"{self.name} ({', '.join(hosts)})" if hosts else self.name
 
 
@@ -49,7 +40,7 @@ def find_target(folder: Path, environment: Mapping[str, str], settings_file: Pat
     selected = _azd_environment(folder, environment)
     if selected and (path := folder / ".azure" / selected / "settings.json").exists():
         return Target(f"azd environment {selected}", read_settings(path))
-    if not any(is_connection(name) and value for name, value in environment.items()):
+    if not connections_in(environment):
         if selected:  # local.settings.json may point to another environment
             raise InvalidRequest(
                 f"The selected azd environment has no .azure/{selected}/settings.json."
@@ -60,9 +51,18 @@ def find_target(folder: Path, environment: Mapping[str, str], settings_file: Pat
     return Target("environment variables", environment)
 
 
-def is_connection(setting: str) -> bool:
-    """Whether a setting is part of a connection to an Azure service. Windows reports names in upper case."""
-    return setting.partition("__")[0].upper() in map(str.upper, _CONNECTIONS)
+def connections_in(settings: Mapping[str, str]) -> set[str]:
+    """The settings that make up connections, also under the app's own names. Windows reports names in upper case."""
+    prefixes = {name: name.partition("__")[0].upper() for name, value in settings.items() if value}
+    found = {*map(str.upper, _CONNECTIONS), *(prefixes[name] for name in prefixes if _host(name, settings[name]))}
+    return {name for name, prefix in prefixes.items() if prefix in found}
+
+
+def _host(name: str, value: str) -> str | None:
+    """The database account or namespace that a setting points to."""
+    keyless = name.lower().endswith(_KEYLESS)
+    found = re.fullmatch(r"(?:\w+://)?([\w.:-]+)/?", value) if keyless else _ENDPOINT.search(value)
+    return found[1] if found else None
 
 
 def dev_is_running(folder: Path) -> bool:

@@ -13,7 +13,7 @@ from shared.operations.errors import InvalidRequest
 from shared.operations.settings_file import read_settings
 from shared.operations.target import DEV_SETTINGS, Target, find_target
 
-SHELL = {"ServiceBusConnection__fullyQualifiedNamespace": "shell.example"}
+SHELL = {"Bus__fullyQualifiedNamespace": "shell.example"}
 
 
 def write(path, name, **more):
