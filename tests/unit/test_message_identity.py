@@ -1,5 +1,6 @@
 """Which messages are copies of each other, and what it costs to find out."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -59,6 +60,14 @@ async def test_nothing_overtakes_a_message_whose_old_marker_cannot_be_read(monke
     with pytest.raises(TransientFailure):
         await receiver.consumer.consume_all([reply, Delivery(source="q", message_id="2", body=b"")])
     assert receiver.processed == []
+
+
+async def test_a_large_batch_lets_other_invocations_run():
+    seen = []
+    batch = asyncio.create_task(Receiver(partition=seen.append).send([event(str(n)) for n in range(300)]))
+    await asyncio.sleep(0)
+    assert 0 < len(seen) < 300
+    await batch
 
 
 async def test_a_producers_own_original_message_id_is_no_identity():

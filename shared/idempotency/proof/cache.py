@@ -46,7 +46,8 @@ class CompletedMarkers:
     def remember(self, partition: str | Marker = "", marker: Marker | None = None) -> None:
         """`remember([partition,] marker)`: keep a committed marker; the least recently used ones make room."""
         if isinstance(partition, Marker):
-            partition, marker = "", partition
+            marker = partition
+            partition = ""
         if marker is None:
             raise TypeError("remember() needs a marker.")
         self._forget(partition, marker.key)
