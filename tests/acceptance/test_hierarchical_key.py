@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+import sys
 from pathlib import Path
 
 from azure.cosmos.aio import CosmosClient
@@ -26,6 +27,17 @@ def write_app(folder):
     (folder / "function_app.py").write_text(source_of(PAGE))
     (folder / "topology.json").write_text(json.dumps(declarations_of(load(PAGE).app).topology.to_json()))
     shutil.copy(ROOT / "host.json", folder)
+
+
+async def operate(stack, folder, *arguments):
+    """Run an operator command on the app, and return its output."""
+    settings = folder / "settings.json"
+    settings.write_text(json.dumps({"Values": stack.services.settings()}))
+    command = [sys.executable, "-m", "shared.cli", "--app", folder, "--settings", settings, *arguments]
+    process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdout=asyncio.subprocess.PIPE)
+    output = (await process.communicate())[0].decode()
+    assert process.returncode == 0, output
+    return output
 
 
 async def test_a_killed_worker_loses_and_doubles_nothing(tmp_path):
@@ -68,3 +80,7 @@ async def test_a_killed_worker_loses_and_doubles_nothing(tmp_path):
         assert (await stack.service_bus.statistics())["purchases"].completed == len(PURCHASES)
         sent = await bus.get_queue_receiver("statements").peek_messages(100)
         assert sorted((json.loads(str(each)) for each in sent), key=PURCHASES.index) == PURCHASES
+
+        assert 'members ["before",0]: card' in await operate(stack, tmp_path, "explain", "m0")
+        assert "m11" in await operate(stack, tmp_path, "explain", '["after",7]')
+        assert "members" in await operate(stack, tmp_path, "doctor")

@@ -22,6 +22,7 @@ from shared.idempotency import (
     SettlementFailed,
 )
 from shared.operations.audit_log import log
+from shared.stores.errors import PartitionFull
 from shared.telemetry.ends import End, cause_of, fault_in, those_behind, waits_for
 from shared.transports.observation import Observe
 from tests import examples
@@ -133,7 +134,10 @@ def test_values_of_attributes_are_those_of_the_page() -> None:
     values = {row[0].strip("`"): names(row[1]) for row in section("Metrics") if len(row) == 2}
     assert values["outcome"] == {end.value for end in End}
     assert values["reason"] == {reason.value for reason in Reason}
-    causes = [dataclasses.replace(retrying(), cause=cause) for cause in (retrying().cause, Doubtful(""), KeyError())]
+    causes = [
+        dataclasses.replace(retrying(), cause=cause)
+        for cause in (retrying().cause, Doubtful(""), PartitionFull(""), KeyError())
+    ]
     refused = relay_retrying(OSError(), SendRefusal.NOT_ALLOWED)
     assert values["cause"] == {*(cause_of(event) for event in causes), cause_of(refused)}
     assert values["refusal"] == {refusal.value for refusal in SendRefusal}
