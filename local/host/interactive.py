@@ -9,7 +9,7 @@ STOP_GRACE = timedelta(seconds=1)
 
 class _Formatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        text = getattr(record, "app_message", None) or super().format(record).replace("\\n", "\n")
+        text = record.app_log.message if hasattr(record, "app_log") else super().format(record).replace("\\n", "\n")
         return f"{self.formatTime(record, '%H:%M:%S')} {text}".replace("\n", "\n    ")
 
 
@@ -19,3 +19,10 @@ def configure_logging() -> None:
     logging.getLogger(f"{__package__}.functions").setLevel(logging.INFO)
     for handler in logging.getLogger().handlers:
         handler.setFormatter(_Formatter())
+        handler.addFilter(_is_shown)
+
+
+def _is_shown(record: logging.LogRecord) -> bool:
+    """The telemetry exporter logs each of its requests until the app has been imported."""
+    from_sdk = hasattr(record, "app_log") and record.app_log.logger.startswith("azure.")
+    return record.levelno >= logging.WARNING or not from_sdk

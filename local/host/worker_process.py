@@ -159,7 +159,7 @@ class WorkerProcess:
             case wire.Log(invocation_id=invocation_id):
                 origin = f"{self._names.get(invocation_id, '-')} {invocation_id or '-'}"
                 text = frame.message.replace("\n", "\\n")
-                _app_log.log(frame.level, "%s %s: %s", origin, frame.logger, text, extra={"app_message": frame.message})
+                _app_log.log(frame.level, "%s %s: %s", origin, frame.logger, text, extra={"app_log": frame})
             case wire.Indexed():
                 self.error = None
                 self._ready.set()

@@ -18,7 +18,7 @@ def _plan() -> dict[str, object]:
         "topology": declarations.topology.to_json(),
         "connections": {service: getattr(declarations.connections, service) for service in services},
         "consumers": [
-            f"{each.function_name}: {each.trigger.name.lower().replace('_', ' ')} {each.source} {each.group or ''}"
+            f"{each.function_name}: {each.trigger.replace('_', ' ')} {each.source} {each.group}".strip()
             for each in declarations.consumers.values()
         ],
         "required_settings": list(declarations.settings),

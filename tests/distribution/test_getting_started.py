@@ -1,0 +1,116 @@
+"""The tutorial, followed with the built wheel outside the checkout."""
+
+import json
+import os
+import re
+import sys
+import sysconfig
+
+import psutil
+import pytest
+
+from local.dev.azurite import MANIFESTS, cache_folder
+from tests.unit.infra.compiler import compile_bicep
+
+from .conftest import ROOT, run
+from .terminal import Terminal
+
+PAGE = (ROOT / "docs/getting-started.md").read_text()
+STARTER, OUTBOX = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+
+
+def documented(words):
+    [line] = [line for line in "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines() if words in line]
+    return line
+
+
+@pytest.fixture(scope="module")
+def environment(wheel, tmp_path_factory):
+    """The wheel in a new virtual environment. Its dependencies and Azurite are linked in, not downloaded again."""
+    home = tmp_path_factory.mktemp("home")
+    run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
+    run(sys.executable, "-m", "pip", "--python", home / "venv", "install", "--no-deps", "--no-compile", wheel)
+    (next(home.glob("venv/lib/*/site-packages")) / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    (home / "venv/bin/pytest").write_text('#!/bin/sh\nexec python -P -m pytest "$@"\n')
+    (home / "venv/bin/pytest").chmod(0o755)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CACHE_HOME", str(home / "cache"))
+        patch.setenv("PATH", str(home / "venv/bin"), prepend=os.pathsep)
+        patch.delenv("PYTHONPATH", raising=False)
+        cache_folder().mkdir(parents=True)
+        (cache_folder() / "node_modules").symlink_to(MANIFESTS / "node_modules")
+        return dict(os.environ)
+
+
+@pytest.fixture
+def shop(environment, tmp_path):
+    Terminal(tmp_path, environment).run(documented("init"))
+    return Terminal(tmp_path / "shop", environment)
+
+
+@pytest.mark.timeout(400)
+def test_from_an_empty_folder_to_a_resubmitted_message(shop):
+    source = shop.folder / "function_app.py"
+    assert source.read_text() == STARTER
+    assert "2 passed" in shop.run(documented("pytest"))
+    with shop.dev("--data", "../data") as dev:
+        assert "Services   azurite, cosmos, host, monitor, service-bus\n" in dev.until(r"Console +http://.*\nReady")
+        assert re.search("Copy 1: processed.*\nCopy 2: dropped", shop.run(documented("--times")))
+        assert "Copy 1: duplicate" in shop.run(documented("--bypass"))
+        assert re.fullmatch(r".*\n\S+ orders: processed .*\n\S+ orders: duplicate", dev.until("orders: duplicate"))
+        assert "processed" in shop.run(documented("explain")).lower()
+        assert shop.document("total")["cents"] == 500
+
+        source.write_text(f"{STARTER}\n\n{OUTBOX}")
+        dev.until("Ready")
+        assert re.search("rejected.*Malformed.*cents", shop.run(documented("send refunds"), exit_code=1))
+        assert "Malformed" in shop.run(documented("dead-letters list"))
+        shop.run(documented("dead-letters resubmit"))
+        dev.until("shop-events/statistics: processed")
+        shop.run(documented("status"))
+        assert (shop.document("total")["cents"], shop.document("refunds")["count"]) == (0, 1)
+        children = psutil.Process(dev.process.pid).children(recursive=True)
+    assert [child for child in children if child.is_running()] == []
+
+    with shop.dev("--data", "../data", "--no-host") as dev:
+        assert "func start" in dev.until("Ready")
+        assert "CosmosConnection" in json.loads((shop.folder / "local.settings.json").read_text())["Values"]
+        assert shop.document("refunds")["count"] == 1
+        assert "amount was missing" in shop.run("idempotent-consumers explain 2")
+
+
+def test_a_message_survives_a_handler_bug_and_a_syntax_error(shop):
+    source = shop.folder / "function_app.py"
+    source.write_text(STARTER.replace('total["cents"]', 'total["amount"]'))
+    with shop.dev() as dev:
+        dev.until("Ready")
+        assert "already running" in shop.run("idempotent-consumers dev", exit_code=1)
+        sent = shop.run(documented("--times") + " --wait 1", exit_code=1)
+        assert re.search("Copy 1: pending.*\nCopy 2: dropped", sent)
+        assert "in add_order" in dev.until("KeyError: 'amount'")
+        source.write_text(STARTER + "def (")
+        assert "SyntaxError" in dev.until("messages wait")
+        source.write_text(STARTER)
+        dev.until('orders: processed "1"')
+        assert shop.document("total")["cents"] == 500
+
+
+def test_mistakes_are_reported_in_one_line(shop):
+    without_node = shop.run('PATH="${PATH%%:*}" idempotent-consumers dev', exit_code=1)
+    assert re.fullmatch("node was not found. .* Node 20 .*\n", without_node)
+    assert "event hubs: orders." in shop.run("idempotent-consumers send ordres order.json", exit_code=2)
+    assert "larger than 1 MiB" in shop.run("idempotent-consumers send orders /dev/zero", exit_code=2)
+
+
+def test_the_project_is_packaged_and_its_templates_compile(shop):
+    (shop.folder / "function_app.py").write_text(f"{STARTER}\n\n{OUTBOX}")
+    assert "refunds" in shop.run("idempotent-consumers topology --check", exit_code=1)
+    shop.run(documented("topology"))
+    shop.run("env -u XDG_CACHE_HOME sh infra/hooks/package.sh")
+    assert not list(shop.folder.glob(".python_packages/lib/site-packages/watchfiles*"))
+    if sysconfig.get_platform() == "linux-x86_64":  # the platform that the package is for
+        names = "import function_app; print([f.get_function_name() for f in function_app.app.get_functions()])"
+        assert "relay_customers_outbox" in shop.run(
+            f"PYTHONPATH=.python_packages/lib/site-packages python -S -c '{names}'"
+        )
+    assert "shop-events" in json.dumps(compile_bicep(shop.folder / "infra/main.bicep"))
