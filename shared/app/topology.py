@@ -5,7 +5,7 @@ really has.
 """
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import cache
@@ -201,11 +201,11 @@ class Topology:
     """By name."""
     database: DatabaseName = ""
     """The Cosmos DB database of all containers; empty if the file leaves it to the app."""
-    containers: Mapping[DatabaseName, Container] = field(default_factory=dict)
+    containers: dict[DatabaseName, Container] = field(default_factory=dict)
     """By name."""
     lease_container: DatabaseName = "leases"
     """Where the host stores its change feed checkpoints."""
-    deployment: Mapping[str, Any] = field(default_factory=dict)
+    deployment: dict[str, Any] = field(default_factory=dict)
     """Input for the Bicep templates. The app ignores it."""
 
     def __post_init__(self) -> None:

@@ -167,7 +167,7 @@ def _told_apart[C: (Mapping[str, Any], tuple[str, ...])](names: C) -> C:
     return names
 
 
-type ByName[K, V] = Annotated[Mapping[K, V], AfterValidator(_told_apart)]
+type ByName[K, V] = Annotated[dict[K, V], AfterValidator(_told_apart)]
 """By names that the service tells apart: those of queues and hubs have no case."""
 type ConsumerGroups = Annotated[
     tuple[ConsumerGroup, ...], Field(max_length=_MOST_CONSUMER_GROUPS), AfterValidator(_told_apart)
