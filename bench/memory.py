@@ -2,7 +2,7 @@
 
     python -m bench.memory [--messages 100000]
 
-The consumer is the library's, with a cache of markers as in `shared/consumers.py`. Its store keeps nothing, so that all
+The consumer is the library's, with a cache of markers as in `shared/app/consumers.py`. Its store keeps nothing, so that all
 that grows is the library's. Each size of results has a process of its own; told is the most memory that it ever had.
 """
 
@@ -34,7 +34,7 @@ RESULTS = (0, 1_000, 10_000)
 STOPS = (0, 1_000, 10_000, 30_000, 100_000, 300_000, 1_000_000)
 """After so many messages memory is looked at."""
 _REMEMBERED = 10_000
-"""Markers, as in `shared/consumers.py`."""
+"""Markers, as in `shared/app/consumers.py`."""
 _MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
 """In the unit of `ru_maxrss`."""
 

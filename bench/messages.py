@@ -55,7 +55,7 @@ from .measuring import Way, measure, print_tables
 
 DAY = RetentionWindow(86_400)
 _REMEMBERED = 10_000
-"""Markers, as in `shared/consumers.py`."""
+"""Markers, as in `shared/app/consumers.py`."""
 
 
 def placed_orders(count: int) -> list[Delivery]:
@@ -134,7 +134,7 @@ class Library:
 
     store: Store
     telemetry: Telemetry | None = None
-    """As `shared/consumers.py` wires it; None without."""
+    """As `shared/app/consumers.py` wires it; None without."""
     queue: QueueConsumer[IdempotentConsumer[PlaceOrder]] = field(init=False)
 
     def __post_init__(self) -> None:
