@@ -2,7 +2,7 @@
 
     python -m bench.memory [--messages 100000]
 
-The consumer is the library's, with a cache of markers as in `shared/app/consumers.py`. Its store keeps nothing, so that all
+The consumer is the library's, with a marker cache as in `shared/app/consumers.py`. Its store keeps nothing, so that all
 that grows is the library's. Each size of results has a process of its own; told is the most memory that it ever had.
 """
 

@@ -5,7 +5,7 @@ really has.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import cache
@@ -265,7 +265,7 @@ class Topology:
     def destination(self, name: str, when_refused: WhenRefused = WhenRefused.PARK) -> Destination:
         """Where a consumer may publish to: a queue, topic or event hub. Raises `LookupError`, also for a name that an
         event hub shares with one of the others."""
-        kinds = {
+        kinds: dict[DestinationKind, Mapping[str, object]] = {
             DestinationKind.QUEUE: self.queues,
             DestinationKind.TOPIC: self.topics,
             DestinationKind.EVENT_HUB: self.event_hubs,
