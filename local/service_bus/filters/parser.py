@@ -4,7 +4,7 @@ Source of grammar and length: Microsoft, "Subscription rule SQL filter syntax", 
 """
 
 import math
-from typing import Any, TypeGuard
+from typing import TYPE_CHECKING, Any
 
 from .expressions import (
     COMPARISONS,
@@ -25,6 +25,9 @@ from .expressions import (
 )
 from .properties import BY_LOWER_NAME
 from .tokens import FilterInvalid, Kind, Token, tokens
+
+if TYPE_CHECKING:
+    from typing import TypeIs  # not in Python 3.12
 
 LONGEST_EXPRESSION = 1024  # characters
 DEEPEST_NESTING = 50  # parentheses inside parentheses; ours, so that no expression exhausts the stack
@@ -207,7 +210,7 @@ class _Parser:
             raise self.unexpected()
 
 
-def _is_predicate(node: Operand | Predicate) -> TypeGuard[Predicate]:
+def _is_predicate(node: Operand | Predicate) -> "TypeIs[Predicate]":
     return isinstance(node, PREDICATES)
 
 
