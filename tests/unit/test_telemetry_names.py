@@ -144,7 +144,7 @@ def test_values_of_attributes_are_those_of_the_page() -> None:
     assert values["sentBy"] == {"feed", "sweep", "consumer"}
     assert values["fault"] == {fault_in(held(others_got_through=others)) for others in (False, True)}
     assert values["operation"] == {
-        *("read", "read_many", "commit", "unsent", "claimedUntil", "lowest", "highest", "having")
+        *("read", "read_many", "find", "bookmark", "commit", "unsent", "claimedUntil", "lowest", "highest", "having")
     }
     assert values["settlement"] == {"complete", "dead_letter", "abandon"}
     assert values["thoseBehind"] == {those_behind(line_broken(stopped=stopped)) for stopped in (True, False)}
