@@ -174,6 +174,8 @@ async def _came_and_went(self: Process, partition: str, operations: Sequence[Ope
 
 
 def _delete_unchecked(operation: Operation) -> Operation:
+    if isinstance(operation, Replace) and "tombstone" in operation.body.get(MARKER, {}):
+        return Upsert(operation.id, operation.body)
     return replace(operation, etag=None) if isinstance(operation, Delete) else operation
 
 

@@ -18,7 +18,7 @@ _ALWAYS = (
     "fault: crash before the settlement", "fault: settlement lost", "fault: lock lost", "read: stale",
     "commit: conflict", "commit: landed late", "cache: recalled", "cache: evicted",
     "did: write", "did: put", "did: remove", "did: pass",
-    "end: Processed", "end: Duplicate", "end: Stale", "end: FingerprintMismatch", "end: Refused", "end: AlreadyExists",
+    "end: Processed", "end: Duplicate", "end: Stale", "end: FingerprintMismatch", "end: Refused",
     "end: Malformed", "end: Failed", "end: TransientFailure", "end: ZeroDivisionError",
 )  # fmt: skip
 EFFECTS = (
@@ -36,7 +36,8 @@ def missing(family: str, told: Counter[str], schedules: int) -> Sequence[str]:
     """What should have occurred and hardly did."""
     names = [*_ALWAYS, *(["window: closed"] if family == "windows" else [])]
     names += ["end: IdentityMismatch"] if family.startswith("entity") else []
-    names += EFFECTS if family == "effects" else []
+    # With effects every message charges before its commit, so a commit that is rejected leaves a call unaccounted for.
+    names += [*EFFECTS, "end: Unaccounted"] if family == "effects" else ["end: AlreadyExists"]
     names += ["order: came late", "order: skipped"] if family == "order" else []
     names += ["outbox: sent again", "outbox: swept", *OUTBOX_FAULTS] if family in ("outbox", "immediate") else []
     names += ["outbox: sent by consumer", "outbox: sent by feed"] if family == "immediate" else []
