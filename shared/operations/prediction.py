@@ -27,7 +27,7 @@ from ..idempotency import (
 )
 from ..idempotency.flow.failures import place_of
 from ..idempotency.store import MOST_PLACES
-from ..idempotency.store_features import read_across
+from ..idempotency.store_features import read_across, read_many
 from ..transports.consuming import Consumes
 from .identification import marker_id_of, partition_of
 
@@ -60,7 +60,7 @@ async def predict(
     deliveries = [delivery for message in messages for delivery in message]
     if isinstance(consumer, IdempotentConsumer):
         now, retention = consumer.clock.now(), None if beyond_retention else retention_of(consumer)
-        reader = replace(read_only(consumer), store=await _Prefetched.of(consumer, deliveries))
+        reader = replace(read_only(consumer), store=await _ReadOnlyStore.prefetching(consumer, deliveries))
         predictions = [await _from_marker(reader, delivery, now, retention) for delivery in deliveries]
     elif isinstance(consumer, LatestStateConsumer):
         predictions = [_from_content(consumer, delivery) for delivery in deliveries]
@@ -76,7 +76,10 @@ def read_only(consumer: IdempotentConsumer[Any]) -> IdempotentConsumer[Any]:
     async def unprocessed(message: object, work: UnitOfWork) -> None:  # noqa: ARG001 - a handler's signature
         raise Superseded("Not previously processed.")
 
-    return replace(consumer, handler=unprocessed, effects=(), versions=None, line=None, cache=None, hook=silent)
+    store = _ReadOnlyStore(consumer.store, {})
+    return replace(
+        consumer, store=store, handler=unprocessed, effects=(), versions=None, line=None, cache=None, hook=silent
+    )
 
 
 def retention_of(consumer: Consumes) -> timedelta | None:
@@ -138,14 +141,14 @@ def _combined(predictions: Sequence[Prediction]) -> Prediction:
 
 
 @dataclass(frozen=True, slots=True)
-class _Prefetched:
-    """A read-only `Store` that has read the markers of many messages in one request."""
+class _ReadOnlyStore:
+    """A `Store` that never writes, and can read the markers of many messages ahead in one request."""
 
     store: Store
     documents: Mapping[Place, Document | None]
 
     @classmethod
-    async def of(cls, consumer: IdempotentConsumer[Any], deliveries: Sequence[Delivery]) -> "_Prefetched":
+    async def prefetching(cls, consumer: IdempotentConsumer[Any], deliveries: Sequence[Delivery]) -> "_ReadOnlyStore":
         places = [(partition_of(consumer, each), marker_id_of(consumer, each)) for each in deliveries]
         documents: dict[Place, Document | None] = {
             (partition, id): None for partition, id in places if partition and id
@@ -166,10 +169,11 @@ class _Prefetched:
     async def read_many(
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
-        return {id: found for id in ids if (found := await self.read(partition, id, bookmark=bookmark))}
+        return await read_many(self.store, partition, ids, bookmark=bookmark)
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        return {place: found for place in places if (found := await self.read(*place))}
+        return await read_across(self.store, places)
 
-    async def commit(self, partition: str, operations: Sequence[Operation]) -> NoReturn:
-        raise NotImplementedError
+    async def commit(self, partition: str, operations: Sequence[Operation]) -> NoReturn:  # noqa: ARG002
+        """Reached only for a message with an open claim, in which the flow would record how it ended."""
+        raise Superseded("Not previously processed.")

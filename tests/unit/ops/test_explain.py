@@ -156,3 +156,13 @@ async def test_a_large_partition_is_not_read_whole(hotel, monkeypatch) -> None:
     assert len(read) < 30
     assert "Only the newest 100 documents" in (await hotel.cli("explain", "7")).out
     assert len(read) < 140
+
+
+async def test_an_old_http_key_needs_the_index(hotel, monkeypatch) -> None:
+    monkeypatch.setattr("shared.operations.markers._MAX_UNINDEXED", 1)
+    await hotel.deliver(booking("7"), "my-key", "desk", source="http/desk/principal:someone")
+    hotel.cosmos.clock.advance(5)
+    await hotel.deliver(booking("8"), "later")
+    assert "index /marker/messageId/?" in (await hotel.cli.json("explain", "my-key", code=1))["notes"][0]
+    monkeypatch.setattr(type(hotel.services.queries), "indexes_message_ids", lambda *_: True)
+    assert await events(hotel, "my-key") == ["processed"]

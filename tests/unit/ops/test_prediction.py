@@ -6,10 +6,20 @@ from typing import Any
 
 import pytest
 
-from shared.idempotency import IdempotentConsumer, InboxMarker, Outcome, RetentionWindow
-from shared.operations.prediction import Advice, predict
+from shared.app import Adapters, Runtime
+from shared.idempotency import (
+    Delivery,
+    IdempotentConsumer,
+    InboxMarker,
+    Outcome,
+    RetentionWindow,
+    Stale,
+    lift_refusal,
+    open_claims,
+)
+from shared.operations.prediction import Advice, predict, read_only
 from shared.stores.memory import MemoryStore
-from tests import examples
+from tests import examples, hotel
 from tests.clock import ManualClock
 from tests.handlers import PlaceOrder, order_id_of, place_order
 
@@ -70,3 +80,16 @@ async def test_a_message_of_several_events_goes_as_a_whole(consumer) -> None:
     assert (await advice(consumer, done, new))[0] is Advice.SEND
     assert (await advice(consumer, done, new, bad))[0] is Advice.SKIP
     assert (await advice(consumer))[0] is Advice.DONE
+
+
+async def test_an_open_claim_is_resubmitted_and_a_dry_run_does_not_change_it() -> None:
+    store = MemoryStore(partition_property="room")
+    consumer = Runtime(hotel.app, {}, Adapters(store=lambda _: store)).consumers["bookings"].consumer
+    message = Delivery(source="bookings", message_id="m", body=hotel.booking("1", fault="Unaccounted"), attempt=2)
+    await consumer.consume(message)
+    [claim] = [each async for each in open_claims(consumer)]
+    await lift_refusal(consumer, "1", claim.document.id)
+    before = await store.read("1", claim.document.id)
+    assert (await advice(consumer, message))[0] is Advice.SEND
+    assert [type(each) for each in await read_only(consumer).consume_all([message] * 2)] == [Stale] * 2
+    assert await store.read("1", claim.document.id) == before
