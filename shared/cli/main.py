@@ -2,10 +2,13 @@
 
 import sys
 from collections.abc import Sequence
+from io import TextIOWrapper
 
 
 def main(arguments: Sequence[str] | None = None, *, program: str = "idempotent-consumers") -> int:
     """Run a command and return its exit code. `program` starts usage lines and suggested commands."""
+    if isinstance(sys.stdout, TextIOWrapper):  # a pipe on Windows cannot encode every message id
+        sys.stdout.reconfigure(errors="backslashreplace")
     try:
         from .group import run
 

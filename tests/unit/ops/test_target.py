@@ -85,3 +85,7 @@ def test_an_unreadable_file_names_the_cause(tmp_path, content, cause):
     with pytest.raises(InvalidRequest, match=cause) as raised:
         read_settings(file)
     assert "secret" not in str(raised.value)
+
+
+def test_an_escaped_surrogate_pair_is_one_character(tmp_path):
+    assert read_settings(write(tmp_path / "file", "🔧")) == {"CosmosConnection": "🔧"}
