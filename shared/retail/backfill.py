@@ -9,8 +9,9 @@ import asyncio
 import os
 import sys
 from datetime import UTC, datetime
+from pathlib import Path
 
-from ..app import Runtime, SettingsError
+from ..app import IdempotentApp, Runtime, SettingsError
 from ..idempotency import Clock, IndexedStore, Replace, SystemClock, TransientFailure
 from .closing import WAREHOUSE_DAY, WarehouseDay
 from .entities import stock
@@ -30,7 +31,9 @@ async def backfill(movements: IndexedStore, clock: Clock) -> int:
 
 
 async def _main() -> None:
-    runtime = Runtime(shop, os.environ)
+    app = IdempotentApp(topology=Path(__file__).parents[2] / "topology.json")
+    app.register_functions(shop)
+    runtime = Runtime(app, os.environ)
     try:
         sys.stdout.write(f"Movements updated: {await backfill(runtime.stores[stock.name], SystemClock())}\n")
     finally:
