@@ -14,6 +14,7 @@ import pytest
 from local.cosmos import Cosmos
 from local.payments import Provider
 from local.payments.requests import Fault
+from shared.app.consumers import DEFAULT_RETENTION
 from shared.consumers import WEBHOOK_RETENTION
 from shared.idempotency import Duplicate, IdempotentConsumer, Line, Processed, SystemClock, TransientFailure
 from shared.transports import event_hubs
@@ -80,8 +81,8 @@ async def test_a_consumer_is_called_as_its_handler_and_keeps_markers_for_as_long
             retention = TOPOLOGY.event_hub(hub).retention()
         case WebhookConsumer():
             retention = WEBHOOK_RETENTION
-        case HttpConsumer() | CatchUpConsumer():  # what they make is its own marker, and stays
-            retention = None
+        case HttpConsumer() | CatchUpConsumer():  # what they make is its own marker: this is its tombstone's life
+            retention = DEFAULT_RETENTION
     consumer = declared.consumer
     assert consumer.name == name
     if isinstance(consumer, IdempotentConsumer):
