@@ -164,6 +164,15 @@ var logAlerts = [
     periods: 3
   }
   {
+    name: 'requests-refused'
+    description: 'Requests were refused with 401, 411 or 413 and not parked. A webhook sender may have dropped those events. Check the signing secret, chunked encoding and the size limits, then redeliver from the sender.'
+    query: loadTextContent('../queries/alerts/requests-refused.kql')
+    severity: warning
+    window: 'PT15M'
+    threshold: 0
+    periods: 1
+  }
+  {
     // Flex Consumption has no Http5xx metric. Requests are sampled, so under load a single failure may be missed.
     name: 'app-answers-5xx'
     description: 'The app returned HTTP 5xx responses. See Failures in Application Insights, and run "idempotent-consumers doctor".'

@@ -44,6 +44,10 @@ async def test_a_carriers_event_is_taken_once(client: Client) -> None:
     data = {"orderId": "h-5", "parcelId": "p-1", "shippedAt": "2026-01-31T12:00:00Z"}
     event = {"specversion": "1.0", "type": "shipped", "source": "/carrier", "id": "h-5/p-1", "data": data}
     headers = {"Content-Type": "application/cloudevents+json"}
+    async with client.session.post(address, data=json.dumps(event), headers=headers, chunked=True) as dropped:
+        assert dropped.status == 411
+    async with client.session.post(address, json=[event, *range(20_000)]) as oversized:
+        assert oversized.status == 413
     for _ in range(2):
         async with client.session.post(address, data=json.dumps(event), headers=headers) as taken:
             assert taken.status == 204

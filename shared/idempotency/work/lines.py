@@ -20,6 +20,8 @@ AWAITED = "awaited"
 """Member of the line's document: what has to be sent again before anything else runs, in this order."""
 PASSED_OVER = "passedOver"
 """Member of the line's document: what is missing and nobody waits for."""
+_WITH_BODY_HASH = 2
+"""Version of a document whose entries may have `bodyHash`. Version 1 is not marked."""
 REPLACES = "replacesMessageId"
 """Application property of a message resubmitted under a new id: its old id, or "" if it had none."""
 _MOST_MISSING = 1000
@@ -97,6 +99,7 @@ def with_missing(
     entry = {"messageId": delivery.message_id, "key": key, "reason": reason.value}
     if not (key or delivery.message_id):
         entry["bodyHash"] = _body_hash(delivery)
+        body["lineSchema"] = _WITH_BODY_HASH
     index = position(entries, key, delivery)
     if index is None:
         if len(entries) == _MOST_MISSING:

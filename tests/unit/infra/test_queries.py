@@ -25,7 +25,8 @@ OF_LOG_LINES = "came-again (console)"
 OF_THE_APP = {
     name: path
     for name, path in QUERIES.items()
-    if path.parent.name in ("alerts", "workbook", "queries") and name not in (OF_LOG_LINES, "app-answers-5xx (alerts)")
+    if path.parent.name in ("alerts", "workbook", "queries")
+    and name not in (OF_LOG_LINES, "app-answers-5xx (alerts)", "requests-refused (alerts)")
 }
 OF_THE_WORKSPACE = {name: path for name, path in QUERIES.items() if path.parent.name == "workspace-alerts"}
 PAGE = (ROOT / "docs" / "telemetry.md").read_text()
@@ -187,6 +188,7 @@ def test_what_needs_a_person_has_an_alert():
         "outbox-swept",
         "parked-events",
         "rejected-messages",
+        "requests-refused",
         "store-throttling",
         "uncertain-effects",
     }
