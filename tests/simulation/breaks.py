@@ -13,7 +13,6 @@ from unittest.mock import patch
 
 from shared.idempotency import (
     Body,
-    Claims,
     CompletedMarkers,
     Conflict,
     Create,
@@ -264,11 +263,6 @@ def _released(marker: dict[str, Any]) -> None:
     marker["claim"]["released"] = True
 
 
-def _ended_by_their_own_clock(marker: dict[str, Any]) -> None:
-    until = datetime.fromisoformat(marker["claim"]["until"]) - Claims().skew
-    marker["claim"]["until"] = until.isoformat()
-
-
 def _without_results(marker: dict[str, Any]) -> None:
     for effect in marker["effects"].values():
         effect.pop("result", None)
@@ -346,9 +340,6 @@ BREAKS = {
     "a page passed although it failed": Break("outbox", OutboxRelay, "relay", _passed_unsent),
     "a claim that does not check what it replaces": Break("effects", Process, "commit", _committing(_claim_unchecked)),
     "a claim taken over while it is live": Break("effects", Process, "read", _reading_markers(_released), seed=2),
-    "a claim taken over by a clock that is ahead": Break(
-        "effects", Process, "read", _reading_markers(_ended_by_their_own_clock), seed=4
-    ),
     "a charge repeated without asking": Break("effects", Process, "look_up", _not_asked, seed=5),
     "a charge repeated although keys are ignored": Break("effects", Effect, "is_honoured", lambda *_: True),
     "a charge with another key at each attempt": Break("effects", Process, "charge", _charge_anew),

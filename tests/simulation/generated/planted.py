@@ -2,10 +2,11 @@
 
 from dataclasses import replace
 
-from shared.idempotency import IdempotentConsumer, InboxMarker, Upsert
+from shared.idempotency import Claims, IdempotentConsumer, InboxMarker, Upsert
 from shared.idempotency.flow.claiming import Claiming
 from shared.idempotency.flow.effect_scope import EffectScope
 from shared.idempotency.flow.steps import Steps
+from shared.idempotency.proof.claims import Claim
 from shared.idempotency.work.documents import Documents
 from shared.relay.relay import OutboxRelay
 
@@ -28,6 +29,10 @@ def _every_call_is_repeatable(*_):
 
 def _a_takeover_forgets_the_steps(original, steps, _):
     original(steps, {})
+
+
+def _a_takeover_ignores_clock_skew(original, claim, passed):
+    return original(claim, passed + Claims().skew)
 
 
 async def _effects_outlive_the_handler(*_):
@@ -64,6 +69,7 @@ PLANTED = [
     (_items_share_an_idempotency_key, Steps, "_key", "skipped call"),
     (_every_call_is_repeatable, Steps, "is_repeatable", "called twice"),
     (_a_takeover_forgets_the_steps, Steps, "adopt", "called twice"),
+    (_a_takeover_ignores_clock_skew, Claim, "is_live", "called twice"),
     (_effects_outlive_the_handler, EffectScope, "__aexit__", "outlived its handler"),
     (_unused_results_are_committed, Claiming, "_unused_results", "forgotten call"),
     (_a_rejection_ignores_calls, Claiming, "rejected", "harmless rejection"),

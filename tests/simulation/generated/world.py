@@ -189,7 +189,7 @@ class World:
             publishes=[_EVENTS],
             effects=[Effect(name=name, **declared) for name in EFFECTS if scenario.has_effects],
             # The sweep's order holds only as far as clocks agree.
-            clock=LoopClock(0 if scenario.feed_is_lost else services.pick((0, -15, 15), ())),
+            clock=LoopClock(0 if scenario.feed_is_lost else services.pick((0, -30, 30), ())),
             hook=observe,
             random=lambda: 0.9,
         )
