@@ -6,11 +6,24 @@ from . import sql
 from .container import Container, Document
 from .errors import CosmosError, bad_request, not_found, not_modified, precondition_failed
 from .exchange import Exchange, Reply
+from .identifiers import key_range_rid
 from .item import compact
 from .offers import Throughput
 from .store import Store
 
 REGION = "Local"
+# The .NET client sends no query while this is empty. These limits of the service are reported, not enforced.
+_QUERY_ENGINE = {
+    "maxSqlQueryInputLength": 262144,
+    "maxJoinsPerSqlQuery": 5,
+    "maxLogicalAndPerSqlQuery": 500,
+    "maxLogicalOrPerSqlQuery": 500,
+    "maxInExpressionItemsCount": 16000,
+    "sqlAllowAggregateFunctions": True,
+    "sqlAllowGroupByClause": True,
+    "sqlAllowLike": True,
+    "sqlAllowTop": True,
+}
 _ACCOUNT: Document = {
     "_self": "",
     "id": "local",
@@ -24,7 +37,7 @@ _ACCOUNT: Document = {
     "userConsistencyPolicy": {"defaultConsistencyLevel": "Session"},
     "systemReplicationPolicy": {"minReplicaSetSize": 3, "maxReplicasetSize": 4},
     "readPolicy": {"primaryReadCoefficient": 1, "secondaryReadCoefficient": 1},
-    "queryEngineConfiguration": "{}",
+    "queryEngineConfiguration": compact(_QUERY_ENGINE),
 }
 
 
@@ -114,7 +127,7 @@ class AccountRoutes:
             compact(
                 {
                     "id": one.id,
-                    "_rid": f"{container.rid}pkr{one.id}",
+                    "_rid": key_range_rid(container.rid, int(one.id)),
                     "_self": f"{container.link}pkranges/{one.id}/",
                     "_etag": etag,
                     "_ts": container.definition["_ts"],

@@ -14,6 +14,7 @@ FORBIDDEN_IN_ID = "/\\?#"
 
 _DATABASE_MARK, _CONTAINER_MARK = 0x40000000, 0x80000000  # keeps the two kinds of resource id apart
 _DATABASE_BYTES = 4
+_KEY_RANGE_MARK = 5 << 60  # the top four bits give the type of a container's child resource; a document has 0
 
 
 def item_id(document: Any) -> str:
@@ -51,6 +52,10 @@ def new_container_rid(database_rid: str) -> str:
 
 def document_rid(container_rid: str, number: int) -> str:
     return _text(_raw(container_rid) + struct.pack("<Q", number))
+
+
+def key_range_rid(container_rid: str, number: int) -> str:
+    return document_rid(container_rid, _KEY_RANGE_MARK | number)
 
 
 def document_number(rid: str) -> int:

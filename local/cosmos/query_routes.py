@@ -102,6 +102,8 @@ def scope_of(exchange: Exchange, container: Container) -> Scope:
     elif components is not None:
         partition_key = required_partition_key(exchange, container)
     range_id = exchange.headers.get(PARTITION_KEY_RANGE)
+    if range_id is not None:
+        range_id = range_id.removeprefix(f"{container.rid},")  # the .NET client may name the container too
     if range_id is not None and range_id not in {one.id for one in container.ranges}:
         raise CosmosError(410, "The requested partition key range is gone.", PARTITION_KEY_RANGE_GONE)
     return Scope(partition_key=partition_key, range_id=range_id, low=low, high=high)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ..amqp import AmqpError, Condition
-from ..amqp.values import Int, Timestamp, symbols
+from ..amqp.values import Int, Timestamp, strings
 from ..broker import InvalidRequest, Request, Response
 from .hub import EventHub
 
@@ -46,7 +46,7 @@ def _hub(hub: EventHub) -> dict[str, Any]:
     return {
         "created_at": Timestamp(hub.created_at_ms),
         "partition_count": Int(len(hub.partitions)),
-        "partition_ids": symbols(hub.partitions),
+        "partition_ids": strings(hub.partitions),
     }
 
 

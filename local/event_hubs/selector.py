@@ -9,7 +9,10 @@ from enum import StrEnum
 
 from ..broker import InvalidRequest
 
-SELECTOR = re.compile(r"amqp\.annotation\.x-opt-(?P<mark>[a-z-]+)\s*(?P<operator>>=?)\s*'(?P<value>[^']*)'")
+# The Python client quotes the value; the .NET client does not.
+SELECTOR = re.compile(
+    r"amqp\.annotation\.x-opt-(?P<mark>[a-z-]+)\s*(?P<operator>>=?)\s*(?P<quote>'?)(?P<value>[^']*)(?P=quote)"
+)
 NUMBER = re.compile(r"-?[0-9]{1,19}")  # what a long can hold, and a little more
 END_OF_PARTITION = "@latest"
 
