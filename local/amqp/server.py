@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from typing import cast
+from weakref import WeakSet
 
 from .connection import Connection
 from .container import Container
@@ -16,6 +17,19 @@ class _Refused(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport.close()  # nothing is buffered: the client sees the end at once
+
+
+class _Tracked(asyncio.Protocol):
+    """Records a new transport and hands it on. Python 3.12 has no `Server.abort_clients`."""
+
+    def __init__(self, protocol: asyncio.Protocol, transports: WeakSet[asyncio.Transport]) -> None:
+        self._protocol = protocol
+        self._transports = transports
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transports.add(cast("asyncio.Transport", transport))
+        transport.set_protocol(self._protocol)
+        self._protocol.connection_made(transport)
 
 
 class _Unheard(asyncio.Protocol):
@@ -46,6 +60,7 @@ class AmqpServer:
         self._container = container
         self._http = http
         self._connections: set[Connection] = set()
+        self._transports: WeakSet[asyncio.Transport] = WeakSet()
         self._listener: asyncio.Server | None = None
         self.refusing = False
         """Whether every new connection is cut at once, as by a broker that cannot be reached."""
@@ -64,7 +79,9 @@ class AmqpServer:
         self._listener.close()
         for connection in list(self._connections):
             connection.shut_down()
-        self._listener.abort_clients()  # a client that does not read must not keep us
+        await asyncio.sleep(0)  # a transport that was just accepted is recorded in the next iteration
+        for transport in list(self._transports):
+            transport.abort()  # a client that does not read must not keep us
         await self._listener.wait_closed()
 
     def drop_connections(self) -> int:
@@ -77,7 +94,8 @@ class AmqpServer:
     def _connected(self) -> asyncio.BaseProtocol:
         if self.refusing:
             return _Refused()
-        return _Unheard(self._connection, self._http) if self._http else self._connection()
+        protocol = _Unheard(self._connection, self._http) if self._http else self._connection()
+        return _Tracked(protocol, self._transports)
 
     def _connection(self) -> Connection:
         connection = Connection(self._container, self._connections.discard)
