@@ -1,4 +1,4 @@
-"""What local/README.md tells of the SDKs' tests is what is expected of them."""
+"""What local/sdk_tests/README.md tells of the SDKs' tests is what is expected of them."""
 
 from collections import Counter
 
@@ -28,4 +28,4 @@ def rows() -> list[str]:
 
 def test_the_readme_has_every_reason() -> None:
     """In one table, in this order, with the numbers as they are."""
-    assert "\n".join(rows()) in (PROJECT / "local" / "README.md").read_text()
+    assert "\n".join(rows()) in (PROJECT / "local" / "sdk_tests" / "README.md").read_text()
