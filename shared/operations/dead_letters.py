@@ -1,6 +1,8 @@
 """The dead-letter queues of Service Bus queues and subscriptions."""
 
+import asyncio
 import json
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
@@ -28,6 +30,11 @@ _PAGE = 250
 """Messages in one request: few enough to settle long before their locks expire."""
 _WAIT = 5.0
 """Seconds for the broker to hand over the messages that it has."""
+_PEEK_TIMEOUT = 15.0
+"""Seconds, including the time to sign in and open the link."""
+_MAX_LINKS = 8
+_SAMPLES = 20
+"""Messages of each reason whose content a listing keeps, so that their next step needs no second connection."""
 _ADDED_BY_BROKER = frozenset({"DeadLetterReason", "DeadLetterErrorDescription"})
 _BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
 _MAX_TIME_TO_LIVE = timedelta(milliseconds=2**32 - 1)
@@ -55,6 +62,8 @@ class DeadLetters:
 
     def __init__(self, services: Services) -> None:
         self._services = services
+        self._links = asyncio.Semaphore(_MAX_LINKS)
+        self._samples: dict[str, OpenMessage] = {}
         self._entities: dict[str, _Entity] = {}
         for name, declared in services.consumers.items():
             if isinstance(declared, QueueConsumer):
@@ -68,7 +77,7 @@ class DeadLetters:
                 self._entities[f"/{entity}" if str(entity) in services.consumers else str(entity)] = entity
 
     async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
-        """All queues are read concurrently: the SDK takes a second to open a link."""
+        """Queues are read concurrently: the SDK takes a second to open a link."""
         named = {name.rpartition(":")[0] for name in selection.names if _sequence_number(name)}
         consumers = [selection.consumer] if selection.consumer else named if selection.names else self._entities
         reads = [self._find(each, selection) for each in sorted(consumers) if self._has_queue(each)]
@@ -79,7 +88,7 @@ class DeadLetters:
 
         async def search(consumer: str) -> list[FailedMessage]:
             found, read = list[FailedMessage](), 0
-            async with aclosing(self._queue(consumer)) as queue:
+            async with self._links, aclosing(self._queue(consumer)) as queue:
                 async for page in queue.peek():
                     found += [each.failed for each in map(queue.opened, page) if matches(each)]
                     if (read := read + len(page)) >= limit:
@@ -94,6 +103,9 @@ class DeadLetters:
         wanted = {_sequence_number(message.name) for message in messages}
         if not wanted:
             return
+        if not lock and all(message.name in self._samples for message in messages):
+            yield [self._samples[message.name] for message in messages]
+            return
         async with aclosing(self._queue(messages[0].consumer)) as queue:
             async for page in queue.receive(set(wanted)) if lock else queue.peek(set(wanted)):
                 if found := [message for message in page if message.sequence_number in wanted]:
@@ -106,11 +118,16 @@ class DeadLetters:
 
     async def _find(self, consumer: str, selection: Selection) -> Sequence[FailedMessage]:
         numbers = {_sequence_number(name) for name in selection.names if name.rpartition(":")[0] == consumer}
-        now = datetime.now(UTC)
-        async with aclosing(self._queue(consumer)) as queue:
-            pages = queue.peek(numbers if selection.names else None)
-            found = [queue.opened(message).failed async for page in pages for message in page]
-        return [message for message in found if selection.matches(message, now)]
+        now, found, reasons = datetime.now(UTC), [], Counter[str]()
+        async with self._links, aclosing(self._queue(consumer)) as queue:
+            async for page in queue.peek(numbers if selection.names else None):
+                for message in map(queue.opened, page):
+                    if selection.matches(failed := message.failed, now):
+                        found.append(failed)
+                        reasons[failed.reason] += 1
+                        if reasons[failed.reason] <= _SAMPLES:
+                            self._samples[failed.name] = message
+        return found
 
     def _has_queue(self, consumer: str) -> bool:
         return consumer in self._entities or consumer not in self._services.consumers
@@ -139,7 +156,7 @@ class _Queue:
         start = 1
         while wanted is None or (wanted := [number for number in wanted if number >= start]):
             start, count = (min(wanted), min(len(wanted), _PAGE)) if wanted else (start, _PAGE)
-            page = await self._call("peek_messages", count, sequence_number=start, timeout=_WAIT)
+            page = await self._call("peek_messages", count, sequence_number=start, timeout=_PEEK_TIMEOUT)
             if not page:
                 return
             yield page

@@ -126,7 +126,7 @@ class Incident:
             while not await self.is_quiet():  # noqa: ASYNC110 - it waits for other processes
                 await asyncio.sleep(0.2)
         ran = await self.cli("status", "--json")
-        assert ran.code == bool(ran.json["groups"]), ran
+        assert ran.code == bool(ran.json.get("groups")), ran
         return ran.json["groups"]
 
     def as_typed(self, group):

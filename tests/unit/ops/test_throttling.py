@@ -86,6 +86,7 @@ async def test_every_kind_of_throttled_request_is_retried(hotel, monkeypatch):
     busy_once(ServiceBusSender, "send_messages")
     busy_once(ServiceBusReceiver, "receive_messages")
     busy_once(ServiceBusReceiver, "complete_message")
-    assert (await hotel.cli.json("dead-letters", "list", f"bookings:{MESSAGES}"))["count"] == len(peeked) == 1
+    assert (await hotel.cli.json("dead-letters", "show", f"bookings:{MESSAGES}"))["next_step"]
+    assert len(peeked) == 1
     done = await hotel.cli.json("dead-letters", "resubmit", "--consumer", "bookings", *WHY)
     assert (done["counts"], hotel.counts()) == ({"resubmitted": MESSAGES}, (MESSAGES, 0))
