@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
 
@@ -239,3 +240,16 @@ async def test_a_synchronous_perform_is_reported_and_not_repeated():
     with pytest.raises(TypeError, match="async def"):
         await consumer.consume(delivery(), patience=0)
     assert (await consumer.consume(delivery(attempt=2)), len(bench.done)) == (Processed(None), 1)
+
+
+@virtual_time
+async def test_a_look_up_may_raise_a_type_that_is_declared_as_transient():
+    bench = EffectBench()
+
+    async def order(_, work):
+        with suppress(ConnectionError):
+            await work.effect("ship", bench.call("mail", before=[ConnectionError()]))
+
+    consumer = bench.running(order, look_up=bench.call("look-up", before=[ConnectionError()]))
+    with pytest.raises(TransientFailure, match="look-up of effect ship raised ConnectionError"):
+        await replace(consumer, transient=[ConnectionError]).consume(delivery(), patience=0)

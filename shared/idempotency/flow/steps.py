@@ -49,7 +49,7 @@ class Steps[M]:
             found = await self._lease.keep(effect.look_up(self._key(step)), effect.deadline)
         except (CannotSay, Rejection):  # a refused look-up says nothing about the call
             return False
-        except self._parts.transient as error:
+        except tuple(self._parts.transient) as error:
             raise TransientFailure(f"The look-up of effect {effect.name} raised {type(error).__name__}.") from error
         if found:
             self._done(effect, step, found.result, "found", started)
