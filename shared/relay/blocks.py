@@ -15,12 +15,15 @@ from .partitions import side_by_side
 
 _PREFIX = "outbox-waits-"
 _WAITS_FOR = "waitsFor"
+_SCHEMA = 2
+"""Version 1 is not marked, and has `destination` in place of `outboxDestination`."""
 
 
 def blocking(entry: Unsent) -> Operation:
     """Let the others of its key wait for this message."""
     id = _id(entry.destination)
-    return Upsert(id, {"id": id, "type": "outbox-wait", "outboxDestination": entry.destination, _WAITS_FOR: entry.id})
+    fields = {"outboxSchema": _SCHEMA, "outboxDestination": entry.destination, _WAITS_FOR: entry.id}
+    return Upsert(id, {"id": id, "type": "outbox-wait", **fields})
 
 
 async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) -> list[Unsent]:
