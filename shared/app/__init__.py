@@ -8,7 +8,7 @@ from .consumers import Declared
 from .declarations import ConsumerDeclaration, Declarations, Trigger
 from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
-from .handles import Container, Dependency, Entity, Setting
+from .handles import Container, Dependency, Entity, Setting, Table
 from .openapi import openapi_document
 from .runtime import Adapters, Runtime
 from .settings import Connections, Service
@@ -34,6 +34,7 @@ __all__ = [
     "Setting",
     "SettingsError",
     "StripeSignature",
+    "Table",
     "Topology",
     "Trigger",
     "created",

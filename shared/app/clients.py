@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 from azure.cosmos.aio import CosmosClient
 
-from ..idempotency import Hook, TransientFailure
+from ..idempotency import Clock, Hook, TransientFailure
 from ..parking import storage_account
 from ..parking.storage_account import KeyedAccount, KeylessAccount
 from ..relay.brokers import Brokers
@@ -17,7 +17,7 @@ from ..stores.cosmos import CosmosStore
 from ..stores.cosmos_account import Account, check_contents, open_client, open_container
 from .declarations import Declarations
 from .errors import SettingsError
-from .handles import Container
+from .handles import Container, Table
 from .partitioning import stores_library_documents
 from .settings import (
     ConnectionSettings,
@@ -28,6 +28,9 @@ from .settings import (
     StorageSettings,
     read_all,
 )
+
+if TYPE_CHECKING:
+    from ..stores.table import TableStore
 
 _CONNECTIONS = (CosmosSettings, StorageSettings, ServiceBusSettings, EventHubsSettings)
 
@@ -82,15 +85,27 @@ class AzureClients:
         await check_contents(proxy, key, library_documents=any(map(stores_library_documents, consumers)))
         return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook)
 
-    def storage(self, container: str = storage_account.CONTAINER) -> storage_account.Clients:
-        """Return new clients for the parking table and a blob container. The caller closes them."""
+    def open_table(self, table: Table, hook: Hook, clock: Clock) -> "TableStore":
+        """Return a table as a store. Nothing is sent yet."""
+        from ..stores.table import TableStore  # only apps with a table pay for importing its SDK
+
+        clients = self.storage(table=table.name)
+        self._opened.push_async_callback(clients.close)
+        return TableStore(table=clients.table, partition_property=table.partition_property, hook=hook, clock=clock)
+
+    def storage(
+        self, container: str = storage_account.CONTAINER, table: str = storage_account.TABLE
+    ) -> storage_account.Clients:
+        """Return new clients for a blob container and a table. The caller closes them."""
         settings = self.settings(StorageSettings)
         if settings.connection_string:
-            return storage_account.connect(KeyedAccount(settings.connection_string.get_secret_value()), container)
+            return storage_account.connect(
+                KeyedAccount(settings.connection_string.get_secret_value()), container, table
+            )
         account = KeylessAccount(
             settings.account_name or "", settings.client_id, settings.blob_service_uri, settings.table_service_uri
         )
-        return storage_account.connect(account, container)
+        return storage_account.connect(account, container, table)
 
     async def close(self) -> None:
         """Close the shared clients."""

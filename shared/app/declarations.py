@@ -12,7 +12,7 @@ import azure.functions as func
 
 from ..idempotency import Body, Destination, DestinationKind, Effect, Json
 from .errors import DeclarationError
-from .handles import Container, Setting
+from .handles import Container, Setting, Table
 from .settings import Connections, Service
 from .topology import Topology
 from .topology_merge import TopologyMerge
@@ -118,6 +118,7 @@ class Declarations:
     topology_file: Path | None = None
     consumers: Mapping[str, ConsumerDeclaration] = field(default_factory=dict)
     containers: Mapping[str, Container] = field(default_factory=dict)
+    """Cosmos DB containers and tables."""
     entities: Mapping[str, Destination] = field(default_factory=dict)
     """Declared with `queue`, `topic` or `event_hub`. `topology` also has those that only a trigger names."""
     resources: Mapping[str, ResourceDeclaration] = field(default_factory=dict)
@@ -143,14 +144,19 @@ class Declarations:
         )
 
     @property
+    def tables(self) -> Mapping[str, Table]:
+        """The containers that are in Table storage."""
+        return {name: each for name, each in self.containers.items() if isinstance(each, Table)}
+
+    @property
     def services(self) -> frozenset[Service]:
         """The services that the app uses. Only their settings are required."""
         triggers = {each.trigger for each in self.consumers.values()}
         kinds = {SOURCE_KINDS.get(trigger) for trigger in triggers}
         kinds |= {destination.kind for each in self.consumers.values() for destination in each.publishes}
         used = {
-            Service.COSMOS: self.containers,
-            Service.STORAGE: triggers & _PARKING,
+            Service.COSMOS: self.containers.keys() - self.tables.keys(),
+            Service.STORAGE: triggers & _PARKING or self.tables,
             Service.SERVICE_BUS: kinds & {DestinationKind.QUEUE, DestinationKind.TOPIC},
             Service.EVENT_HUBS: DestinationKind.EVENT_HUB in kinds,
         }
@@ -176,12 +182,12 @@ class Declarations:
     def _merge(self) -> TopologyMerge:
         merge = TopologyMerge(self.configured or Topology(), self.database)
         for container in self.containers.values():
-            merge.container(container.name, container.partition_key, container.indexed)
+            merge.container(container, container.indexed)
         for entity in self.entities.values():
             merge.entity(entity.kind, entity.name, entity.requires_session or None)
         for each in self.consumers.values():
             paths = (OUTBOX_PATHS if each.publishes else ()) + (CLAIM_PATHS if each.effects else ())
-            merge.container(each.container.name, each.container.partition_key, paths)
+            merge.container(each.container, paths)
             sessions = each.options.get("sessions")
             if each.trigger is Trigger.QUEUE:
                 merge.entity(DestinationKind.QUEUE, each.source, sessions)

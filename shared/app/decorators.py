@@ -11,7 +11,7 @@ from ..idempotency import Body, DestinationKind, WhenRefused
 from ..idempotency.partition_key import PartitionKey
 from .declarations import ROUTE_PARAMETER, Declarations, Endpoint, ResourceDeclaration, Trigger
 from .errors import DeclarationError
-from .handles import Container, Dependency, Entity, Setting
+from .handles import Container, Dependency, Entity, Setting, Table
 from .options import EventHubOptions, HttpOptions, QueueOptions, SubscriptionOptions, TimerOptions, WebhookOptions
 from .resources import document_reader, is_document_id, projection
 from .validation import declare
@@ -38,6 +38,15 @@ class ConsumerApi(ABC):
         container = Container(name, definition, tuple(indexed))
         self._declare(Declarations(containers={name: container}))
         return container
+
+    def table(self, name: str, *, partition_key: str | Sequence[str]) -> Table:
+        """Declare a table in the app's storage account, to pass as `container=`. `partition_key` is as for a container.
+
+        Its consumers cannot have `publishes` or `effects`.
+        """
+        table = Table(name, partition_key if isinstance(partition_key, str) else ",".join(partition_key))
+        self._declare(Declarations(containers={name: table}))
+        return table
 
     def queue(
         self,

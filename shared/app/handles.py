@@ -34,6 +34,12 @@ class Container:
         return current_scope().stores[self.name]
 
 
+class Table(Container):
+    """A table in Azure Table storage, used in place of a container."""
+
+    __slots__ = ()
+
+
 class MessageOptions(TypedDict, total=False):
     """The optional fields of an `OutboxMessage`."""
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..idempotency import Clock, Destination, Hook, IdempotentConsumer, SystemClock, TransientFailure, reconcile
 from ..idempotency.partition_key import PartitionKey
@@ -26,7 +26,10 @@ from .context import Scope
 from .declarations import ConsumerDeclaration, ResourceDeclaration
 from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
-from .handles import Container, Dependency
+from .handles import Container, Dependency, Table
+
+if TYPE_CHECKING:
+    from ..stores.table import TableStore
 
 _logger = logging.getLogger("idempotency.app")
 _HEALTH_TIMEOUT = 10.0
@@ -71,8 +74,9 @@ class Runtime:
         self.clients = AzureClients(declarations, environment, check_all=check_all)
         self.on_close(self.clients.close)
         self.parking = self._table_parking() if adapters.parking is None else adapters.parking
+        self._tables: dict[str, TableStore] = {}
         self._stores = {
-            name: (adapters.store or self._cosmos_store)(each) for name, each in declarations.containers.items()
+            name: (adapters.store or self._azure_store)(each) for name, each in declarations.containers.items()
         }
         self._factory = ConsumerFactory(
             topology=self.topology,
@@ -101,6 +105,13 @@ class Runtime:
     def stores(self) -> Mapping[str, SearchedStore]:
         """The store of each container, by name."""
         return self._stores
+
+    def table(self, name: str) -> "TableStore":
+        """Return the Table storage adapter of a declared table. Raises `TransientFailure` for invalid settings."""
+        if name not in self._tables:
+            table = self.declarations.tables[name]
+            self._tables[name] = self.clients.open_table(table, self._hook, self._adapters.clock)
+        return self._tables[name]
 
     def container_of(self, declared: Declared) -> str:
         """Return the name of a consumer's container."""
@@ -131,6 +142,12 @@ class Runtime:
                 claiming.setdefault(self.container_of(each), []).append(each.consumer)
         await _run_all(reconcile(self.stores[name], consumers) for name, consumers in claiming.items())
 
+    async def purge(self) -> None:
+        """Delete the expired rows of the app's tables. A failing table does not stop the others."""
+        from ..stores.table_purge import purge
+
+        await _run_all(purge(self.table(name).requests) for name in self.declarations.tables)
+
     async def ailment(self) -> str | None:
         """Check the settings and every store. Return None if healthy; else log the cause and return its class name."""
         try:
@@ -158,8 +175,13 @@ class Runtime:
 
     aclose = close  # for `contextlib.aclosing`
 
-    def _cosmos_store(self, container: Container) -> SearchedStore:
-        return LateStore(partial(self.clients.open_store, container, self._hook), container.partition_property)
+    def _azure_store(self, container: Container) -> SearchedStore:
+        return LateStore(partial(self._open_store, container), container.partition_property)
+
+    async def _open_store(self, container: Container) -> SearchedStore:
+        if isinstance(container, Table):
+            return self.table(container.name)
+        return await self.clients.open_store(container, self._hook)
 
     def _table_parking(self) -> ParkingLot:
         parking = TableParkingLot(self.clients.storage)

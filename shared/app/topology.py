@@ -33,6 +33,7 @@ from .topology_limits import (
     QueueName,
     Rules,
     SubscriptionName,
+    TableName,
     TimeToLive,
     covered,
 )
@@ -188,6 +189,16 @@ class Container:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Table:
+    """A table in the app's storage account."""
+
+    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+
+    partition_key_path: PartitionKeyPath
+    """As of a container."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Topology:
     """All of it."""
 
@@ -203,6 +214,8 @@ class Topology:
     """The Cosmos DB database of all containers; empty if the file leaves it to the app."""
     containers: dict[DatabaseName, Container] = field(default_factory=dict)
     """By name."""
+    tables: ByName[TableName, Table] = field(default_factory=dict)
+    """By name."""
     lease_container: DatabaseName = "leases"
     """Where the host stores its change feed checkpoints."""
     deployment: dict[str, Any] = field(default_factory=dict)
@@ -212,6 +225,11 @@ class Topology:
         queues = {name.casefold() for name in self.queues}
         if both := sorted(name for name in self.topics if name.casefold() in queues):
             raise ValueError(f"Queues and topics share their names: {both} are both.")
+        if both := sorted(self.tables.keys() & self.containers.keys()):
+            raise ValueError(
+                f"{both[0]!r} is both a table and a container. Documents and markers do not move between them. "
+                "Rename one, or remove the old entry from topology.json."
+            )
         if self.lease_container in self.containers:
             raise ValueError(f"The lease container is one of its own, not {self.lease_container!r}.")
 
@@ -235,7 +253,7 @@ class Topology:
 
     def to_json(self) -> dict[str, Any]:
         """The content of an equivalent topology file, with every default written out."""
-        unset = {name for name in ("database", "deployment") if not getattr(self, name)}
+        unset = {name for name in ("database", "tables", "deployment") if not getattr(self, name)}
         return dict(_adapter().dump_python(self, mode="json", by_alias=True, exclude=unset))
 
     def queue(self, name: str) -> Queue:
@@ -261,6 +279,10 @@ class Topology:
         if name not in self.containers:
             raise LookupError(f"topology.json has no container {name!r}, only {sorted(self.containers)}.")
         return self.containers[name]
+
+    def indexes(self, name: str, path: str) -> bool:
+        """Whether a container indexes a path. A table indexes none."""
+        return name not in self.tables and path in self.container(name).indexed_paths
 
     def destination(self, name: str, when_refused: WhenRefused = WhenRefused.PARK) -> Destination:
         """Where a consumer may publish to: a queue, topic or event hub. Raises `LookupError`, also for a name that an

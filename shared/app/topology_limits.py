@@ -126,6 +126,14 @@ type ConsumerGroup = Annotated[
 ]
 type RuleName = ConsumerGroup
 """The same limits, and the same name for the first."""
+type TableName = Annotated[
+    str,
+    _name(
+        r"(?!(?i:Tables|ParkedEvents|OperatorActions|OperatorOriginals)\Z)[A-Za-z][A-Za-z0-9]{2,62}",
+        "3 to 63 letters and digits that begin with a letter, "
+        "other than the reserved Tables, ParkedEvents, OperatorActions and OperatorOriginals",
+    ),
+]
 type DatabaseName = Annotated[
     str,
     _name(

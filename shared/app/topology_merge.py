@@ -7,6 +7,7 @@ from pydantic import ValidationError
 
 from ..idempotency import DestinationKind
 from .errors import DeclarationError
+from .handles import Container, Table
 from .topology import Topology
 
 _SECTIONS = {DestinationKind.QUEUE: "queues", DestinationKind.TOPIC: "topics", DestinationKind.EVENT_HUB: "eventHubs"}
@@ -23,10 +24,11 @@ class TopologyMerge:
         self.added: list[str] = []
         _set(self._content, "database", database, "the app")
 
-    def container(self, name: str, partition_key: str, indexed: Iterable[str]) -> None:
-        label = f"container {name!r}"
-        container = self._entry(self._content, "containers", name, label)
-        _set(container, "partitionKeyPath", partition_key, label)
+    def container(self, declared: Container, indexed: Iterable[str]) -> None:
+        kind = "table" if isinstance(declared, Table) else "container"
+        label = f"{kind} {declared.name!r}"
+        container = self._entry(self._content, f"{kind}s", declared.name, label)
+        _set(container, "partitionKeyPath", declared.partition_key, label)
         for path in indexed:
             self._include(container, "indexedPaths", path, f"index path {path} of {label}")
 

@@ -27,12 +27,13 @@ FEED_PAGE = 100
 """Documents per invocation: about as many as a broker accepts in one request."""
 SWEEP_SCHEDULE = "0 * * * * *"
 RECONCILE_SCHEDULE = "30 * * * * *"
+PURGE_SCHEDULE = "45 */15 * * * *"
 
 
 def functions_for(runtime: Runtime, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
     """Generate every function of an app.
 
-    `qualify_timers` adds a consumer's function name to the sweep and reconciliation timers, so that independent
+    `qualify_timers` adds a consumer's function name to the maintenance timers, so that independent
     blueprints can share a plain `FunctionApp`.
     """
     declarations, functions = runtime.declarations, _Functions(runtime)
@@ -49,6 +50,9 @@ def functions_for(runtime: Runtime, *, qualify_timers: bool = False) -> list[Fun
     ):
         if users:
             functions.job(f"{name}_{users[0].function_name}" if qualify_timers else name, schedule, job)
+    if declarations.tables:
+        owner, *_ = *(each.function_name for each in consumers), *declarations.resources, *declarations.tables
+        functions.job(f"purge_tables_{owner}" if qualify_timers else "purge_tables", PURGE_SCHEDULE, runtime.purge)
     if endpoint := declarations.endpoints.get("health"):
         functions.health(endpoint)
     if endpoint := declarations.endpoints.get("openapi"):

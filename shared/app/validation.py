@@ -15,7 +15,7 @@ from . import options as accepted
 from .declarations import ROUTE_PARAMETER, SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
 from .fields import field_types
-from .handles import Container
+from .handles import Container, Table
 from .parsing import body_parser
 from .partitioning import check_partitioning
 
@@ -107,6 +107,11 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
         choices = get_close_matches(name, known) or sorted(known)
         raise DeclarationError(f"Unknown option {name}=. Use one of: {', '.join(choices)}.")
     _require(isinstance(options.get("container"), Container), "Pass container=app.container(name, partition_key=...).")
+    for name, needed in {"publishes": "a change feed", "effects": "an index to find in-doubt calls"}.items():
+        _require(
+            not (options.get(name) and isinstance(options["container"], Table)),
+            f"{name}= needs {needed}, which Table storage does not have. Use app.container(...), or remove {name}=.",
+        )
     if trigger is Trigger.TIMER:
         _require("name" in options, "Pass name=. It identifies the timer's runs even if the schedule changes.")
     else:

@@ -61,6 +61,8 @@ class StoreCall:
     """When it was sent."""
     seconds: float
     """Until the answer, or until we stopped waiting."""
+    system: str = "azure.cosmosdb"
+    """The `db.system.name` of OpenTelemetry."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

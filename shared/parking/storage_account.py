@@ -49,7 +49,7 @@ class Clients:
     """Connect on first use, and stay connected until they are closed."""
 
     table: "TableClient"
-    """`ParkedEvents`."""
+    """`ParkedEvents`, unless another was asked for."""
     container: "ContainerClient"
     """`parked-events`, unless another was asked for."""
     identity: DefaultAzureCredential | ManagedIdentityCredential | None = None
@@ -62,10 +62,10 @@ class Clients:
             await self.identity.close()
 
 
-def connect(account: StorageAccount, container: str = CONTAINER) -> Clients:
+def connect(account: StorageAccount, container: str = CONTAINER, table: str = TABLE) -> Clients:
     """Clients for an account. Nothing is sent yet. Raises `ValueError` for a connection string that is none.
 
-    `container`: another one than that of parked events.
+    `container` and `table` default to those of parked events.
     """
     from azure.data.tables.aio import TableClient
     from azure.storage.blob.aio import ContainerClient
@@ -73,7 +73,7 @@ def connect(account: StorageAccount, container: str = CONTAINER) -> Clients:
     match account:
         case KeyedAccount(connection_string=text):
             return Clients(
-                TableClient.from_connection_string(text, TABLE, retry_total=_NO_RETRIES),
+                TableClient.from_connection_string(text, table, retry_total=_NO_RETRIES),
                 ContainerClient.from_connection_string(text, container, retry_total=_NO_RETRIES),
             )
         case KeylessAccount(name=name, client_id=client_id):
@@ -82,7 +82,7 @@ def connect(account: StorageAccount, container: str = CONTAINER) -> Clients:
             return Clients(
                 TableClient(
                     account.table_uri or f"https://{name}.table.core.windows.net",
-                    TABLE,
+                    table,
                     credential=credential,
                     retry_total=_NO_RETRIES,
                 ),

@@ -57,7 +57,7 @@ class Traces:
                     "container": event.container,
                     "status": event.status,
                     "requestCharge": event.request_charge,
-                    "db.system.name": "azure.cosmosdb",  # OpenTelemetry, "Semantic conventions for Azure Cosmos DB"
+                    "db.system.name": event.system,
                 }
                 name = f"{event.operation} {event.container}"
                 span = self._tracer.start_span(name, kind=SpanKind.CLIENT, attributes=attributes, start_time=began)

@@ -31,7 +31,7 @@ from .effects import FakeEffects
 from .loop import Loop, VirtualClock
 from .messages import PublishedMessage, RejectedMessage, Response
 from .routing import Envelope, Router, known
-from .store import GatedStore
+from .store import GatedStore, GatedTable
 from .triggers import http_request, trigger
 
 START = datetime(2026, 1, 1, 12, tzinfo=UTC)
@@ -70,7 +70,9 @@ class Sandbox:
         self.gate: Gate = _in_turn
         store_clock = self.clock if expire else replace(self.clock, loop=Loop())  # type: ignore[abstract]
         self.stores = {
-            name: GatedStore(name, each.partition_property, store_clock, self._pass_gate, self._publish)
+            name: (GatedTable if name in declarations.tables else GatedStore)(
+                name, each.partition_property, store_clock, self._pass_gate, self._publish
+            )
             for name, each in declarations.containers.items()
         }
         self._documents = documents

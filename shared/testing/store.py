@@ -14,7 +14,10 @@ from ..idempotency.proof.marker import FIELD, MARKER_PREFIX
 from ..idempotency.proof.tombstones import is_tombstone
 from ..idempotency.serialization import to_json
 from ..idempotency.store import Where
+from ..stores import table_rows
+from ..stores.items import Limits
 from ..stores.memory import MemoryStore
+from ..stores.unindexed import Unindexed
 from .calls import INVOCATION, Call, CallKind, Gate
 from .comparison import show
 from .messages import PublishedMessage
@@ -26,6 +29,8 @@ _BOOKKEEPING = ("version", "line")
 class GatedStore:
     """A `MemoryStore` that reports the messages committed to its outbox."""
 
+    _limits = Limits()
+
     def __init__(
         self, name: str, partition_key: str, clock: Clock, gate: Gate, publish: Callable[[PublishedMessage], None]
     ) -> None:
@@ -35,7 +40,7 @@ class GatedStore:
         self.reset()
 
     def reset(self) -> None:
-        self._memory = MemoryStore(self.partition_property, self._clock, container=self._name)
+        self._memory = MemoryStore(self.partition_property, self._clock, container=self._name, limits=self._limits)
         self._ids: dict[str, set[str]] = {}
 
     @property
@@ -127,6 +132,12 @@ class GatedStore:
         if body := business_fields(Document(operation.id, operation.body, "")):
             return f"{operation.id!r} = {show({name: value for name, value in body.items() if name != 'id'})}"
         return "its claim" if CLAIMED_UNTIL in operation.body else _name(operation.id)
+
+
+class GatedTable(Unindexed, GatedStore):
+    """Refuses what Table storage refuses."""
+
+    _limits = table_rows.LIMITS
 
 
 def business_fields(document: Document) -> dict[str, Any] | None:

@@ -1,21 +1,29 @@
-"""The stores under contract, over one stand-in for Cosmos DB that serves the whole package."""
+"""The stores under contract, over one stand-in for Cosmos DB and one Azurite that serve the whole package."""
 
+import os
 from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+import aiohttp
 import pytest
 import pytest_asyncio
 from azure.cosmos.aio import ContainerProxy, CosmosClient
+from azure.data.tables.aio import TableClient
 
 from local.cosmos import Cosmos, Entry
+from local.stack import PartFailed
+from local.stack.azurite import start_azurite
+from local.stack.launcher import Launcher
 from shared.idempotency import Event, SystemClock
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 from shared.stores.memory import MemoryStore
+from shared.stores.table import TableStore
 
 TOPOLOGY = Path(__file__).parents[2] / "topology.json"
 
@@ -59,12 +67,21 @@ class Database:
 class Subject:
     """One store under contract, with a partition that no other test uses."""
 
-    store: MemoryStore | CosmosStore
+    store: MemoryStore | CosmosStore | TableStore
     events: list[Event]
     advance: Callable[[float], None]
     charges: bool
     """Whether the store has a price."""
     partition: str = field(default_factory=lambda: uuid4().hex)
+    document_bytes: int = 2 * 1024 * 1024
+
+    @property
+    def is_table(self) -> bool:
+        return isinstance(self.store, TableStore)
+
+    def requests_to_read(self, documents: int) -> list[str]:
+        """Table storage would scan to answer a query for several keys."""
+        return ["read"] * documents if self.is_table else ["read_many"]
 
 
 @pytest_asyncio.fixture(scope="package", loop_scope="package")
@@ -90,8 +107,43 @@ def cosmos(database: Database) -> Subject:
     return Subject(database.store(hook=events.append), events, database.advance, charges=True)
 
 
+@pytest_asyncio.fixture(scope="package", loop_scope="package")
+async def storage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[str]:
+    """The connection string of a storage emulator. Skips on a machine without Node, fails in a pipeline."""
+    async with AsyncExitStack() as exits:
+        session = await exits.enter_async_context(aiohttp.ClientSession())
+        launcher = Launcher(exits, session, tmp_path_factory.mktemp("azurite"))
+        try:
+            azurite = await start_azurite(launcher, (0, 0, 0))
+        except PartFailed as reason:
+            if "CI" in os.environ:
+                raise
+            pytest.skip(str(reason))
+        yield azurite.connection_string
+
+
+@pytest_asyncio.fixture(scope="package", loop_scope="package")
+async def orders_table(storage: str) -> AsyncIterator[TableClient]:
+    async with TableClient.from_connection_string(storage, "orders", retry_total=0) as client:
+        await client.create_table()
+        yield client
+
+
+@pytest.fixture
+def table(database: Database, orders_table: TableClient) -> Subject:
+    events: list[Event] = []
+    store = TableStore(table=orders_table, partition_property="orderId", clock=database.clock, hook=events.append)
+    return Subject(store, events, database.advance, charges=False, document_bytes=480 * 1024)
+
+
+@pytest.fixture(params=["memory", "cosmos", "table"])
+def subject(request: pytest.FixtureRequest) -> Subject:
+    return request.getfixturevalue(request.param)
+
+
 @pytest.fixture(params=["memory", "cosmos"])
-def subject(request: pytest.FixtureRequest, memory: Subject, cosmos: Subject) -> Subject:
+def indexed(request: pytest.FixtureRequest, memory: Subject, cosmos: Subject) -> Subject:
+    """The stores that can query across partitions."""
     return memory if request.param == "memory" else cosmos
 
 

@@ -5,21 +5,17 @@ import json
 import os
 import re
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 from uuid import uuid4
 
-import aiohttp
 import pytest
-import pytest_asyncio
 from aiohttp import web
 from azure.core.exceptions import HttpResponseError, ResourceNotFoundError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from local.stack import PartFailed
-from local.stack.azurite import ACCOUNT_KEY, start_azurite
-from local.stack.launcher import Launcher
+from local.stack.azurite import ACCOUNT_KEY
 from shared.idempotency import TransientFailure
 from shared.parking.reading import ParkedRows
 from shared.parking.rows import row_of
@@ -29,21 +25,6 @@ from tests import parked
 
 NOBODY = "http://127.0.0.1:1/devstoreaccount1"
 """An endpoint at which nothing listens."""
-
-
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def storage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[str]:
-    """The connection string of a storage emulator. Skips on a machine without Node, fails in a pipeline."""
-    async with AsyncExitStack() as exits:
-        session = await exits.enter_async_context(aiohttp.ClientSession())
-        launcher = Launcher(exits, session, tmp_path_factory.mktemp("azurite"))
-        try:
-            azurite = await start_azurite(launcher, (0, 0, 0))
-        except PartFailed as reason:
-            if "CI" in os.environ:
-                raise
-            pytest.skip(str(reason))
-        yield azurite.connection_string
 
 
 class Yard:

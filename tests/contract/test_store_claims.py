@@ -52,13 +52,13 @@ async def test_a_claim_that_was_renewed_is_nobody_elses(subject: Subject) -> Non
     assert (await body(subject, "claim"), await body(subject, "order")) == ({"id": "claim", "n": 2}, None)
 
 
-async def test_claims_are_found_by_the_time_they_end(subject: Subject) -> None:
+async def test_claims_are_found_by_the_time_they_end(indexed: Subject) -> None:
     """In whatever partition, from the oldest on; not those that are confirmed, nor what only looks like one."""
     ends = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}
     for id, until in ends.items():
-        await subject.store.commit(subject.partition + id, [claim(id, until)])
-    await commit(subject, create("confirmed", type="marker"), create("unsent", type="outbox", claimedUntil=15))
-    came = await claims(subject, 30.125, since=10)
-    assert [(partition, each.id) for partition, each in came] == [(subject.partition + id, id) for id in "abc"]
+        await indexed.store.commit(indexed.partition + id, [claim(id, until)])
+    await commit(indexed, create("confirmed", type="marker"), create("unsent", type="outbox", claimedUntil=15))
+    came = await claims(indexed, 30.125, since=10)
+    assert [(partition, each.id) for partition, each in came] == [(indexed.partition + id, id) for id in "abc"]
     for partition, each in came:
-        assert each == await subject.store.read(partition, each.id)
+        assert each == await indexed.store.read(partition, each.id)

@@ -161,6 +161,7 @@ async def test_every_call_is_told_once(subject: Subject) -> None:
         ("read", "orders", 200),
         ("read", "orders", 404),
         ("commit", "orders", 409),
+        *[("read", "orders", 200)] * subject.is_table,  # has the row expired?
         ("commit", "orders", 412),
     ]
     assert len(calls) == len(subject.events)

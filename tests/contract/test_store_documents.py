@@ -59,7 +59,7 @@ async def test_many_documents_are_read_in_one_request(subject: Subject) -> None:
     many = await subject.store.read_many(subject.partition, ["b", "nobody", "gone", "a"])
     assert {id: document.body["n"] for id, document in many.items()} == {"a": 1, "b": 2}
     assert many["a"] == await found(subject, "a")
-    assert [event.operation for event in subject.events] == ["read_many", "read"]
+    assert [event.operation for event in subject.events] == [*subject.requests_to_read(4), "read"]
     assert await subject.store.read_many(subject.partition + "x", ["a"]) == {}
 
 
@@ -69,7 +69,7 @@ async def test_a_hundred_documents_are_one_request(subject: Subject) -> None:
     await commit(subject, *(create(id) for id in ids))
     subject.events.clear()
     assert set(await subject.store.read_many(subject.partition, ids)) == set(ids)
-    assert len(subject.events) == 1
+    assert len(subject.events) == len(subject.requests_to_read(100))
     for number in (0, 101):
         with pytest.raises(ValueError, match="1 to 100"):
             await subject.store.read_many(subject.partition, ["a"] * number)
@@ -91,7 +91,7 @@ async def test_documents_of_several_partitions_are_read_together(subject: Subjec
         (homes[0], "other"): homes[0],
         **{(home, "level"): home for home in homes[1:]},
     }
-    assert len(subject.events) == 1 or partitions == 3
+    assert len(subject.events) == len(subject.requests_to_read(partitions + 2)) or partitions == 3
     assert found[homes[1], "level"] == await subject.store.read(homes[1], "level")
     for number in (0, 101):
         with pytest.raises(ValueError, match="1 to 100"):

@@ -9,8 +9,6 @@ from .documents import body, commit, create
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
-_MEBIBYTE = 1024 * 1024
-
 
 async def test_a_hundred_operations_fit(subject: Subject) -> None:
     """The largest commit there is."""
@@ -27,9 +25,9 @@ async def test_a_hundred_and_one_operations_are_too_many(subject: Subject) -> No
 
 
 @pytest.mark.parametrize("letter", ["x", "é", "注", '"'])
-async def test_nearly_two_megabytes_fit_and_more_do_not(subject: Subject, letter: str) -> None:
+async def test_the_largest_document_fits_and_more_does_not(subject: Subject, letter: str) -> None:
     """Bytes as they are sent are measured, not characters."""
-    room = 2 * _MEBIBYTE - 2048
+    room = subject.document_bytes - 2048
     width = 2 if letter == '"' else len(letter.encode())
     await commit(subject, create("small"), create("large", text=letter * (room // width)))
     assert await body(subject, "small") == {"id": "small"}

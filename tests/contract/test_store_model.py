@@ -1,4 +1,4 @@
-"""Whatever is done in whatever order, Cosmos DB and the store in memory answer the same."""
+"""Whatever is done in whatever order, Cosmos DB, Table storage and the store in memory answer the same."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -84,6 +84,6 @@ def _operation(do: Do, etags: dict[str, list[str]]) -> Operation:
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(steps=_STEPS)
-async def test_both_stores_answer_the_same(memory: Subject, cosmos: Subject, steps: list[Step]) -> None:
+async def test_all_stores_answer_the_same(memory: Subject, cosmos: Subject, table: Subject, steps: list[Step]) -> None:
     """Random commits, stale etags and passing time: equal answers, equal documents."""
-    assert await played(cosmos, steps) == await played(memory, steps)
+    assert await played(cosmos, steps) == await played(memory, steps) == await played(table, steps)

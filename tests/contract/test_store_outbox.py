@@ -29,44 +29,44 @@ async def ids(subject: Subject, until: float, since: float = 0) -> list[str]:
     return [document.id for _, document in await waiting(subject, until, since)]
 
 
-async def test_what_waits_is_found_from_the_oldest_on(subject: Subject) -> None:
+async def test_what_waits_is_found_from_the_oldest_on(indexed: Subject) -> None:
     """In whatever partition, both ends of the time asked for included, with etags that a mark can use."""
     ages = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}
     for id, at in ages.items():
-        await subject.store.commit(subject.partition + id, [staged(id, at), create(f"order-{id}", n=at)])
-    came = await waiting(subject, 30.125, since=10)
-    assert [(partition, each.id) for partition, each in came] == [(subject.partition + id, id) for id in "abc"]
+        await indexed.store.commit(indexed.partition + id, [staged(id, at), create(f"order-{id}", n=at)])
+    came = await waiting(indexed, 30.125, since=10)
+    assert [(partition, each.id) for partition, each in came] == [(indexed.partition + id, id) for id in "abc"]
     for partition, each in came:
-        assert each == await subject.store.read(partition, each.id)
+        assert each == await indexed.store.read(partition, each.id)
 
 
-async def test_what_is_marked_or_expired_is_not_found(subject: Subject) -> None:
+async def test_what_is_marked_or_expired_is_not_found(indexed: Subject) -> None:
     """The member is there only while somebody has to look."""
-    await commit(subject, staged("sent", 1), staged("left", 2), staged("gone", 3, ttl=5))
-    await commit(subject, replace(await found(subject, "sent"), type="outbox"))
-    subject.advance(6)
-    assert await ids(subject, 9) == ["left"]
+    await commit(indexed, staged("sent", 1), staged("left", 2), staged("gone", 3, ttl=5))
+    await commit(indexed, replace(await found(indexed, "sent"), type="outbox"))
+    indexed.advance(6)
+    assert await ids(indexed, 9) == ["left"]
 
 
-async def test_what_is_somebody_elses_is_not_found(subject: Subject) -> None:
+async def test_what_is_somebody_elses_is_not_found(indexed: Subject) -> None:
     """Members of that name that are no time, and documents of another type: they would stand first for ever."""
-    await commit(subject, *(staged(f"d{n}", each) for n, each in enumerate([None, True, "1", [1], {"a": 1}])))
-    await commit(subject, create("newsletter", type="newsletter", unsent=1))
-    assert await ids(subject, 9) == []
+    await commit(indexed, *(staged(f"d{n}", each) for n, each in enumerate([None, True, "1", [1], {"a": 1}])))
+    await commit(indexed, create("newsletter", type="newsletter", unsent=1))
+    assert await ids(indexed, 9) == []
 
 
-async def test_a_look_finds_a_hundred(subject: Subject) -> None:
+async def test_a_look_finds_a_hundred(indexed: Subject) -> None:
     """The oldest, wherever they are: what is marked by then makes room for the next."""
     for part in range(3):
-        await subject.store.commit(
-            f"{subject.partition}-{part}", [staged(f"{part}-{n}", 1_000 + n + part / 4) for n in range(50)]
+        await indexed.store.commit(
+            f"{indexed.partition}-{part}", [staged(f"{part}-{n}", 1_000 + n + part / 4) for n in range(50)]
         )
     oldest = [f"{part}-{n}" for n in range(50) for part in range(3)]
-    came = await waiting(subject, 2_000, since=1_000)
+    came = await waiting(indexed, 2_000, since=1_000)
     assert [each.id for _, each in came] == oldest[:100]
     for partition, each in came:
-        await subject.store.commit(partition, [replace(each)])
-    assert await ids(subject, 2_000, since=1_000) == oldest[100:]
+        await indexed.store.commit(partition, [replace(each)])
+    assert await ids(indexed, 2_000, since=1_000) == oldest[100:]
 
 
 async def test_a_replaced_document_may_expire(subject: Subject) -> None:
@@ -80,10 +80,10 @@ async def test_a_replaced_document_may_expire(subject: Subject) -> None:
     assert (await body(subject, "a"), await body(subject, "b")) == (None, {"id": "b", "kept": 1})
 
 
-async def test_the_look_is_told(subject: Subject) -> None:
+async def test_the_look_is_told(indexed: Subject) -> None:
     """As every round trip is."""
-    await ids(subject, 9)
-    assert {(event.operation, event.container) for event in subject.events} == {("unsent", "orders")}  # type: ignore[union-attr]
+    await ids(indexed, 9)
+    assert {(event.operation, event.container) for event in indexed.events} == {("unsent", "orders")}  # type: ignore[union-attr]
 
 
 async def test_a_look_that_fails_is_transient(database: Database, cosmos: Subject) -> None:

@@ -13,6 +13,7 @@ from shared.stores.cosmos_account import ContainerUnusable, check_container, che
 from shared.stores.errors import PartitionFull
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
+from shared.stores.table import TableStore
 from tests.counter import Bench, delivery, kinds, open_entity, spread
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
@@ -31,7 +32,9 @@ async def container_with(database, definition, **options):
     return await owner.create_container("c", key, **{"default_ttl": -1} | options)
 
 
-async def store_with(database, definition, kind="cosmos"):
+async def store_with(database, orders_table, definition, kind):
+    if kind == "table":
+        return TableStore(table=orders_table, partition_property=definition)
     if kind == "memory":
         return MemoryStore(definition)
     container = await container_with(database, definition, offer_throughput=12_000)
@@ -39,11 +42,11 @@ async def store_with(database, definition, kind="cosmos"):
     return database.store(container=container, partition_property=definition)
 
 
-@pytest.mark.parametrize("kind", ["memory", "cosmos"])
+@pytest.mark.parametrize("kind", ["memory", "cosmos", "table"])
 @pytest.mark.parametrize("definition", KEYS)
-async def test_every_store_operation_uses_the_whole_key(database, definition, kind):
+async def test_every_store_operation_uses_the_whole_key(database, orders_table, definition, kind):
     value, first, fields = KEYS[definition]
-    store = await store_with(database, definition, kind)
+    store = await store_with(database, orders_table, definition, kind)
     consumer = Bench().consumer(store=store, partition=lambda each: value(each.partition_key))
     assert await consumer.consume_all(spread(16)) == [Processed({"total": 1})] * 16
     assert kinds(await consumer.consume_all(spread(17, attempt=2))) == [Duplicate] * 16 + [Processed]
@@ -52,14 +55,20 @@ async def test_every_store_operation_uses_the_whole_key(database, definition, ki
     assert (await store.read_across(places)).keys() == set(places)
     assert (await store.read_many(first, ["account"]))["account"].body == account
     assert await UnitOfWork(store, first).find({"total": 1}) == [account]
+    if kind == "table":
+        return  # it has no outbox
     await store.commit(first, [Create("outbox-1", {"type": "outbox", "unsent": 1})])
     ((partition, _),) = await store.unsent(datetime.fromtimestamp(0, UTC), datetime.now(UTC))
     assert partition == first
 
 
-@pytest.mark.parametrize("kind", ["memory", "cosmos"])
-async def test_id_works_with_the_entity_as_marker(database, kind):
-    options = {"store": await store_with(database, "/id", kind), "partition": lambda _: "m1", "handler": open_entity}
+@pytest.mark.parametrize("kind", ["memory", "cosmos", "table"])
+async def test_id_works_with_the_entity_as_marker(database, orders_table, kind):
+    options = {
+        "store": await store_with(database, orders_table, "/id", kind),
+        "partition": lambda _: "m1",
+        "handler": open_entity,
+    }
     consumer = Bench().consumer(placement=EntityAsMarker(lambda _: "m1"), **options)
     assert kinds([await consumer.consume(delivery()) for _ in range(2)]) == [Processed, Duplicate]
     with pytest.raises(ValueError, match="use the entity as the marker"):

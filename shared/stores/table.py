@@ -1,0 +1,156 @@
+"""Documents and markers in Azure Table storage, committed together in one entity group transaction.
+
+The service has no time to live. Reads ignore an expired row, a create overwrites it, and `table_purge` deletes it.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+
+from azure.data.tables.aio import TableClient
+
+from ..idempotency import (
+    Clock,
+    Create,
+    Delete,
+    Document,
+    Hook,
+    Operation,
+    Place,
+    Replace,
+    SystemClock,
+    TooLarge,
+    TransientFailure,
+    Upsert,
+    silent,
+)
+from ..idempotency.partition_key import PartitionKey
+from ..idempotency.store import Where
+from ..idempotency.work.filters import matches
+from .items import Intake, check_ids, check_partition, check_places
+from .table_requests import RowMismatch, TableRequests, for_each
+from .table_rows import FIRST_MARKER, LIMITS, SCHEMA, Row, document_etag, encode_key, row_key
+from .table_writes import Write, conflict, fold
+from .unindexed import Unindexed
+
+_ATTEMPTS = 5
+"""Transactions for one commit. A third is needed only if another writer or the purge changes an expired row."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TableStore(Unindexed):
+    """A `FilteringStore` over one table. Reads are strongly consistent, so bookmarks are ignored."""
+
+    table: TableClient
+    """The table must exist. The caller closes the client."""
+    partition_property: str
+    """The partition key, such as `orderId`; see `PartitionKey.parse`. The store adds it to documents."""
+    clock: Clock = field(default_factory=SystemClock)
+    """Sets and judges expiry."""
+    hook: Hook = silent
+    """Receives a `StoreCall` for every request."""
+    timeout: float = 10.0
+    """Seconds for a request: twice the time after which the service ends a page."""
+    max_scanned: int = 10_000
+    """Documents that one `find` may compare."""
+
+    @property
+    def requests(self) -> TableRequests:
+        """Row-level access, for the purge and the operator commands."""
+        return TableRequests(self.table, self.clock, self.hook, self.timeout)
+
+    def partition_key(self, partition: str) -> str:
+        """The `PartitionKey` of a partition's rows."""
+        return encode_key(PartitionKey.parse(self.partition_property).text(partition))
+
+    async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:  # noqa: ARG002
+        """As `Store.read`."""
+        check_ids(partition, [id])
+        row = await self._row(partition, id)
+        return row.document(self.clock.now()) if row else None
+
+    async def read_many(
+        self,
+        partition: str,
+        ids: Sequence[str],
+        *,
+        bookmark: str | None = None,  # noqa: ARG002
+    ) -> Mapping[str, Document]:
+        """As `Store.read_many`, but with one request for each document."""
+        found = await self.read_across([(partition, id) for id in ids])
+        return {id: document for (_, id), document in found.items()}
+
+    async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
+        """As `Store.read_across`. Uses point reads, because the service answers a filter with `or` by a scan."""
+        check_places(places)
+        documents = await for_each(places, lambda place: self.read(*place))
+        return {place: document for place, document in zip(places, documents, strict=True) if document}
+
+    async def find(
+        self,
+        partition: str,
+        where: Where,
+        *,
+        limit: int,
+        bookmark: str | None = None,  # noqa: ARG002
+    ) -> Sequence[Document]:
+        """As `FilteringStore.find`. Reads the partition's documents and compares them here."""
+        check_partition(partition)
+        scope = f"PartitionKey eq '{self.partition_key(partition)}' and RowKey lt '{FIRST_MARKER}' and {SCHEMA} ge 1"
+        found: list[Document] = []
+        scanned = 0
+        async with aclosing(self.requests.pages("find", scope)) as pages:
+            async for rows, _ in pages:
+                documents = [document for row in rows if (document := row.document(self.clock.now()))]
+                found += (document for document in documents if matches(document.whole, where))
+                if len(found) >= limit:
+                    break
+                if (scanned := scanned + len(documents)) > self.max_scanned:
+                    raise TooLarge(
+                        f"`find` compares at most {self.max_scanned:,} documents of a table partition. "
+                        "Use `get`, or a finer partition key."
+                    )
+        return found[:limit]
+
+    async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
+        """As `Store.commit`. One request, unless a create meets a row: then a read decides whether it has expired."""
+        writes, contradiction = fold(operations, Intake(self.partition_property, LIMITS).bodies(partition, operations))
+        if contradiction:
+            await self._check(partition, writes)  # an earlier operation may fail first
+            raise contradiction
+        rows: dict[str, Row | None] = {}
+        for _ in range(_ATTEMPTS):
+            try:
+                etags = await self._submit(partition, writes, rows)
+                return [etags.get(operation.id, "") for operation in operations]
+            except RowMismatch as mismatch:
+                failed = writes[mismatch.index]
+                if isinstance(failed.first, Replace | Delete) and not mismatch.exists:
+                    raise conflict(failed.index, failed.first) from mismatch
+            rows = await self._check(partition, [failed])
+            rows |= await self._check(partition, [each for each in writes if each is not failed])
+        raise TransientFailure(f"A commit to table {self.table.table_name} met concurrent writes {_ATTEMPTS} times.")
+
+    async def _submit(self, partition: str, writes: Sequence[Write], rows: Mapping[str, Row | None]) -> dict[str, str]:
+        key, now = self.partition_key(partition), self.clock.now()
+        actions = [each.action(key, rows.get(each.first.id), now) for each in writes]
+        etags = await self.requests.submit("commit", actions)
+        return {
+            write.first.id: document_etag(etag, properties)
+            for write, (_, properties, _), etag in zip(writes, actions, etags, strict=True)
+            if write.body is not None
+        }
+
+    async def _check(self, partition: str, writes: Sequence[Write]) -> dict[str, Row | None]:
+        """Raise the first conflict with the stored rows. Otherwise return the expired rows that block creates."""
+        conditional = [each for each in writes if not isinstance(each.first, Upsert)]
+        rows = await for_each(conditional, lambda each: self._row(partition, each.first.id))
+        expired = {}
+        for write, row in zip(conditional, rows, strict=True):
+            write.check(row, self.clock.now())
+            if isinstance(write.first, Create):
+                expired[write.first.id] = row
+        return expired
+
+    async def _row(self, partition: str, id: str) -> Row | None:
+        return await self.requests.get("read", self.partition_key(partition), row_key(id))

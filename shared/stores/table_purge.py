@@ -1,0 +1,46 @@
+"""Deletes a table's expired rows. Only storage cost depends on it: reads already ignore them."""
+
+import json
+import logging
+from contextlib import aclosing
+from datetime import timedelta
+from functools import partial
+
+from .table_requests import TableRequests, for_each
+from .table_rows import EXPIRES_AT, SCHEMA, VERSION
+
+_logger = logging.getLogger("idempotency.store")
+_CHECKPOINT = {"PartitionKey": "~purge", "RowKey": "checkpoint.v1"}
+"""No encoded partition key starts like this one."""
+_CLOCK_SKEW = timedelta(minutes=5)
+_SECONDS = 180.0
+"""Well below the shortest function timeout, five minutes."""
+
+
+async def purge(table: TableRequests, *, seconds: float = _SECONDS, page_size: int = 1_000) -> int:
+    """Scan for about `seconds`, from where the last run stopped, and return the number of deleted rows.
+
+    A row that was written after the scan read it is kept. Raises `TransientFailure`.
+    """
+    deadline, deleted = table.clock.monotonic() + seconds, 0
+    checkpoint = await table.get("purge", *_CHECKPOINT.values())
+    position = json.loads(checkpoint.properties["Next"]) if checkpoint else None
+    scan = table.pages(
+        "purge",
+        f"{SCHEMA} eq {VERSION} and {EXPIRES_AT} le @cutoff",
+        parameters={"cutoff": table.clock.now() - _CLOCK_SKEW},
+        select=["PartitionKey", "RowKey", "Timestamp"],
+        start=position,
+        size=page_size,
+    )
+    async with aclosing(scan) as pages:
+        async for rows, following in pages:
+            deleted += sum(await for_each(rows, partial(table.delete, "purge")))
+            if following != position:
+                position = following
+                await table.submit("purge", [("upsert", _CHECKPOINT | {"Next": json.dumps(position)})])
+            if table.clock.monotonic() >= deadline:
+                break
+    state = "The next run continues the scan" if position else "The scan is complete"
+    _logger.info("Purged %d expired rows from table %s. %s.", deleted, table.client.table_name, state)
+    return deleted

@@ -1,0 +1,144 @@
+"""Requests to one table: each has a deadline, is reported to the hook, and fails with one of the store's errors."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from http import HTTPStatus
+from itertools import batched
+from typing import Any
+
+from azure.core import MatchConditions
+from azure.core.exceptions import ClientAuthenticationError
+from azure.data.tables import TableEntity
+from azure.data.tables.aio import TableClient
+
+from ..idempotency import Clock, Doubtful, Hook, StoreCall, TooLarge, TransientFailure
+from .errors import TableError
+from .table_rows import Row
+
+type Continuation = Mapping[str, str]
+
+_AT_ONCE = 16
+_PAGE = 1_000
+"""The most that the service returns."""
+_ROW_CODES = frozenset(
+    {"EntityAlreadyExists", "UpdateConditionNotSatisfied", "ConditionNotMet", "ResourceNotFound", "EntityNotFound"}
+)
+"""The status is not enough: a missing table is 404 too, and one that is being deleted is 409."""
+_SIZE_CODES = frozenset({"EntityTooLarge", "PropertyValueTooLarge", "RequestBodyTooLarge"})
+_NOT_EXECUTED = frozenset({400, 401, 403, 404, 409, 429})
+_CHECK_ACCESS = "Check the storage connection, the firewall and the role Storage Table Data Contributor."
+_REMEDIES = {
+    0: "Check the storage connection setting and network access.",
+    401: _CHECK_ACCESS,
+    403: _CHECK_ACCESS,
+    404: "Create the table: run `azd provision` or `az storage table create`.",
+}
+
+
+class RowMismatch(Exception):
+    """A row exists, is missing or has changed, contrary to the request. Nothing was written."""
+
+    def __init__(self, index: int, *, exists: bool) -> None:
+        super().__init__(index)
+        self.index = index
+        """In a transaction. The SDK also reports 0 if the response has no index."""
+        self.exists = exists
+
+
+@dataclass(frozen=True, slots=True)
+class TableRequests:
+    """Takes encoded keys. Methods raise `TransientFailure`."""
+
+    client: TableClient
+    clock: Clock
+    hook: Hook
+    timeout: float
+
+    async def get(self, operation: str, partition_key: str, row_key: str) -> Row | None:
+        with suppress(RowMismatch):
+            async with self._request(operation):
+                return _row(await self.client.get_entity(partition_key, row_key))
+        return None
+
+    async def submit(self, operation: str, actions: Sequence[Any]) -> list[str]:
+        """Run a transaction and return each row's ETag. Also raises `RowMismatch`, `TooLarge` and `Doubtful`."""
+        async with self._request(operation, writes=True):
+            # After a retry by the SDK, a transaction would conflict with itself.
+            results = await self.client.submit_transaction(actions, retry_total=0)
+            return [result.get("etag", "") for result, _ in zip(results, actions, strict=True)]
+
+    async def delete(self, operation: str, row: Row) -> bool:
+        """Delete a row unless it has changed, and return whether it is gone."""
+        keys = row.properties["PartitionKey"], row.properties["RowKey"]
+        with suppress(RowMismatch):
+            async with self._request(operation):
+                await self.client.delete_entity(*keys, etag=row.etag, match_condition=MatchConditions.IfNotModified)
+            return True
+        return False
+
+    async def pages(
+        self, operation: str, where: str, *, start: Continuation | None = None, size: int = _PAGE, **options: Any
+    ) -> AsyncGenerator[tuple[list[Row], Continuation | None]]:
+        """The rows that match an OData filter, and where the next page starts. Any page can be empty."""
+        query: Any = self.client.query_entities(where, results_per_page=size, **options)
+        pages = query.by_page(continuation_token=start)
+        while True:
+            async with self._request(operation):
+                rows = [_row(entity) async for entity in await anext(pages)]
+            yield rows, pages.continuation_token
+            if not pages.continuation_token:
+                return
+
+    @asynccontextmanager
+    async def _request(self, operation: str, *, writes: bool = False) -> AsyncIterator[None]:
+        started_at, began, status = self.clock.now(), self.clock.monotonic(), 0
+        try:
+            async with asyncio.timeout(self.timeout):
+                yield
+            status = HTTPStatus.OK.value
+        except Exception as error:  # a truncated multipart response raises whatever the SDK's parser does
+            denied = isinstance(error, ClientAuthenticationError)
+            status = HTTPStatus.UNAUTHORIZED.value if denied else getattr(error, "status_code", None) or 0
+            code = getattr(error, "error_code", None) or type(error).__name__
+            code = getattr(code, "value", code)
+            if code in _ROW_CODES:
+                raise RowMismatch(getattr(error, "index", 0), exists=status == HTTPStatus.CONFLICT) from error
+            if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE or code in _SIZE_CODES:
+                raise TooLarge("The commit exceeds a limit of Table storage. Write smaller documents.") from error
+            result = f"returned status {status}" if status else "did not respond"
+            remedy = _REMEDIES.get(status, "If this persists, check the storage account's health and throttling.")
+            cause = TableError(f"Table {self.client.table_name} {result} ({code}). {remedy}", status)
+            cause.__cause__ = error
+            if writes and status not in _NOT_EXECUTED:
+                raise Doubtful(f"The result of a commit is unknown. {cause}") from cause
+            raise TransientFailure(str(cause)) from cause
+        finally:
+            self.hook(
+                StoreCall(
+                    operation=operation,
+                    container=self.client.table_name,
+                    status=status,
+                    request_charge=0.0,
+                    started_at=started_at,
+                    seconds=self.clock.monotonic() - began,
+                    system="azure.tables",
+                )
+            )
+
+
+async def for_each[T, R](items: Sequence[T], request: Callable[[T], Awaitable[R]]) -> list[R]:
+    """Make one request for each item, several at a time. None is left running after a failure."""
+    results = []
+    for some in batched(items, _AT_ONCE):
+        for result in await asyncio.gather(*map(request, some), return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+            results.append(result)
+    return results
+
+
+def _row(entity: TableEntity) -> Row:
+    metadata: Mapping[str, Any] = entity.metadata
+    return Row(entity, metadata["etag"], metadata["timestamp"])

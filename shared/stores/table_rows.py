@@ -1,0 +1,97 @@
+"""How a document is stored as a row in Azure Table storage. Imports no SDK.
+
+The limits are from Microsoft Learn, "Understanding the Table service data model". Azurite does not enforce them all.
+"""
+
+import json
+import re
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from hashlib import sha256
+from itertools import count, takewhile
+from typing import Any
+from urllib.parse import quote
+
+from ..idempotency import Document, TransientFailure
+from ..idempotency.partition_key import field_at
+from ..idempotency.proof.marker import FIELD, MARKER_PREFIX
+from ..idempotency.store import TTL
+from .items import Limits, as_json, document_of
+
+SCHEMA, EXPIRES_AT, MESSAGE_ID = "DocumentSchema", "ExpiresAt", "MessageId"
+VERSION = 1
+LIMITS = Limits(item_bytes=480 * 1024, request_bytes=1024 * 1024)
+"""A row holds 1 MiB as UTF-16. A transaction holds 4 MiB, and escaping can triple a document's size."""
+FIRST_MARKER = "~" + MARKER_PREFIX
+"""Marker rows sort after all others, so a range query lists a partition's documents without scanning its markers."""
+
+_CHUNK = 16_000
+"""Characters in one property, which holds 64 KiB. A character takes up to four bytes."""
+_MAX_KEY, _KEY_PREFIX = 250, 100
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_NEVER_MATCHES = "W/\"datetime'2000-01-01T00%3A00%3A00.0000001Z'\""
+_ETAG = re.compile(r"((?:[\w=-]{4})+)\.(\d*)", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """A row as the service returned it."""
+
+    properties: Mapping[str, Any]
+    etag: str
+    written_at: datetime
+
+    def document(self, now: datetime) -> Document | None:
+        """None if it has expired. Raises `TransientFailure` for a row that this version cannot read."""
+        properties = self.properties
+        if properties.get(SCHEMA) != VERSION:
+            raise self._unreadable(f"has no {SCHEMA} {VERSION}. Upgrade the app, or give it a table of its own")
+        if EXPIRES_AT in properties and properties[EXPIRES_AT] <= now:
+            return None
+        try:
+            item = json.loads("".join(takewhile(bool, (properties.get(f"Body{n}", "") for n in count()))))
+            return document_of(item, document_etag(self.etag, properties))
+        except (ValueError, TypeError, AttributeError, KeyError):
+            raise self._unreadable("does not hold a JSON document with an id. Repair its Body properties") from None
+
+    def _unreadable(self, cause: str) -> TransientFailure:
+        return TransientFailure(f"Table row {self.properties['PartitionKey']}/{self.properties['RowKey']} {cause}.")
+
+
+def encode_key(text: str) -> str:
+    """A key that needs no quoting in a URL or a filter: percent-encoding with `~`, and a digest if that is too long."""
+    key = quote(text, safe="", errors="surrogatepass").replace("~", "%7E").replace("%", "~")
+    return key if len(key) <= _MAX_KEY else f"{key[:_KEY_PREFIX]}~~{sha256(key.encode()).hexdigest()}"
+
+
+def row_key(id: str) -> str:
+    return ("~" if id.startswith(MARKER_PREFIX) else "") + encode_key(id)
+
+
+def properties_of(partition_key: str, id: str, body: Mapping[str, Any] | None, now: datetime) -> dict[str, Any]:
+    """The row of a document. Without a body, a row that has already expired."""
+    row: dict[str, Any] = {"PartitionKey": partition_key, "RowKey": row_key(id), SCHEMA: VERSION}
+    if body is None:
+        return row | {EXPIRES_AT: _EPOCH}
+    if TTL in body:
+        row[EXPIRES_AT] = now.replace(microsecond=0) + timedelta(seconds=body[TTL])
+    if isinstance(message_id := field_at(body, (FIELD, "messageId")), str):
+        row[MESSAGE_ID] = encode_key(message_id)
+    text = as_json(body)
+    return row | {f"Body{n}": text[start : start + _CHUNK] for n, start in enumerate(range(0, len(text), _CHUNK))}
+
+
+def document_etag(etag: str, properties: Mapping[str, Any]) -> str:
+    """A row's ETag with its expiry, which the service would not check. Valid inside an HTTP ETag header."""
+    expiry = int(properties[EXPIRES_AT].timestamp()) if EXPIRES_AT in properties else ""
+    return f"{urlsafe_b64encode(etag.encode()).decode()}.{expiry}"
+
+
+def row_etag(etag: str, now: datetime) -> str:
+    """The inverse of `document_etag`. That of an expired version, or of another store, matches no row."""
+    parts = _ETAG.fullmatch(etag)
+    if parts is None or (parts[2] and int(parts[2]) <= now.timestamp()):
+        return _NEVER_MATCHES
+    return urlsafe_b64decode(parts[1]).decode()

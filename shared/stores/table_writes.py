@@ -1,0 +1,72 @@
+"""Turns a commit's operations into an entity group transaction, which may name each row only once."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any
+
+from azure.core import MatchConditions
+
+from ..idempotency import CommitConflict, Conflict, Create, Delete, Operation, PreconditionFailed, Replace, Upsert
+from .table_rows import Row, properties_of, row_etag
+
+_BOOKMARK = "current"
+"""Every read is strongly consistent."""
+
+
+@dataclass(frozen=True, slots=True)
+class Write:
+    """All operations on one document. The first sets the condition, and the last the content."""
+
+    index: int
+    first: Operation
+    body: Mapping[str, Any] | None
+
+    def action(self, partition_key: str, expired: Row | None, now: datetime) -> tuple[str, dict[str, Any], Any]:
+        """The SDK's operation. `expired` is the row that a create must overwrite."""
+        row = properties_of(partition_key, self.first.id, self.body, now)
+        whole = {"mode": "replace"}  # the default merges, which would keep old chunks and an old expiry
+        match self.first:
+            case Create():
+                return ("update", row, whole | _if_match(expired.etag)) if expired else ("create", row, {})
+            case Upsert():
+                return "upsert", row, whole
+            case Replace(etag=etag) | Delete(etag=etag):
+                condition = {} if etag is None else _if_match(row_etag(etag, now))
+                return ("delete", row, condition) if self.body is None else ("update", row, whole | condition)
+
+    def check(self, row: Row | None, now: datetime) -> None:
+        """Raise `CommitConflict` if the stored row does not meet the condition."""
+        document = row.document(now) if row else None
+        if not _allowed(self.first, document.etag if document else None):
+            raise conflict(self.index, self.first)
+
+
+def fold(
+    operations: Sequence[Operation], bodies: Sequence[Mapping[str, Any] | None]
+) -> tuple[list[Write], CommitConflict | None]:
+    """One write for each document. Stops at an operation that contradicts an earlier one, and returns its conflict."""
+    writes: dict[str, Write] = {}
+    for index, (operation, body) in enumerate(zip(operations, bodies, strict=True)):
+        earlier = writes.get(operation.id)
+        if earlier and not _allowed(operation, None if earlier.body is None else "uncommitted"):
+            return list(writes.values()), conflict(index, operation)
+        writes[operation.id] = replace(earlier, body=body) if earlier else Write(index, operation, body)
+    return list(writes.values()), None
+
+
+def conflict(index: int, operation: Operation) -> CommitConflict:
+    if isinstance(operation, Create):
+        return Conflict(f"The document of operation {index} already exists.", index=index, bookmark=_BOOKMARK)
+    return PreconditionFailed(f"The document of operation {index} has changed.", index=index, bookmark=_BOOKMARK)
+
+
+def _allowed(operation: Operation, etag: str | None) -> bool:
+    """`etag` is the document's; None if it does not exist."""
+    if isinstance(operation, Replace | Delete):
+        return etag is not None and operation.etag in (None, etag)
+    return etag is None or isinstance(operation, Upsert)
+
+
+def _if_match(etag: str) -> dict[str, Any]:
+    return {"etag": etag, "match_condition": MatchConditions.IfNotModified}

@@ -1,0 +1,36 @@
+"""An HTTP proxy in front of Azurite's tables, which fails or holds requests."""
+
+import re
+from contextlib import asynccontextmanager
+
+import aiohttp
+from aiohttp import web
+from yarl import URL
+
+
+@asynccontextmanager
+async def table_proxy(storage, intercept):
+    """Yield a connection string. `intercept(body, forward)` returns each response; `forward()` gets Azurite's."""
+    origin = re.search(r"TableEndpoint=(http://[^/]+)", storage)[1]
+
+    async def handle(request):
+        body = await request.read()
+
+        async def forward():
+            url = URL(origin + request.raw_path, encoded=True)
+            options = {"headers": request.headers, "data": body or None, "skip_auto_headers": ["Content-Type"]}
+            async with session.request(request.method, url, **options) as response:
+                headers = response.headers.copy()
+                headers.popall("Transfer-Encoding", None)
+                return web.Response(status=response.status, headers=headers, body=await response.read())
+
+        return await intercept(body, forward)
+
+    async with aiohttp.ClientSession() as session:
+        runner = web.ServerRunner(web.Server(handle, handler_cancellation=True), shutdown_timeout=0.1)
+        await runner.setup()
+        await web.TCPSite(runner, "127.0.0.1", 0).start()
+        try:
+            yield storage.replace(origin, f"http://127.0.0.1:{runner.addresses[0][1]}")
+        finally:
+            await runner.cleanup()
