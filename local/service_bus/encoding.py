@@ -57,6 +57,8 @@ def read_message(encoded: bytes) -> Submission:
     session_id = properties[SESSION_ID_FIELD] if len(properties) > SESSION_ID_FIELD else None
     session_id = _text(session_id, "SessionId", MAX_SESSION_ID_LENGTH)
     partition_key = _text(content.annotations.get(PARTITION_KEY), "PartitionKey", MAX_PARTITION_KEY_LENGTH)
+    if partition_key is not None:  # it may have come as binary, and .NET casts it to a string
+        content = replace(content, annotations=content.annotations | {PARTITION_KEY: partition_key})
     if None not in (session_id, partition_key) and session_id != partition_key:
         reason = f"PartitionKey '{partition_key}' and SessionId '{session_id}' of a message must be the same."
         raise AmqpError(Condition.NOT_ALLOWED, reason)

@@ -5,7 +5,8 @@ from collections.abc import Collection, Mapping
 
 _KEYLESS_NAME = re.compile(r"(__|:)(fullyQualifiedNamespace|accountEndpoint|accountName|\w*serviceUri)$", re.IGNORECASE)
 _CONNECTION_VALUE = re.compile(
-    r"\b(AccountKey|AccountEndpoint|SharedAccessKey|SharedAccessSignature|InstrumentationKey)=|\.database\.windows\.net",
+    r"\b(AccountKey|AccountEndpoint|SharedAccessKey|SharedAccessSignature|InstrumentationKey)=|\.database\.windows\.net"
+    r"|@Microsoft\.KeyVault\(",  # Core Tools replaces a reference with the secret, which can be any connection
     re.IGNORECASE,
 )
 _LOOPBACK = re.compile(r"://(localhost|127\.0\.0\.1|\[::1\])([:/;]|$)", re.IGNORECASE)

@@ -101,3 +101,9 @@ async def test_accept_renew_drain_and_close_a_session(dotnet):
 async def test_waiting_for_a_session_times_out(dotnet):
     await next_session(dotnet, 0)
     assert await refusal(dotnet.wire) == "com.microsoft:timeout"
+
+
+async def test_a_partition_key_resent_as_binary_arrives_as_a_string(dotnet):
+    await dotnet.produce("orders", Message(annotations=fields({"x-opt-partition-key": b"s1"})).encode() + MESSAGE)
+    _, message = await (await receiver(dotnet, "orders")).receive()
+    assert message.annotations["x-opt-partition-key"] == "s1"
