@@ -89,6 +89,6 @@ def rates(message: Booking) -> State:
     return State(version=message.nights, document={"id": "total", "nights": message.nights})
 
 
-@app.on_timer("0 0 0 1 1 *", name="night-audit", every=Every(timedelta(days=1)), container=rooms)
+@app.on_timer("0 0 0 1 1 *", name="night-audit", every=Every(timedelta(days=1)), container=rooms, effects=[CHARGE])
 async def night_audit(message: Occurrence, work: UnitOfWork) -> None:
-    await book(Booking(room="night-audit", fault="Refused"), work)
+    await book(Booking(room="night-audit", fault="Unaccounted"), work)

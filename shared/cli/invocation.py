@@ -92,7 +92,9 @@ class Invocation:
     def command_line(self, words: Sequence[str]) -> str:
         """A command to paste into a shell. It acts on the same app and target as this one."""
         app = ("--app", self.app_option) if self.app_option else ()
-        settings = ("--settings", str(self.settings_option)) if self.settings_option else ()
+        # Once the app is deployed, a command that was meant for `dev` must not reach Azure after `dev` has stopped.
+        file = self.settings_option or (self.target.file if (self.folder / ".azure").exists() else None)
+        settings = ("--settings", str(file)) if file else ()
         return f"{self.program} {shell_words([*app, *settings, *words])}".rstrip()
 
     def _location(self) -> tuple[Path, str, str]:

@@ -24,6 +24,8 @@ class Target:
     name: str
     """Where the settings come from, such as `azd environment prod`."""
     settings: Mapping[str, str] = field(repr=False)
+    file: Path | None = None
+    """Of a target that can change between two commands: `dev` stops, or another azd environment is selected."""
 
     def __str__(self) -> str:
         hosts = sorted({host for name, value in self.settings.items() if (host := _host(name, value))})
@@ -36,10 +38,10 @@ def find_target(folder: Path, environment: Mapping[str, str], settings_file: Pat
     if settings_file:
         return Target(str(settings_file), read_settings(settings_file))
     if dev_is_running(folder):
-        return Target("local dev", read_settings(folder / DEV_SETTINGS))
+        return Target("local dev", read_settings(folder / DEV_SETTINGS), folder / DEV_SETTINGS)
     selected = _azd_environment(folder, environment)
     if selected and (path := folder / ".azure" / selected / "settings.json").exists():
-        return Target(f"azd environment {selected}", read_settings(path))
+        return Target(f"azd environment {selected}", read_settings(path), path)
     if not connections_in(environment):
         if selected:  # local.settings.json may point to another environment
             raise InvalidRequest(

@@ -41,7 +41,9 @@ FAULTS = {
     "agency": ("NoStableKey",),  # neither its id property nor its partition key
     "rates/$Default": ("Malformed",),
     "desk": ("Unaccounted",),  # every other failure is the response, and leaves nothing behind
+    "night-audit": ("Unaccounted",),  # every other failure only fails the run
 }
+NO_MESSAGE = {"desk", "night-audit"}
 REASONS = {"Declined": "Refused", "OutOfOrder": "Blocked"}
 """Where a fault is not named like the reason that it causes."""
 NIGHTS = {"TooLarge": 0, "Unaccounted": 0, "FingerprintMismatch": 3, "Blocked": 2, "OutOfOrder": 3}
@@ -50,7 +52,7 @@ MAX_ROUNDS = 10
 
 
 def room_of(consumer, fault):
-    return f"{CONSUMERS[consumer].source}-{fault}"
+    return consumer if consumer == "night-audit" else f"{CONSUMERS[consumer].source}-{fault}"
 
 
 def messages(room, fault):
@@ -77,7 +79,9 @@ class Incident:
         source = declaration.source
         rooms = {room_of(consumer, fault): fault for fault in faults}
         sent = [(room, *each) for room, fault in rooms.items() for each in messages(room, fault)]
-        if declaration.trigger is Trigger.EVENT_HUB:
+        if declaration.trigger is Trigger.TIMER:
+            await self.host.run(declaration.function_name)
+        elif declaration.trigger is Trigger.EVENT_HUB:
             async with self.services.runtime.clients.brokers.event_hubs().client(source) as hub:
                 for room, id, body in sent:
                     event = EventData(body)
@@ -148,9 +152,9 @@ class Incident:
         assert all(first == 0 and set(later) <= {0, 1} for first, *later in codes), (codes, steps)
 
 
-def test_the_table_has_every_reason_and_every_trigger_that_keeps_failures():
+def test_the_table_has_every_reason_and_every_trigger():
     assert {REASONS.get(fault, fault) for faults in FAULTS.values() for fault in faults} == set(REMEDIES)
-    assert {CONSUMERS[name].trigger for name in FAULTS} == set(Trigger) - {Trigger.TIMER}
+    assert {CONSUMERS[name].trigger for name in FAULTS} == set(Trigger)
 
 
 @pytest.fixture
@@ -182,8 +186,8 @@ async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident)
     cases = [(consumer, fault) for consumer, faults in FAULTS.items() for fault in faults]
     groups = await incident.status()
     listed = {(group["owner"], group["reason"]) for group in groups if group["command"] in ("dead-letters", "parked")}
-    assert listed == {(consumer, REASONS.get(fault, fault)) for consumer, fault in cases if consumer != "desk"}
-    assert ("desk", "effects") in {(group["owner"], group["command"]) for group in groups}
+    assert listed == {(consumer, REASONS.get(fault, fault)) for consumer, fault in cases if consumer not in NO_MESSAGE}
+    assert {group["owner"] for group in groups if group["command"] == "effects"} >= NO_MESSAGE
     for case in cases:  # "Remove the cause", "Fix the code"
         await incident.rooms.commit(room_of(*case), [Create("fixed", {"id": "fixed"})])
     for _ in range(MAX_ROUNDS):

@@ -89,3 +89,11 @@ def test_an_unreadable_file_names_the_cause(tmp_path, content, cause):
 
 def test_an_escaped_surrogate_pair_is_one_character(tmp_path):
     assert read_settings(write(tmp_path / "file", "🔧")) == {"CosmosConnection": "🔧"}
+
+
+def test_a_command_suggested_for_dev_cannot_reach_a_deployed_environment(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    dev = write(tmp_path / DEV_SETTINGS, "dev", Pid=os.getpid())
+    assert Invocation("cli", Output()).command_line(["status"]) == "cli status"
+    write(tmp_path / ".azure/prod/settings.json", "prod")
+    assert Invocation("cli", Output()).command_line(["status"]) == f"cli --settings {dev} status"
