@@ -7,14 +7,23 @@ from pathlib import Path
 import click
 
 from ..app import Service
-from ..operations.errors import InvalidRequest
+from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.prediction import retention_of
+from ..operations.replay.files import File
 from ..operations.replay.inputs import consumer_named, files_in, reader_of
-from ..operations.replay.journal import Journal, OtherReplay
-from ..operations.replay.replay import NoMarkers, Replay
+from ..operations.replay.journal import Journal
+from ..operations.replay.replay import Replay, Stopped, comparing
 from .invocation import ExitCode
 from .operating import Operator, operator_command
 from .progress import Bar
+
+
+def _encoding(name: str) -> str:
+    try:
+        b"{}".decode(name, "replace")
+    except LookupError as error:
+        raise click.BadParameter(f"Unknown text encoding {name!r}.") from error
+    return name
 
 
 @click.command("replay")
@@ -23,42 +32,63 @@ from .progress import Bar
 @click.option("--dry-run", is_flag=True, help="Compare with the markers and write nothing.")
 @click.option("--journal", type=click.Path(path_type=Path), help="Record progress here, and resume from it.")
 @click.option("--past-retention", is_flag=True, help="Include messages whose markers may have expired.")
+@click.option("--encoding", type=_encoding, metavar="NAME", help="For JSON that is not Unicode, such as cp1252.")
 @operator_command
 async def command(
-    operator: Operator, consumer: str, places: Sequence[str], dry_run: bool, journal: Path | None, past_retention: bool
+    operator: Operator,
+    consumer: str,
+    places: Sequence[str],
+    dry_run: bool,
+    journal: Path | None,
+    past_retention: bool,
+    encoding: str | None,
 ) -> ExitCode:
     """Process recorded messages. Those already processed change nothing.
 
-    PLACES are files, folders or blob:<container>/<prefix>, with JSON lines (.jsonl) or Event Hubs Capture (.avro).
-    The app may keep running.
+    PLACES are files, folders or blob:<container>/<prefix>. They hold JSON lines or a JSON array (.jsonl, .ndjson,
+    .json), or Event Hubs Capture files (.avro). The app may keep running.
     """
     services, out = operator.services, operator.out
     declared = consumer_named(services, consumer)
     out.note(f"Target: {services.target}")
-    try:
-        progress = Journal(journal, consumer, dry_run=dry_run)
-        replay = Replay(
-            declared.consumer,
-            lambda name: reader_of(name, declared),
-            progress,
-            dry_run=dry_run,
-            past_retention=past_retention,
+    if dry_run:
+        comparing(declared.consumer)
+    files: list[File] = []
+    for place in places:
+        found, skipped = await files_in(services, place, declared, journal)
+        files += found
+        if skipped:
+            out.note(skipped)
+    readers = {file.name: reader_of(file.name, declared, encoding) for file in files}
+    progress = Journal(journal, consumer, dry_run=dry_run, target=str(services.target))
+    replay = Replay(declared.consumer, readers.__getitem__, progress, dry_run, past_retention)
+    size = sum(file.size for file in files)
+    out.note(f"Files: {len(files):,} ({size:,} bytes)")
+    if expired := replay.expired(files):
+        out.note(
+            f"Files older than the marker retention ({retention_of(replay.consumer)}): {len(expired):,}. Their messages"
+            " are skipped, because they could be processed twice. --past-retention includes them."
         )
-        files = [file for place in places for file in await files_in(services, place)]
-        size = sum(file.size for file in files)
-        out.note(f"{len(files)} files, {size:,} bytes.")
-        if expired := replay.expired(files):
-            out.note(
-                f"{len(expired)} of them are older than the marker retention of {retention_of(replay.consumer)} and"
-                " are skipped, because they could be processed twice. --past-retention includes them."
-            )
-        try:
-            async with services.calling(Service.COSMOS, timeout=None):
-                with Bar(size) as bar:
-                    report = await replay.run(files, bar.advance)
-        finally:
-            out.text(str(progress.report))
-            operator.finish(json.loads(str(progress.report)))
-    except (NoMarkers, OtherReplay) as error:
-        raise InvalidRequest(str(error)) from error
-    return ExitCode.OK if report.is_clean else ExitCode.ATTENTION
+    gaps = Gaps()
+    try:
+        async with services.calling(Service.COSMOS, timeout=None):
+            with Bar(size) as bar:
+                await replay.run(files, bar.advance)
+    except Stopped:
+        out.note("Stopped at an exception in the app's code. After the fix, it is safe to run this command again.")
+    except (InvalidRequest, ServiceUnavailable) as error:
+        gaps.errors.append(error)
+    finally:
+        _report(operator, replay, gaps)
+    return ExitCode.OK if replay.report.is_clean else ExitCode.ATTENTION
+
+
+def _report(operator: Operator, replay: Replay, gaps: Gaps) -> None:
+    """Standard output is JSON, with or without --json."""
+    counts, failures = replay.report.to_json(), replay.failures
+    for failure in failures.listed:
+        operator.out.note(str(failure))
+    if failures.omitted:
+        operator.out.note(f"{failures.omitted:,} more with the same reasons are not listed.")
+    operator.out.text(json.dumps(counts, indent=2))
+    operator.finish({**counts, "failures": failures.listed}, gaps)

@@ -8,23 +8,28 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from types import MappingProxyType
+from types import MappingProxyType, NoneType
 from typing import Any, BinaryIO, Self
-
-import fastavro
 
 from ...idempotency import Delivery
 from ...transports.event_batch import arrivals_of
 from ...transports.event_hubs import StreamConsumer
 from ...transports.parking import Position
-from .records import Damaged, Record, Unreadable
+from .avro import records_in
+from .records import Record
 
 SUFFIX = ".avro"
-_PATH = re.compile(r"(?:^|/)([^/]+)/(\d+)/(\d{4})/(\d\d)/(\d\d)/(\d\d)/(\d\d)/(\d\d)\.avro$")
+_PATH = re.compile(r"(?:^|/)([^/]+)/(\d+)/(\d{4})/(\d\d)/(\d\d)/(\d\d)/(\d\d)/(\d\d)\.avro$", re.IGNORECASE)
 """…/{EventHub}/{PartitionId}/{Year}/{Month}/{Day}/{Hour}/{Minute}/{Second}.avro: the form that Azure proposes."""
 _ENQUEUED = "%m/%d/%Y %I:%M:%S %p"
 """`12/2/2021 2:58:24 PM`, in UTC."""
-_FIELDS = frozenset({"SequenceNumber", "EnqueuedTimeUtc", "SystemProperties", "Properties", "Body"})
+_FIELDS: Mapping[str, tuple[type, ...]] = {
+    "SequenceNumber": (int,),
+    "EnqueuedTimeUtc": (object,),
+    "SystemProperties": (dict, NoneType),
+    "Properties": (dict, NoneType),
+    "Body": (bytes, NoneType),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,22 +64,17 @@ class CaptureReader:
     """Whose hub was captured."""
 
     def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:
-        """As `Read`. A window in which nothing came is a file without events, or without anything at all."""
-        if not file.read(1):
-            return
-        file.seek(0)
+        """As `Read`."""
         window = Window.of(name)
-        try:
-            for event in fastavro.reader(file):
-                yield self._record(event, window)
-        except (EOFError, ValueError) as error:
-            raise Damaged("The file is cut off, or is no Avro file.") from error
+        for number, event in records_in(file, _FIELDS):
+            yield self._record(number, event, window)
 
-    def _record(self, event: object, window: Window | None) -> Record:
-        if not isinstance(event, dict) or not event.keys() >= _FIELDS:
-            return Record((), Unreadable("The Avro record is no captured event."))
+    def _record(self, number: int, event: Mapping[str, Any], window: Window | None) -> Record:
+        if wrong := [name for name, types in _FIELDS.items() if not isinstance(event[name], types)]:
+            return Record(number, unreadable=f"{wrong[0]} does not have the type that Event Hubs Capture writes.")
         if window is None and self.subscribed.keyless:
-            return Record((), Unreadable("The path does not tell the partition, which is a part of the identity."))
+            cause = "A keyless consumer needs the partition. Keep the path {EventHub}/{PartitionId}/{Year}/..."
+            return Record(number, unreadable=cause)
         hub, partition = self.subscribed.hub, window.partition if window else ""
         position = Position(hub=hub, partition=partition, sequence_number=event["SequenceNumber"])
         arrivals = arrivals_of(
@@ -83,7 +83,8 @@ class CaptureReader:
             keyless=self.subscribed.keyless,
             max_body_bytes=self.subscribed.consumer.max_body_bytes,
         )
-        return Record(tuple(arrival.delivery for arrival in arrivals))
+        deliveries = tuple(arrival.delivery for arrival in arrivals)
+        return Record(number, deliveries, captured_at=window.began_at if window else None)
 
 
 def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
@@ -95,6 +96,7 @@ def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
         body=event["Body"] or b"",
         attempt=2,  # it was delivered before, or should have been: so its marker is looked for first
         properties=MappingProxyType(event["Properties"] or {}),
+        system_properties=MappingProxyType(system),
         content_type=_text(system.get("content-type")),
         subject=_text(system.get("subject")),
         partition_key=_text(system.get("x-opt-partition-key")),

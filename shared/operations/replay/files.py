@@ -1,55 +1,63 @@
-"""Where recorded messages lie: files of this machine, or blobs of the app's storage account."""
+"""Input files, on this machine or in the app's storage account."""
 
+import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
 from azure.storage.blob.aio import ContainerClient
 
-from . import capture, lines
+from ...app import Service
+from ..errors import InvalidRequest
+from ..services import Services
+from .records import Damaged
 
-BLOBS = "blob:"
-"""What a place begins with that is a container and, behind a slash, the beginning of its blobs' names."""
-SUFFIXES = (capture.SUFFIX, lines.SUFFIX)
 _READ_SECONDS = 60
-"""Without a byte of a blob for so long, somebody has to look."""
+"""The longest pause in a download."""
 
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """Something to read."""
-
     name: str
-    """Its path, or the name of the blob with its container."""
+    """Its path, or `<container>/<blob>`."""
     size: int
-    """Bytes."""
     changed_at: datetime
-    """Nothing in it is younger."""
+    """No message in it is newer."""
     open: Callable[[], AbstractAsyncContextManager[BinaryIO]]
-    """Its content, to be read from the beginning."""
+    """Raises `Damaged`, `InvalidRequest` or `ServiceUnavailable`."""
 
 
 def files_at(place: Path) -> Sequence[File]:
-    """A file, or all files of a folder that can be read, by name. Raises `OSError` where there is none."""
-    paths = sorted(path for path in place.rglob("*") if path.suffix in SUFFIXES) if place.is_dir() else [place]
-    return [_on_disk(path) for path in paths]
+    """A file, or all files below a folder, by name. Raises `InvalidRequest`."""
+
+    def fail(error: OSError) -> None:
+        raise error
+
+    try:
+        if not place.is_dir():
+            return [_on_disk(place)]
+        paths = sorted(folder / name for folder, _, names in place.walk(on_error=fail) for name in names)
+        return [_on_disk(path) for path in paths if path.exists()]
+    except OSError as error:
+        raise InvalidRequest(f"Cannot read {error.filename}: {error.strerror}.") from error
 
 
-async def blobs_at(container: ContainerClient, prefix: str) -> Sequence[File]:
-    """All blobs that can be read and whose names begin so. Raises what the SDK raises."""
+async def blobs_at(services: Services, container: str, prefix: str) -> Sequence[File]:
+    """The blobs whose names start with `prefix`. Raises `InvalidRequest` or `ServiceUnavailable`."""
+    if not container:
+        raise InvalidRequest("The container is missing. Write blob:<container>/<prefix>.")
+    async with services.calling(Service.STORAGE, container):
+        clients = services.runtime.clients.storage(container)
+        services.runtime.on_close(clients.close)
+    download = partial(_downloaded, services, clients.container)
     return [
-        File(
-            f"{container.container_name}/{blob.name}",
-            blob.size,
-            blob.last_modified,
-            lambda name=blob.name: _downloaded(container, name),  # type: ignore[misc]
-        )
-        async for blob in container.list_blobs(name_starts_with=prefix, timeout=_READ_SECONDS)
-        if blob.name.endswith(SUFFIXES)
+        File(f"{container}/{blob.name}", blob.size, blob.last_modified, partial(download, blob.name))
+        async for blob in services.each(Service.STORAGE, clients.container.list_blobs(name_starts_with=prefix))
     ]
 
 
@@ -58,18 +66,26 @@ def _on_disk(path: Path) -> File:
 
     @asynccontextmanager
     async def opened() -> AsyncIterator[BinaryIO]:
-        with path.open("rb") as file:
+        try:
+            file = path.open("rb")
+        except OSError as error:
+            raise Damaged(f"Cannot open the file: {error.strerror}.") from error
+        with file:
             yield file
 
     return File(path.as_posix(), about.st_size, datetime.fromtimestamp(about.st_mtime, UTC), opened)
 
 
 @asynccontextmanager
-async def _downloaded(container: ContainerClient, name: str) -> AsyncIterator[BinaryIO]:
-    """On disk meanwhile: a capture may have half a gigabyte."""
+async def _downloaded(services: Services, container: ContainerClient, name: str) -> AsyncIterator[BinaryIO]:
+    """To a temporary file: a capture can have 500 MB."""
     with tempfile.TemporaryFile() as file:
-        download = await container.download_blob(name, read_timeout=_READ_SECONDS)
-        async for chunk in download.chunks():
-            file.write(chunk)
+        async with services.calling(Service.STORAGE, name, timeout=None):
+            download = await container.download_blob(name, read_timeout=_READ_SECONDS)
+            async for chunk in download.chunks():
+                try:
+                    await asyncio.to_thread(file.write, chunk)
+                except OSError as error:
+                    raise InvalidRequest(f"Cannot write to {tempfile.gettempdir()}: {error.strerror}.") from error
         file.seek(0)
         yield file

@@ -1,48 +1,76 @@
 """Finds the consumer, the files and their readers for a replay. All functions raise `InvalidRequest`."""
 
+import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from ...app import Service
 from ...transports.event_hubs import StreamConsumer
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..errors import InvalidRequest
 from ..services import Services
 from .capture import SUFFIX as CAPTURE
 from .capture import CaptureReader, Window
-from .files import BLOBS, File, blobs_at, files_at
-from .lines import SUFFIX as LINES
+from .files import File, blobs_at, files_at
+from .lines import SUFFIXES as JSON
 from .lines import LineReader
 from .records import Read
+
+_BLOBS = "blob:"
+_NAMED = 5
+"""Skipped files that are listed by name."""
 
 type Messages = StreamConsumer[Any] | QueueConsumer[Any] | SubscriptionConsumer[Any]
 
 
 def consumer_named(services: Services, name: str) -> Messages:
-    declared = services.consumers.get(name)
-    if not isinstance(declared, QueueConsumer | SubscriptionConsumer | StreamConsumer):
-        raise InvalidRequest(f"The app has no queue, subscription or event hub consumer named {name!r}.")
-    return declared
+    consumers = {
+        name: declared
+        for name, declared in services.consumers.items()
+        if isinstance(declared, QueueConsumer | SubscriptionConsumer | StreamConsumer)
+    }
+    if name not in consumers:
+        raise InvalidRequest(
+            f"No queue, subscription or event hub consumer is named {name!r}. Use one of: {', '.join(consumers)}."
+        )
+    return consumers[name]
 
 
-async def files_in(services: Services, place: str) -> Sequence[File]:
-    if not place.startswith(BLOBS):
-        return files_at(Path(place))
-    container, _, prefix = place.removeprefix(BLOBS).partition("/")
-    async with services.calling(Service.STORAGE, container, timeout=None):
-        clients = services.runtime.clients.storage(container)
-        services.runtime.on_close(clients.close)
-        return await blobs_at(clients.container, prefix)
+async def files_in(
+    services: Services, place: str, declared: Messages, journal: Path | None
+) -> tuple[Sequence[File], str]:
+    """The files of a place that the consumer can read, and a sentence that names any others."""
+    if place.startswith(_BLOBS):
+        container, _, prefix = place.removeprefix(_BLOBS).partition("/")
+        found = await blobs_at(services, container, prefix)
+    else:
+        found = await asyncio.to_thread(_local_files, Path(place), journal)
+    suffixes = (*JSON, CAPTURE) if isinstance(declared, StreamConsumer) else JSON
+    files = [file for file in found if file.name.lower().endswith((*JSON, CAPTURE))]
+    others = [file.name for file in found if not file.name.lower().endswith(suffixes)]
+    more = f" and {len(others) - _NAMED:,} more" if len(others) > _NAMED else ""
+    note = f"Skipped {', '.join(others[:_NAMED])}{more}: {declared.consumer.name} reads {', '.join(suffixes)}."
+    if not files:
+        raise InvalidRequest(f"No files to replay in {place}. {note if others else 'Check the path.'}")
+    return files, note if others else ""
 
 
-def reader_of(name: str, declared: Messages) -> Read:
-    """What reads a file of this name for a consumer. Raises `InvalidRequest` where nothing does."""
-    if name.endswith(LINES):
+def _local_files(place: Path, journal: Path | None) -> Sequence[File]:
+    files = files_at(place)
+    if not journal or not journal.exists():
+        return files
+    if journal.samefile(place):
+        raise InvalidRequest(f"{place} cannot be both an input and the journal.")
+    return [file for file in files if not journal.samefile(file.name)]
+
+
+def reader_of(name: str, declared: Messages, encoding: str | None = None) -> Read:
+    """The reader for one of the files from `files_in`."""
+    if name.lower().endswith(JSON):
         source = declared.hub if isinstance(declared, StreamConsumer) else declared.source
-        return LineReader(source, declared.consumer.max_body_bytes)
-    if not name.endswith(CAPTURE) or not isinstance(declared, StreamConsumer):
-        raise InvalidRequest(f"{name}: {declared.consumer.name} reads {LINES}, and {CAPTURE} if it reads an event hub.")
+        return LineReader(source, declared.consumer.max_body_bytes, encoding)
+    if not isinstance(declared, StreamConsumer):
+        raise InvalidRequest(f"{name} is a capture, but {declared.consumer.name} does not read an event hub.")
     window = Window.of(name)
     if window and window.hub != declared.hub:
         raise InvalidRequest(f"{name} was captured from {window.hub}; {declared.consumer.name} reads {declared.hub}.")

@@ -1,67 +1,124 @@
-"""How far a replay has come, in a file: whoever stops it goes on there."""
+"""Records the progress of a replay, so that it can resume.
 
+A journal is JSON lines, and is only appended to: a header, then one line for each batch. Lines without a `version` have
+no digest. They apply to files that have not changed since the last of those lines was written.
+"""
+
+import hashlib
 import json
 from collections import Counter
-from dataclasses import asdict
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
+from ..errors import InvalidRequest
+from .files import File
+from .records import Record
 from .report import Report
 
+_VERSION = 2
+_MAX_HEADER = 4_096
 
-class OtherReplay(Exception):
-    """The journal is of another replay than the one that was asked for."""
+
+@dataclass(frozen=True, slots=True)
+class _Batch:
+    entries: int
+    report: Report
+    """Of the entries that succeeded."""
+    retry: Sequence[int] = ()
+    """The indexes of the others."""
+    digest: str | None = None
 
 
 class Journal:
-    """A line for each batch that is done; without a path it is kept nowhere.
+    """Without a path it records nothing. Methods raise `InvalidRequest`."""
 
-    A line that was cut off counts for nothing: its messages are read again, and are duplicates.
-    """
-
-    def __init__(self, path: Path | None, consumer: str, *, dry_run: bool) -> None:
-        """Raises `OtherReplay`, and `OSError` for a path that cannot be written."""
+    def __init__(self, path: Path | None, consumer: str, *, dry_run: bool, target: str = "") -> None:
+        """`target`: progress in one environment does not count in another."""
         self._path = path
-        self._done: Counter[str] = Counter()
-        self.report = Report()
-        """What was counted so far, by earlier runs as well."""
-        head = {"consumer": consumer, "dryRun": dry_run}
-        if path is None:
-            return
-        lines = [line for line in _lines(path) if line]
-        if lines and lines[0] != head:
-            raise OtherReplay(f"{path} is the journal of {lines[0]}, not of {head}.")
-        for line in lines[1:]:
-            self._done[line["file"]] += line["entries"]
-            self.report.add(Report.from_json(line["report"]))
-        if not lines:
-            self._write(head)
+        self._target = target
+        self._batches: dict[tuple[str, int], _Batch] = {}
+        self._unversioned_at = 0.0
+        self._separator = ""
+        header = {"consumer": consumer, "dryRun": dry_run}
+        try:
+            if path and path.exists() and path.stat().st_size:
+                self._load(path, header)
+            else:
+                self._append(header)
+        except OSError as error:
+            raise InvalidRequest(f"Cannot read the journal {path}: {error.strerror}.") from error
+        except (ValueError, LookupError, TypeError, RecursionError) as error:
+            raise InvalidRequest(f"{path} is not a replay journal. Give --journal the name of a new file.") from error
 
-    def done_of(self, file: str) -> int:
-        """How many entries of a file are done, from its beginning."""
-        return self._done[file]
+    def entries_at(self, file: File, start: int) -> int | None:
+        """The size of the recorded batch that follows `start` entries."""
+        batch = self._batches.get((file.name, start))
+        return batch.entries if batch else None
 
-    def note(self, file: str, entries: int, report: Report) -> None:
-        """So many more entries of a file are done, with these ends."""
-        self._done[file] += entries
-        self.report.add(report)
-        self._write({"file": file, "entries": entries, "report": asdict(report)})
+    def resume(self, file: File, start: int, records: Sequence[Record]) -> tuple[Report, Sequence[int]]:
+        """The counts of the records that succeeded earlier, and the indexes of those still to process."""
+        batch = self._batches.pop((file.name, start), None)
+        if batch and batch.entries == len(records):
+            unchanged = file.changed_at.timestamp() <= self._unversioned_at
+            if batch.digest == self._digest(records) if batch.digest else unchanged and batch.report.is_clean:
+                return batch.report, batch.retry
+        return Report(), range(len(records))
 
-    def _write(self, line: dict[str, Any]) -> None:
+    def note(self, file: File, start: int, records: Sequence[Record], report: Report, retry: Sequence[int]) -> None:
+        """Record what `resume` returns for these records in the next run."""
         if self._path:
+            batch = _Batch(len(records), report, retry, self._digest(records))
+            self._append({"version": _VERSION, "file": file.name, "start": start, **asdict(batch)})
+
+    def _digest(self, records: Iterable[Record]) -> str:
+        digest = hashlib.sha256(ascii(self._target).encode())
+        for index, record in enumerate(records):
+            digest.update(b"-" if record.unreadable else b"+")
+            for each in record.deliveries:
+                ids = each.source, each.message_id, each.partition_key, each.session_id, each.correlation_id
+                content = each.subject, each.content_type, each.meaning, len(each.body)
+                digest.update(ascii((index, ids, content, {**each.properties}, {**each.system_properties})).encode())
+                digest.update(each.body)
+        return digest.hexdigest()
+
+    def _load(self, path: Path, header: dict[str, Any]) -> None:
+        positions = Counter[str]()
+        with path.open("rb") as file:
+            found = json.loads(text := file.readline(_MAX_HEADER))
+            if found != header:
+                kind = "dry run" if found["dryRun"] else "replay"
+                raise InvalidRequest(f"{path} is the journal of a {kind} of {found['consumer']}. Use another file.")
+            for text in file:
+                try:
+                    line = json.loads(text)
+                except ValueError:  # an interrupted write: its batch is read again
+                    continue
+                self._load_line(line, positions)
+        self._separator = "" if text.endswith(b"\n") else "\n"
+        if positions and not self._unversioned_at:
+            self._unversioned_at = path.stat().st_mtime + 1e-6  # `changed_at` is rounded to microseconds
+            self._append({"version": _VERSION, "unversionedAt": self._unversioned_at})
+
+    def _load_line(self, line: Any, positions: Counter[str]) -> None:
+        if "version" not in line:
+            self._batches[line["file"], positions[line["file"]]] = _Batch(line["entries"], Report(**line["report"]))
+            positions[line["file"]] += line["entries"]
+        elif line["version"] != _VERSION:
+            raise InvalidRequest(f"{self._path} was written by a newer version. Upgrade, or use another journal.")
+        elif "unversionedAt" in line:
+            self._unversioned_at = line["unversionedAt"]
+        else:
+            batch = _Batch(line["entries"], Report(**line["report"]), line["retry"], line["digest"])
+            self._batches[line["file"], line["start"]] = batch
+
+    def _append(self, line: dict[str, Any]) -> None:
+        if not self._path:
+            return
+        try:
             with self._path.open("a", encoding="utf-8") as file:
-                file.write(json.dumps(line) + "\n")
-
-
-def _lines(path: Path) -> list[Any]:
-    """What is whole of a journal; it is cut to that, so that the next line begins as one."""
-    if not path.exists():
-        return []
-    text = path.read_text(encoding="utf-8")
-    whole = text[: text.rfind("\n") + 1]
-    if whole != text:
-        path.write_text(whole, encoding="utf-8")
-    try:
-        return [json.loads(line) for line in whole.splitlines()]
-    except ValueError as error:
-        raise OtherReplay(f"{path} is no journal.") from error
+                file.write(f"{self._separator}{json.dumps(line)}\n")
+        except OSError as error:
+            raise InvalidRequest(f"Cannot write the journal {self._path}: {error.strerror}.") from error
+        self._separator = ""

@@ -1,10 +1,8 @@
-"""JSON lines: one message a line, as whoever exports a queue, a table or an old system writes them.
-
-{"messageId": "1001/placed", "body": {"orderId": "1001", …}}
-"""
+"""Messages as JSON objects, such as `{"messageId": "m1", "body": {"cents": 5}}`."""
 
 import json
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import BinaryIO
@@ -15,83 +13,111 @@ from pydantic.alias_generators import to_camel
 from ...idempotency import Delivery
 from ...transports.cloud_events import deliveries_in
 from ...transports.json_slices import taken_apart
-from .records import Damaged, Record, Unreadable
+from .json_entries import entries_in
+from .records import Record
 
-SUFFIX = ".jsonl"
-_LONGEST_LINE = 128 * 1024 * 1024
-"""Bytes: more than the largest message of any broker, written in base64."""
+SUFFIXES = (".jsonl", ".ndjson", ".json")
+_MAX_ENTRY = 4 * 2**20
+"""Characters, unless the consumer accepts larger bodies. Parsing takes up to 30 times as much memory."""
+_MAX_METADATA = 2**18
+"""Characters outside the body: four times the limit of Service Bus."""
+_SURROGATE = re.compile("[\ud800-\udfff]")
+
+type _Properties = dict[str, str | int | float | bool | None]
 
 
 class Line(BaseModel):
-    """What a line may say beside its `body`, which is JSON and keeps its exact text."""
+    """The fields of an entry except `body`, which is JSON and keeps its exact text."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid", alias_generator=to_camel)
+    model_config = ConfigDict(frozen=True, alias_generator=to_camel)
 
     message_id: str | None = None
-    """The producer's id."""
+    body_text: str | None = None
     body_base64: Base64Bytes | None = None
-    """The body of a message that is no JSON."""
-    properties: dict[str, str | int | float | bool | None] = {}
-    """Application properties."""
+    properties: _Properties | None = None
+    system_properties: _Properties | None = None
     content_type: str | None = None
-    """Media type of the body."""
     subject: str | None = None
-    """What the message is about."""
     partition_key: str | None = None
-    """What the producer made the broker keep together."""
     session_id: str | None = None
-    """The session that it belonged to."""
     correlation_id: str | None = None
-    """For logs."""
     enqueued_at: AwareDatetime | None = None
-    """When the broker accepted it: tells whether its marker may be gone."""
+
+
+FIELDS = ("body", *map(to_camel, Line.model_fields))
+IGNORED = ("sequenceNumber", "offset", "deliveryCount")
+"""Any other field is an error: a misspelled id or time could process a message twice."""
+_SPELLINGS = {name.lower(): name for name in (*FIELDS, *IGNORED)}
 
 
 @dataclass(frozen=True, slots=True)
 class LineReader:
-    """Reads messages as they came from one place."""
+    """A `Read` for JSON lines and JSON arrays."""
 
     source: str
-    """The queue, topic or hub in which their ids are unique."""
+    """The queue, topic or hub in which the ids are unique."""
     max_body_bytes: int
-    """Larger ones are not looked into."""
+    encoding: str | None = None
 
     def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:  # noqa: ARG002 - as `Read`
-        """As `Read`. An empty line is nothing."""
-        while line := file.readline(_LONGEST_LINE):
-            if len(line) == _LONGEST_LINE:
-                raise Damaged("A line has no end.")
-            if line.strip():
-                yield self._record(line)
+        limit = max(_MAX_ENTRY, 2 * self.max_body_bytes)
+        for line, text in entries_in(file, limit, self.encoding):
+            try:
+                message = self._message(_fields(text, limit))
+            except (ValueError, RecursionError) as error:
+                yield Record(line, unreadable=_cause(error))
+            else:
+                yield Record(line, deliveries_in(message, self.max_body_bytes))
 
-    def _record(self, line: bytes) -> Record:
-        try:
-            taken = taken_apart(line.decode("utf-8-sig"))
-            (element,) = taken.elements
-            if taken.is_array or element.repeated or not element.values:
-                raise ValueError("no object")
-            body = element.texts.get("body")
-            said = Line.model_validate(
-                {name: json.loads(text) for name, text in element.texts.items() if name != "body"}
-            )
-        except ValidationError as error:
-            places = ", ".join(sorted({str(fault["loc"][0]) for fault in error.errors(include_input=False)}))
-            return Record((), Unreadable(f"Not as a line is written: {places}."))
-        except (ValueError, RecursionError):
-            return Record((), Unreadable("The line is no JSON object with unique names."))
-        if (body is None) == (said.body_base64 is None):
-            return Record((), Unreadable("A line has a body or a bodyBase64, and not both."))
-        carrier = Delivery(
+    def _message(self, fields: Mapping[str, str]) -> Delivery:
+        line = Line.model_validate({name: json.loads(text) for name, text in fields.items() if name != "body"})
+        bodies = [each for each in (fields.get("body"), line.body_text, line.body_base64) if each is not None]
+        if len(bodies) != 1:
+            raise ValueError("Expected exactly one of body, bodyText and bodyBase64.")
+        return Delivery(
             source=self.source,
-            message_id=said.message_id,
-            body=body.encode() if body is not None else said.body_base64 or b"",
-            attempt=2,  # it was delivered before, or should have been: so its marker is looked for first
-            properties=MappingProxyType(said.properties),
-            content_type=said.content_type,
-            subject=said.subject,
-            partition_key=said.partition_key,
-            session_id=said.session_id,
-            correlation_id=said.correlation_id,
-            enqueued_at=said.enqueued_at,
+            message_id=line.message_id,
+            body=bodies[0].encode() if isinstance(bodies[0], str) else bodies[0],
+            attempt=2,  # probably a duplicate, so its marker is read first
+            properties=MappingProxyType(line.properties or {}),
+            system_properties=MappingProxyType(line.system_properties or {}),
+            content_type=line.content_type,
+            subject=line.subject,
+            partition_key=line.partition_key,
+            session_id=line.session_id,
+            correlation_id=line.correlation_id,
+            enqueued_at=line.enqueued_at,
         )
-        return Record(deliveries_in(carrier, self.max_body_bytes))
+
+
+def _fields(text: str, limit: int) -> dict[str, str]:
+    """The JSON text of each field. Names may also be in PascalCase or snake_case."""
+    if len(text) > limit:
+        raise ValueError(f"The entry is longer than {limit:,} characters.")
+    if _SURROGATE.search(text):
+        raise ValueError("Invalid text encoding. Save the file as UTF-8, or pass --encoding, such as cp1252.")
+    if not text.lstrip().startswith("{"):
+        raise ValueError("Expected a JSON object.")
+    (element,) = taken_apart(text).elements
+    fields: dict[str, str] = {}
+    for written, value in element.texts.items():
+        if not (name := _SPELLINGS.get(written.lower().replace("_", ""))):
+            raise ValueError(f"Unknown field {written!r:.50}. Use: {', '.join(FIELDS)}.")
+        if element.repeated or name in fields:
+            raise ValueError("A field name occurs twice.")
+        fields[name] = value
+    if sum(len(value) for name, value in fields.items() if not name.startswith("body")) > _MAX_METADATA:
+        raise ValueError(f"The fields other than the body are longer than {_MAX_METADATA:,} characters.")
+    return fields
+
+
+def _cause(error: Exception) -> str:
+    match error:
+        case ValidationError():
+            first = error.errors(include_input=False)[0]
+            return f"Invalid {first['loc'][0]}: {first['msg']}."
+        case json.JSONDecodeError():
+            return f"Invalid JSON at column {error.colno}: {error.msg.removesuffix(' at')}."
+        case RecursionError():
+            return "The JSON is nested too deeply."
+    return str(error)

@@ -1,37 +1,38 @@
-"""What the readers of files have in common: a record is a message as it was, or a place where none could be read."""
+"""What the readers of files return."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import datetime
 from typing import BinaryIO, Protocol
 
 from ...idempotency import Delivery
 
 
-@dataclass(frozen=True, slots=True)
-class Unreadable:
-    """What stands in a file and is no message."""
-
-    why: str
-    """For a person; never its content."""
-
-
 class Damaged(Exception):
-    """A file ends before its end. What stands before that was read."""
+    """A file cannot be read from `line` on. The records before it are valid."""
+
+    def __init__(self, cause: str, line: int | None = None) -> None:
+        super().__init__(cause)
+        self.line = line
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
     """One entry of a file."""
 
-    deliveries: tuple[Delivery, ...]
-    """The message, or the CloudEvents in it; empty where nothing could be read."""
-    unreadable: Unreadable | None = None
-    """Why nothing could be read."""
+    line: int
+    """Where it starts. In an Avro file, its number. Both count from 1."""
+    deliveries: tuple[Delivery, ...] = ()
+    """The message, or the CloudEvents in it."""
+    unreadable: str | None = None
+    """Why it is not a message. Never quotes its values."""
+    captured_at: datetime | None = None
+    """The start of its capture window."""
 
 
 class Read(Protocol):
-    """Reads a kind of file."""
+    """Reads one file format."""
 
     def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:
-        """The entries in their order. `name`: the file's path, which may say more. Raises `Damaged`."""
+        """The entries in order. `name` is the file's path. Raises `Damaged`."""
         ...

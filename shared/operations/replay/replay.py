@@ -1,105 +1,196 @@
-"""READ THIS FIRST: a replay reads files batch by batch and hands each message to the consumer as its trigger would.
+"""Reads files in batches and passes each message to the consumer, as its trigger would.
 
-It needs no agreement with the running app: both go through the same gate, and whoever comes second finds a duplicate.
-Nothing is sent to a broker, which would give it a new place in the stream.
+The app may keep running: both commit the same marker, and the second finds a duplicate. Nothing is sent to a broker,
+which would give an event a new position in its stream.
 """
 
+import asyncio
+import sys
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from datetime import datetime
-from itertools import batched, islice
+from itertools import chain
 from typing import Any
 
-from ...idempotency import Delivery, IdempotentConsumer, LatestStateConsumer
-from ..prediction import read_only, retention_of
+from ...idempotency import (
+    Busy,
+    Delivery,
+    DeliveryEnded,
+    IdempotentConsumer,
+    LatestStateConsumer,
+    Outcome,
+    Reason,
+    Rejected,
+    Stale,
+    TransientFailure,
+)
+from ..errors import InvalidRequest
+from ..prediction import raised, read_only, retention_of
 from .files import File
 from .journal import Journal
 from .records import Damaged, Read, Record
-from .report import Report
+from .report import Failure, Failures, Report
 
 _BATCH = 100
-"""Entries that share commits, as many as an invocation of the trigger has at most."""
-_PATIENCE = 60.0
-"""Seconds for which an outage is waited out. What is done by then is done; the replay can be begun again."""
+"""Entries that share commits: as many as one invocation of the trigger."""
+_BATCH_BYTES = 16 * 2**20
+"""A batch ends early after reading this much."""
+_RETRY_BUDGET = 60.0
+"""Seconds for which an outage is waited out."""
 
-
-class NoMarkers(Exception):
-    """A dry run looks for markers, and this consumer has none."""
-
-
+type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
 type Progress = Callable[[int, int], None]
-"""Told of bytes and of messages that are done since it was told last."""
+"""Receives the bytes and messages finished since its last call."""
+type _End = Outcome | BaseException | None
+"""None for a message that was too old to process."""
+
+
+class Stopped(Exception):
+    """The app's code raised an exception. Later messages may depend on the one that failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Replay:
-    """One replay."""
-
-    consumer: IdempotentConsumer[Any] | LatestStateConsumer[Any]
-    """Who gets the messages."""
+    consumer: Consumer
     read: Callable[[str], Read]
-    """The reader for a file of this name."""
+    """The reader for a file name."""
     journal: Journal
-    """How far it has come."""
     dry_run: bool = False
-    """Only look for markers, and compare: nothing is written and no handler is run."""
+    """Compare with the markers: nothing is written and no handler runs."""
     past_retention: bool = False
-    """Process also what is older than markers live: what was done then is done once more."""
+    """Include messages whose markers may have expired. They may be processed twice."""
+    report: Report = field(default_factory=Report)
+    """Includes what the journal has of these files. Like `failures`, it stays valid if `run` raises."""
+    failures: Failures = field(default_factory=Failures)
 
     async def run(self, files: Sequence[File], progress: Progress) -> Report:
-        """Read all files; what the journal has of them is passed over.
-
-        Raises what the consumer raises: `TransientFailure` in an outage, and programming errors.
-        """
+        """Raises `Stopped`, `TransientFailure` in an outage, and what files and journal raise."""
         for file in files:
-            async with file.open() as content:
-                await self._replay(file, content, progress)
-        return self.journal.report
+            position = 0
+            try:
+                async with file.open() as content:
+                    records, start = self.read(file.name)(file.name, content), 0
+                    while True:
+                        size = self.journal.entries_at(file, start) or _BATCH
+                        batch, damage = await asyncio.to_thread(_take, records, size)
+                        messages = await self._replay(file, start, batch)
+                        progress(content.tell() - position, messages)
+                        start, position = start + len(batch), content.tell()
+                        if damage:
+                            raise damage
+                        if not batch:
+                            break
+            except Damaged as error:
+                self.report.damaged += 1
+                cause = f"{error} The rest of the file was skipped."
+                self.failures.add(Failure(file.name, error.line, None, "Damaged", cause))
+            progress(file.size - position, 0)
+        return self.report
 
     def expired(self, files: Sequence[File]) -> Sequence[File]:
-        """Files that are as a whole older than markers live."""
-        limit = self._oldest()
-        return [file for file in files if limit and file.changed_at < limit]
+        """The files whose messages are all skipped as too old."""
+        return [file for file in files if self._is_too_old(file.changed_at)]
 
-    async def _replay(self, file: File, content: Any, progress: Progress) -> None:
+    async def _replay(self, file: File, start: int, batch: Sequence[Record]) -> int:
+        """Returns the number of messages that the journal did not have."""
+        succeeded, indexes = self.journal.resume(file, start, batch)
+        self.report.add(succeeded)
+        if not indexes:
+            return 0
+        recent = [
+            delivery
+            for index in indexes
+            for delivery in batch[index].deliveries
+            if not self._is_too_old(file.changed_at, delivery.enqueued_at or batch[index].captured_at)
+        ]
+        ends, error = await self._consume(recent)
+        retry = []
+        for index in indexes:
+            report = self._count(file, batch[index], ends)
+            self.report.add(report)
+            if report.is_clean:
+                succeeded.add(report)
+            else:
+                retry.append(index)
+        self.journal.note(file, start, batch, succeeded, retry)
+        if error:
+            raise error if isinstance(error, TransientFailure) else Stopped(raised(error))
+        return sum(len(batch[index].deliveries) for index in indexes)
+
+    async def _consume(self, deliveries: Sequence[Delivery]) -> tuple[dict[int, _End], Exception | None]:
+        """The end of each delivery by its `id()`. When `consume_all` raises, only its hook has the single ends."""
         consumer = comparing(self.consumer) if self.dry_run else self.consumer
-        done = self.journal.done_of(file.name)
-        at, damage = 0, Report()
-        records = _until_damage(self.read(file.name)(file.name, content), damage)
-        for batch in batched(islice(records, done, None), _BATCH, strict=False):
-            report = Report(unreadable=sum(record.unreadable is not None for record in batch))
-            deliveries = [delivery for record in batch for delivery in record.deliveries]
-            young = [delivery for delivery in deliveries if not self._is_too_old(delivery)]
-            report.too_old = len(deliveries) - len(young)
-            for outcome in await consumer.consume_all(young, patience=_PATIENCE):
-                report.count(outcome, dry_run=self.dry_run)
-            self.journal.note(file.name, len(batch), report)
-            at, before = content.tell(), at
-            progress(at - before, len(deliveries))
-        if damage.damaged:
-            self.journal.note(file.name, 0, damage)
-        progress(file.size - at, 0)
+        ends: dict[int, _End] = {}
 
-    def _is_too_old(self, delivery: Delivery) -> bool:
-        limit = self._oldest()
-        return bool(limit and delivery.enqueued_at and delivery.enqueued_at < limit)
+        def hook(event: Any) -> None:
+            if isinstance(event, DeliveryEnded):
+                ends[id(event.delivery)] = event.outcome or event.error
+            consumer.hook(event)
 
-    def _oldest(self) -> datetime | None:
-        """Markers of messages before that may have expired; None where that does not matter, or they never do."""
-        kept = retention_of(self.consumer)
-        return None if self.past_retention or kept is None else self.consumer.clock.now() - kept
+        # Retrying an exception protects the delivery count, which a file does not have.
+        observed = replace(consumer, hook=hook, holding=replace(consumer.holding, seconds=0))
+
+        try:
+            outcomes = await observed.consume_all(deliveries, patience=_RETRY_BUDGET)
+        except Exception as error:  # noqa: BLE001 - raised after the batch is counted
+            return {id(each): ends.get(id(each)) or error for each in deliveries}, error
+        return dict(zip(map(id, deliveries), outcomes, strict=True)), None
+
+    def _count(self, file: File, record: Record, ends: dict[int, _End]) -> Report:
+        report = Report()
+        if record.unreadable:
+            report.unreadable = 1
+            self.failures.add(Failure(file.name, record.line, None, "Unreadable", record.unreadable))
+        for delivery in record.deliveries:
+            end = ends.get(id(delivery))
+            report.count(end, dry_run=self.dry_run)
+            if problem := self._problem(delivery, end):
+                self.failures.add(Failure(file.name, record.line, delivery.message_id, *problem))
+        return report
+
+    def _problem(self, delivery: Delivery, end: _End) -> tuple[str, str] | None:
+        """Reason and cause, unless the message is done."""
+        match end:
+            case None:
+                return "TooOld", "Skipped, because its marker may have expired. --past-retention includes it."
+            case Rejected(reason=reason, description=cause):
+                if reason is Reason.MALFORMED and delivery.body.startswith(b'"'):
+                    cause += " The body is a JSON string. To send its content, rename body to bodyText."
+                return str(reason), cause
+            case Busy(description=cause):
+                return "Busy", cause
+            case Stale() if self.dry_run:
+                return "Missing", "Not previously processed."
+            case Exception():
+                return ("Unfinished", str(end)) if isinstance(end, TransientFailure) else ("Failed", raised(end))
+        return None
+
+    def _is_too_old(self, *times: datetime | None) -> bool:
+        retention = None if self.past_retention else retention_of(self.consumer)
+        return retention is not None and any(at < self.consumer.clock.now() - retention for at in times if at)
 
 
-def comparing(consumer: IdempotentConsumer[Any] | LatestStateConsumer[Any]) -> IdempotentConsumer[Any]:
-    """As `looking`. Raises `NoMarkers`."""
+def comparing(consumer: Consumer) -> IdempotentConsumer[Any]:
+    """The consumer of a dry run. Raises `InvalidRequest`."""
     if isinstance(consumer, LatestStateConsumer):
-        raise NoMarkers(f"{consumer.name} keeps the newest state and no markers: there is nothing to compare with.")
+        raise InvalidRequest(f"--dry-run needs markers, and the latest-state consumer {consumer.name} has none.")
     return read_only(consumer)
 
 
-def _until_damage(records: Iterator[Record], damage: Report) -> Iterator[Record]:
-    """The entries before the place at which a file is cut off."""
+def _take(records: Iterator[Record], count: int) -> tuple[list[Record], Damaged | None]:
+    """The next batch, and the damage that ended it."""
+    batch, size = list[Record](), 0
     try:
-        yield from records
-    except Damaged:
-        damage.damaged = 1
+        while len(batch) < count and size < _BATCH_BYTES and (record := next(records, None)):
+            batch.append(record)
+            size += sum(map(_size, record.deliveries))
+    except Damaged as damage:
+        return batch, damage
+    except OSError as error:
+        return batch, Damaged(f"Cannot read the file: {error.strerror}.")
+    return batch, None
+
+
+def _size(delivery: Delivery) -> int:
+    properties = chain(*delivery.properties.items(), *delivery.system_properties.items())
+    return len(delivery.body) + sum(map(sys.getsizeof, properties))

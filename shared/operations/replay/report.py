@@ -1,47 +1,81 @@
-"""What became of the messages that were read."""
+"""The result of a replay."""
 
-import json
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
-from typing import Any, Self
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any
 
 from ...idempotency import Busy, Duplicate, Outcome, Processed, Reason, Rejected, Stale
+
+_MAX_ID = 1_024
+_LISTED = 20
+"""Failures of each reason, so that a frequent reason does not hide a rare one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """An entry that was not processed."""
+
+    file: str
+    line: int | None
+    message_id: str | None
+    reason: str
+    cause: str
+
+    def __str__(self) -> str:
+        place = f"{self.file}:{self.line}" if self.line else self.file
+        message = f" (message {self.message_id})" if self.message_id else ""
+        return f"{place}: {self.reason}{message}: {self.cause}"
+
+
+class Failures:
+    """The first failures of each reason."""
+
+    def __init__(self) -> None:
+        self.listed: list[Failure] = []
+        self._counts = Counter[str]()
+
+    def add(self, failure: Failure) -> None:
+        self._counts[failure.reason] += 1
+        if self._counts[failure.reason] <= _LISTED:
+            self.listed.append(replace(failure, message_id=failure.message_id and failure.message_id[:_MAX_ID]))
+
+    @property
+    def omitted(self) -> int:
+        return self._counts.total() - len(self.listed)
 
 
 @dataclass(slots=True)
 class Report:
-    """Counts of messages; of files where it says so."""
+    """Counts of messages, except where noted."""
 
     processed: int = 0
-    """Were missing, and are done now."""
     missing: int = 0
-    """Are not done; only looked for, as asked."""
+    """Not previously processed, in a dry run."""
     duplicates: int = 0
-    """Were done before, with the same content."""
     stale: int = 0
-    """Overtaken by a later message."""
+    """Superseded by a later message."""
     busy: int = 0
-    """Another worker is at them; whoever wants to know how it ended reads them again."""
+    """In progress on another worker."""
     mismatches: int = 0
-    """Were done before under the same id and with other content."""
+    """Previously processed with the same id and different content."""
     rejected: dict[str, int] = field(default_factory=dict)
-    """Can never succeed, for any other reason, by reason."""
+    """All other rejections, by reason."""
+    failed: int = 0
+    """Ended by an exception or an outage."""
     too_old: int = 0
-    """Left out: their markers may have expired."""
+    """Skipped, because their markers may have expired."""
     unreadable: int = 0
-    """Entries that are no message."""
+    """Entries that are not messages."""
     damaged: int = 0
-    """Files that end before their end."""
+    """Files that could not be read to the end."""
 
-    @classmethod
-    def from_json(cls, members: Mapping[str, Any]) -> Self:
-        """What `asdict` wrote."""
-        return cls(**members)
-
-    def count(self, outcome: Outcome, *, dry_run: bool) -> None:
-        """Count a message that ended so."""
+    def count(self, outcome: Outcome | BaseException | None, *, dry_run: bool) -> None:
+        """Count one message. None means that it was too old."""
         match outcome:
+            case None:
+                self.too_old += 1
+            case BaseException():
+                self.failed += 1
             case Processed():
                 self.processed += 1
             case Duplicate():
@@ -69,13 +103,13 @@ class Report:
     def read(self) -> int:
         """Messages in all."""
         ended = self.processed + self.missing + self.duplicates + self.stale + self.busy + self.mismatches
-        return ended + sum(self.rejected.values()) + self.too_old
+        return ended + self.failed + sum(self.rejected.values()) + self.too_old
 
     @property
     def is_clean(self) -> bool:
         """Whether nothing is left for anybody to do."""
         left = self.missing + self.busy + self.mismatches + sum(self.rejected.values())
-        return not (left + self.too_old + self.unreadable + self.damaged)
+        return not (left + self.failed + self.too_old + self.unreadable + self.damaged)
 
-    def __str__(self) -> str:
-        return json.dumps({"read": self.read, **asdict(self)}, indent=2)
+    def to_json(self) -> dict[str, Any]:
+        return {"read": self.read, **asdict(self)}

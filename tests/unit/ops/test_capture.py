@@ -3,6 +3,7 @@
 import io
 import json
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
@@ -66,13 +67,29 @@ def test_windows_without_events_are_empty() -> None:
     assert read(captured([])) == read(b"") == []
 
 
-@pytest.mark.parametrize("codec", ["deflate", "null"])
+@pytest.mark.parametrize("codec", ["deflate", "null", "bzip2", "xz"])
 def test_a_file_that_is_cut_off_is_read_up_to_there(codec: str) -> None:
     """Its whole blocks count; then it is said that something is missing."""
     records = CaptureReader(DECLARED)(PATH, io.BytesIO(captured([movement(), movement("m-2")], codec=codec)[:-40]))
     assert next(records).deliveries[0].message_id == "m-1"
     with pytest.raises(Damaged):
         next(records)
+
+
+@pytest.mark.parametrize("codec", ["deflate", "null"])
+def test_every_cut_inside_a_block_is_damage_and_no_corrupt_byte_crashes(codec):
+    whole, accepted = captured([movement(), movement("m-2")], codec=codec), []
+    for at in range(1, len(whole)):
+        with suppress(Damaged):
+            accepted.append(len(read(whole[:at])))
+        with suppress(Damaged):
+            assert len(read(whole[:at] + b"\xff" + whole[at + 1 :])) == 2
+    assert accepted == [0, 1]
+
+
+def test_system_properties_reach_the_consumer():
+    [event] = deliveries(read(captured([Sent(body=b"{}", system={"iothub-connection-device-id": "door-1"})])))
+    assert event.system_properties["iothub-connection-device-id"] == "door-1"
 
 
 def test_what_is_no_avro_is_damaged() -> None:

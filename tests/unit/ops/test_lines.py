@@ -34,25 +34,57 @@ def test_a_cloud_event_in_a_line_has_its_own_identity() -> None:
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ("secret", "no JSON object"),
-        ('[{"body": 1}]', "no JSON object"),
-        ('{"body": 1, "body": 2}', "no JSON object"),
-        ('{"messageId": "secret"}', "body or a bodyBase64"),
-        ('{"body": 1, "bodyBase64": ""}', "body or a bodyBase64"),
-        ('{"body": 1, "messageId": 7, "note": "secret"}', "messageId, note"),
+        ("secret", "Expected a JSON object"),
+        ('{"body": secret}', "Invalid JSON at column 10"),
+        ('{"body": 1, "body": 2}', "occurs twice"),
+        ('{"body": 1, "Body": 2}', "occurs twice"),
+        ('{"messageId": "secret"}', "exactly one of body"),
+        ('{"body": 1, "bodyBase64": ""}', "exactly one of body"),
+        ('{"body": 1, "messageId": 7}', "Invalid messageId"),
+        ('{"body": 1, "note": "secret"}', "Unknown field 'note'"),
+        ('{"body": 1, "enqueuedAt": "2026-01-31 12:00"}', "timezone"),
+        pytest.param('{"body": ' + "[" * 200_000, "nested too deeply", id="deep"),
+        pytest.param('{"body": "' + "x" * 2**22 + '"}', "longer than 4,194,304", id="long"),
     ],
 )
 def test_a_line_that_is_no_message_says_why(line: str, why: str) -> None:
     """Without its content; the lines behind it are read."""
     wrong, right = read(line, '{"body": 1}')
     assert wrong.unreadable
-    assert why in wrong.unreadable.why
-    assert "secret" not in wrong.unreadable.why
+    assert why in wrong.unreadable
+    assert "secret" not in wrong.unreadable
     assert right.deliveries
 
 
-def test_a_line_without_an_end_is_damage(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It would fill the memory."""
-    monkeypatch.setattr("shared.operations.replay.lines._LONGEST_LINE", 10)
-    with pytest.raises(Damaged):
-        read('{"body": "long"}')
+MESSAGES = [{"messageId": f"é{number}", "body": "ü\u2028" * 20_000} for number in range(3)]
+LAYOUTS = {
+    "lines": ("\n\n".join(json.dumps(each, ensure_ascii=False) for each in MESSAGES), [1, 3, 5]),
+    "array": (json.dumps(MESSAGES, ensure_ascii=False), [1, 1, 1]),
+    "indented array": (json.dumps(MESSAGES, ensure_ascii=False, indent=2), [2, 6, 10]),
+    "indented objects": ("\n".join(json.dumps(each, ensure_ascii=False, indent=2) for each in MESSAGES), [1, 5, 9]),
+}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_layouts_and_encodings_give_the_same_messages(layout, encoding):
+    text, lines = LAYOUTS[layout]
+    records = list(LineReader("orders", 2**20)("x", io.BytesIO(text.replace("\n", "\r\n").encode(encoding))))
+    found = [each for record in records for each in record.deliveries]
+    assert [{"messageId": each.message_id, "body": json.loads(each.body.decode())} for each in found] == MESSAGES
+    assert [record.line for record in records] == lines
+
+
+@pytest.mark.parametrize("rest", [",\n{oops}\n]", '\n{"body": 2}]', ',\n{"body": ', ",\n", "\n"])
+def test_a_broken_array_is_read_up_to_the_line_of_the_error(rest):
+    records = LineReader("orders", 2**20)("x", io.BytesIO(f'[{{"body": 1}}{rest}'.encode()))
+    assert next(records).deliveries
+    with pytest.raises(Damaged, match="Invalid JSON") as damage:
+        next(records)
+    assert damage.value.line == 2
+
+
+def test_exported_field_names_are_understood():
+    [record] = read('{"MessageId": "m", "body_text": "<a/>", "SequenceNumber": 7, "systemProperties": {"device": "d"}}')
+    [message] = record.deliveries
+    assert (message.message_id, message.body, message.system_properties) == ("m", b"<a/>", {"device": "d"})

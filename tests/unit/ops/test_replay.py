@@ -2,6 +2,7 @@
 
 import dataclasses
 import json
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -10,11 +11,12 @@ import pytest
 
 from shared.app import Runtime
 from shared.idempotency import Delivery, IdempotentConsumer, InboxMarker, Malformed, RetentionWindow, TransientFailure
+from shared.operations.errors import InvalidRequest
 from shared.operations.replay.files import files_at
-from shared.operations.replay.journal import Journal, OtherReplay
+from shared.operations.replay.journal import Journal
 from shared.operations.replay.lines import LineReader
 from shared.operations.replay.records import Damaged, Record
-from shared.operations.replay.replay import NoMarkers, Replay, comparing
+from shared.operations.replay.replay import Replay, comparing
 from shared.operations.replay.report import Report
 from shared.stores.memory import MemoryStore
 from tests.clock import ManualClock
@@ -61,7 +63,8 @@ class Shop:
             Journal(journal, "keep", dry_run=options.get("dry_run", False)),
             **options,
         )
-        return await replay.run(files_at(self.folder), lambda size, messages: self.told.append((size, messages)))
+        files = [file for file in files_at(self.folder) if file.name.endswith(".jsonl")]
+        return await replay.run(files, lambda size, messages: self.told.append((size, messages)))
 
 
 @pytest.fixture
@@ -106,8 +109,37 @@ async def test_it_goes_on_where_it_was_stopped(shop: Shop, tmp_path: Path) -> No
     assert report.processed + report.duplicates == 250
     assert sum(messages for _, messages in shop.told) < 250
     assert await shop.replay(journal) == report
-    with pytest.raises(OtherReplay):
+    with pytest.raises(InvalidRequest, match="journal of a replay"):
         await shop.replay(journal, dry_run=True)
+
+
+async def test_a_journal_notices_other_content(shop, tmp_path):
+    for number in (1, 2):
+        shop.write("a.jsonl", (str(number), number))
+        assert await shop.replay(tmp_path / "journal") == Report(processed=1)
+        assert await shop.store.read("1", f"d{number}")
+
+
+async def test_a_resumed_replay_reads_only_appended_and_unfinished_entries(shop, tmp_path):
+    shop.write("a.jsonl", ("1", 1), ("bad", 0))
+    shop.write("old.jsonl", ("3", 3), at="2020-01-01T00:00:00Z")
+    await shop.replay(tmp_path / "journal")
+    shop.write("a.jsonl", ("1", 1), ("bad", 0), ("2", 2))
+    assert await shop.replay(tmp_path / "journal", past_retention=True) == Report(
+        processed=3, rejected={"Malformed": 1}
+    )
+
+
+@pytest.mark.parametrize("changed", [False, True])
+async def test_a_journal_without_digests_applies_to_unchanged_files(shop, tmp_path, changed):
+    shop.write("a.jsonl", ("1", 1), ("2", 2))
+    line = {"file": (tmp_path / "a.jsonl").as_posix(), "entries": 1, "report": {"processed": 1}}
+    (journal := tmp_path / "journal").write_text(f'{{"consumer": "keep", "dryRun": false}}\n{json.dumps(line)}\n')
+    if changed:
+        os.utime(journal, (1, 1))
+    Journal(journal, "keep", dry_run=False)  # a run that was interrupted at once
+    assert await shop.replay(journal) == Report(processed=2)
+    assert bool(await shop.store.read("1", "d1")) == changed
 
 
 async def _go_on() -> None:
@@ -164,5 +196,5 @@ async def test_progress_adds_up(shop: Shop) -> None:
 
 def test_without_markers_there_is_nothing_to_compare_with() -> None:
     """A consumer that keeps the newest state says so before anything is read."""
-    with pytest.raises(NoMarkers, match="rates"):
+    with pytest.raises(InvalidRequest, match="rates"):
         comparing(Runtime(app, {}).consumers["rates/$Default"].consumer)
