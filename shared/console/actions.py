@@ -1,146 +1,147 @@
-"""Actions: each is shown first, by a dry run, and done only by a second form that says why."""
+"""Changes. Each is previewed by a dry run, and made only when a second form confirms it with a reason."""
 
 import secrets
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
 
 from aiohttp import web
 
-from ..operations import effects, outbox, sessions, status
+from ..operations import status
 from ..operations.audit import Audit
-from ..operations.edits import Edit
-from ..operations.errors import InvalidRequest
+from ..operations.errors import InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages import Selection
-from ..operations.pending import Change
-from ..operations.resubmission import Resubmission, Result
+from ..operations.resubmission import Discard, Disposition, Resubmission, Result
 from ..operations.services import Services
-from .forms import edited_body, selection
-from .rendering import Renderer
+from .forms import edit_of, filters_of, matching
+from .pending_operations import OPERATIONS, resolution
+from .rendering import Renderer, explanation, section_of
 
-_AT_ONCE = 1_000
-"""Letters in one action: they take some seconds, and no page shows how far it is."""
-_REMEMBERED = 100
-"""Previews that nobody has confirmed yet."""
-_TOLD = 100
-"""Lines on a page; the counts tell of all."""
+_MAX_MESSAGES = 1_000
+"""In one action: they take some seconds, and a page shows no progress."""
+_MAX_PLANS = 100
+"""Previews that have not been confirmed."""
+_MAX_ROWS = 100
+"""On a page. The counts cover all."""
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
-    """What becomes of one letter, or of something else that waits."""
+class Row:
+    """What happened to one item, or would happen."""
 
     name: str
-    """What commands call it."""
-    what: str
-    """What is done, or would be."""
-    why: str
-    """Why that."""
+    outcome: str
+    detail: str
     changes: bool = True
-    """Whether anything is done to it."""
+    diff: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """An action that was shown."""
-
     title: str
-    """What it does."""
-    back: str
-    """The list that it began from."""
-    run: Callable[[Audit | None], Awaitable[Sequence[Line]]]
-    """Does it; without an audit, only says what would happen."""
+    section: str
+    run: Callable[[Audit | None, list[Row]], Awaitable[None]]
+    """Appends a row for each finished item. Without an audit it is a dry run."""
+    destructive: bool
+    filters: Mapping[str, str] = field(default_factory=dict)
+    """Of the list to return to."""
 
 
 class Actions:
-    """All that changes something."""
-
     def __init__(self, services: Services, renderer: Renderer) -> None:
         self._services = services
         self._renderer = renderer
         self._plans: dict[str, Plan] = {}
 
     def routes(self) -> list[web.RouteDef]:
-        """Where they are."""
         return [
-            web.post("/{pile:dead-letters|parked}/resubmit", self._resubmit),
-            web.post(
-                "/{command:effects|outbox|sessions|claims|lines}/{way:resolve|send|give-up|unblock}", self._settle
-            ),
-            web.post("/do", self._do),
+            web.post("/{section:dead-letters|parked}/{action:resubmit|discard}", self._preview_messages),
+            web.post("/{section:effects|outbox|sessions|claims|lines}/{action}", self._preview_pending),
+            web.post("/do", self._confirm),
         ]
 
-    async def _resubmit(self, request: web.Request) -> web.Response:
-        form, command = await request.post(), request.match_info["pile"]
-        names = frozenset(map(str, form.getall("name", [])))
-        if not names and "listed" not in form:
-            raise InvalidRequest("Nothing was chosen.")
-        selected = selection(form, frozenset() if "listed" in form else names)
-        found = await status.SOURCES[command](self._services).find(selected)
-        edit = Edit(body=edited_body(form), new_id=str(form.get("new_id", "")).strip() or None)
-        if not found:
-            raise InvalidRequest("It is not there (any more).")
-        work = partial(
-            self._sent_again, command, frozenset(each.name for each in found[:_AT_ONCE]), edit, "beyond" in form
-        )
-        title = f"Send again: the first {_AT_ONCE:,} of {len(found):,}" if len(found) > _AT_ONCE else "Send again"
-        return await self._preview(request, Plan(title, f"/{command}", work))
-
-    async def _sent_again(
-        self, command: str, names: frozenset[str], edit: Edit, beyond: bool, audit: Audit | None
-    ) -> Sequence[Line]:
-        """The letters are looked for anew: somebody may have been faster."""
-        source, results = status.SOURCES[command](self._services), list[Result]()
-        work = Resubmission(services=self._services, source=source, audit=audit, edit=edit, beyond_retention=beyond)
-        await work.run(await source.find(Selection(names=names)), results.append)
-        told = [
-            Line(each.name, each.outcome.label(dry_run=not audit), each.detail, each.outcome.removes)
-            for each in results
-        ]
-        gone = sorted(names - {line.name for line in told})
-        return [*told, *(Line(name, "unavailable", "Not found.", False) for name in gone)]
-
-    async def _settle(self, request: web.Request) -> web.Response:
-        form, way = await request.post(), request.match_info["way"]
-        effect, answer = str(form.get("effect", "")), str(form.get("result", ""))
-        change: Change
-        if way == "resolve":
-            result = None if form.get("answer") == "not-done" else effects.parse_result(answer)
-            change = partial(effects.resolve, effect=effect, result=result)
-            about = f"resolve as done, with the result {answer}" if result else "resolve as not done"
+    async def _preview_messages(self, request: web.Request) -> web.Response:
+        form, section, action = await request.post(), section_of(request), request.match_info["action"]
+        services, filters = self._services, filters_of(form)
+        source = status.SOURCES[section](services)
+        if "listed" in form:
+            found = [message.name for message in await matching(source, filters)]
         else:
-            change, about = {"send": outbox.send, "give-up": outbox.give_up, "unblock": sessions.unblock}[way], way
-        work = partial(self._settled, change, str(form.get("name", "")), about)
-        title = f"{way} {effect}".strip().capitalize()
-        return await self._preview(request, Plan(title, f"/{request.match_info['command']}", work))
+            found = list(map(str, form.getall("name", [])))
+        if not found:
+            raise InvalidRequest("No messages are selected. Go back and select at least one.")
+        names = frozenset(found[:_MAX_MESSAGES])  # messages that fail after the preview are not included
 
-    async def _settled(self, change: Change, name: str, about: str, audit: Audit | None) -> Sequence[Line]:
-        item = await change(self._services, name, audit)
-        return [Line(name, about, f"Message {item.message_id} of {item.owner}: {item.description}")]
+        async def run(audit: Audit | None, rows: list[Row]) -> None:
+            def report(each: Result) -> None:
+                outcome = each.outcome.label(dry_run=not audit)
+                rows.append(Row(each.name, outcome, each.detail, each.outcome.removes, each.diff))
 
-    async def _preview(self, request: web.Request, plan: Plan) -> web.Response:
-        lines = await plan.run(None)
-        number = None
-        if any(line.changes for line in lines):
-            number = secrets.token_urlsafe(16)
-            self._plans[number] = plan
-            if len(self._plans) > _REMEMBERED:
-                del self._plans[next(iter(self._plans))]
-        return self._said(request, plan, lines, number)
+            source = status.SOURCES[section](services)
+            work = (
+                Discard(services=services, source=source, audit=audit)
+                if action == "discard"
+                else Resubmission(
+                    services=services,
+                    source=source,
+                    audit=audit,
+                    edit=edit_of(form),
+                    beyond_retention="beyond" in form,
+                    to=str(form.get("to", "")) or None,
+                )
+            )
+            if messages := await source.find(Selection(names=names)):
+                await work.run(messages, report)
+            for name in sorted(names - {row.name for row in rows}):
+                report(Result(name, Disposition.UNAVAILABLE, "Not found. Another operator may have removed it."))
 
-    async def _do(self, request: web.Request) -> web.Response:
+        part = f" the first {_MAX_MESSAGES:,} of {len(found):,}" if len(found) > _MAX_MESSAGES else ""
+        return await self._run(request, Plan(action.capitalize() + part, section, run, action == "discard", filters))
+
+    async def _preview_pending(self, request: web.Request) -> web.Response:
+        form, section = await request.post(), section_of(request)
+        path = f"{section}/{request.match_info['action']}"
+        operation = resolution(form) if path == "effects/resolve" else OPERATIONS.get(path)
+        if operation is None:
+            raise web.HTTPNotFound
+
+        async def run(audit: Audit | None, rows: list[Row]) -> None:
+            item = await operation.change(self._services, str(form.get("name", "")), audit)
+            outcome = operation.outcome if audit else f"would be {operation.outcome}"
+            rows.append(Row(item.name, outcome, f"Message {item.message_id} ({item.owner}). {operation.consequence}"))
+
+        return await self._run(request, Plan(operation.title, section, run, operation.destructive))
+
+    async def _confirm(self, request: web.Request) -> web.Response:
         form = await request.post()
-        number, why = str(form.get("plan", "")), str(form.get("why", "")).strip()
-        if not why:
-            raise InvalidRequest("Say why, for those who ask later.")
-        if not (plan := self._plans.pop(number, None)):  # a second click
-            raise InvalidRequest("This was done already, or was never shown. Look at the list.")
-        return self._said(request, plan, await plan.run(await Audit.begin(self._services, why)), None, done=True)
+        if not (why := str(form.get("why", "")).strip()):
+            raise InvalidRequest("Enter a reason for the audit trail.")
+        audit = await Audit.begin(self._services, why)
+        if not (plan := self._plans.pop(str(form.get("plan", "")), None)):
+            raise InvalidRequest("This preview was already confirmed, or has expired. Check the audit trail.")
+        return await self._run(request, plan, audit)
 
-    def _said(
-        self, request: web.Request, plan: Plan, lines: Sequence[Line], number: str | None, *, done: bool = False
-    ) -> web.Response:
-        counts = Counter(line.what for line in lines)
-        values = {"plan": plan, "lines": lines[:_TOLD], "counts": counts, "number": number, "done": done}
-        return self._renderer.page(request, "action.html", values)
+    async def _run(self, request: web.Request, plan: Plan, audit: Audit | None = None) -> web.Response:
+        """After an error, the page still lists what was done before it."""
+        rows, code, error, plan_id = list[Row](), int(HTTPStatus.OK), "", None
+        try:
+            await plan.run(audit or await Audit.begin(self._services, None, dry_run=True), rows)
+        except (InvalidRequest, ServiceUnavailable) as failure:
+            code, error = explanation(failure)
+        if not audit and not error and any(row.changes for row in rows):
+            self._plans[plan_id := secrets.token_urlsafe(16)] = plan
+            if len(self._plans) > _MAX_PLANS:
+                del self._plans[next(iter(self._plans))]
+        form = await request.post()
+        values = {
+            "section": plan.section,
+            "plan": plan,
+            "plan_id": plan_id,
+            "rows": sorted(rows, key=lambda row: row.changes)[:_MAX_ROWS],
+            "counts": Counter(row.outcome for row in rows),
+            "done": audit is not None,
+            "error": error,
+            "draft": form if "editor" in form else None,
+        }
+        return self._renderer.page(request, "action.html", values, code)

@@ -1,4 +1,4 @@
-"""Who may come in: the browser that was opened with the printed address, and what its own pages send."""
+"""Admits only the browser that opened the printed link, and only forms from its own pages."""
 
 import secrets
 from dataclasses import dataclass, field
@@ -47,12 +47,12 @@ class Auth:
     async def _let_in(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         port = request.transport.get_extra_info("sockname")[1] if request.transport else 0
         if request.host not in (f"127.0.0.1:{port}", f"localhost:{port}"):  # a name that somebody else points here
-            raise web.HTTPForbidden(text="This page has another address.")
+            raise web.HTTPForbidden(text="Invalid Host header. Open the console at 127.0.0.1.")
         cookie = f"console-{port}"  # browsers send a cookie to all ports
         if self.token and _same(request.query.get("token"), self.token):
             self.token = None
             # Not a redirection: one that began on another site would come without the cookie.
-            entered = web.Response(text="Come in.", headers={"Refresh": "0; url=/"})
+            entered = web.Response(text="Signed in.", headers={"Refresh": "0; url=/"})
             entered.set_cookie(cookie, self._session, httponly=True, samesite="Strict")
             return entered
         if not _same(request.cookies.get(cookie), self._session):
@@ -62,7 +62,7 @@ class Auth:
             )
         if request.method not in (hdrs.METH_GET, hdrs.METH_HEAD):
             if request.headers.get(hdrs.ORIGIN) != f"http://{request.host}":
-                raise web.HTTPForbidden(text="This was sent by another page.")
+                raise web.HTTPForbidden(text="Cross-origin request refused.")
             if not _same(str((await request.post()).get("token", "")), self.form_token):
                 raise web.HTTPForbidden(text="This form is from an earlier run. Go back and load the page again.")
         return await handler(request)

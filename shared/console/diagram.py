@@ -1,5 +1,4 @@
-"""The story of a message as a picture: time goes down, each consumer or person has a lane, and what was published leads
-from one lane to another."""
+"""Lays out a message history: a lane for each consumer or operator, and an arrow for each published message."""
 
 import math
 from collections.abc import Sequence
@@ -9,7 +8,7 @@ from typing import Self
 
 from ..operations.history import Event
 
-_LEFT, _LANE, _TOP, _ROW = 210, 190, 50, 30
+_LEFT, _LANE, _TOP, _ROW = 210, 190, 30, 30
 """Pixels: before the first lane, of a lane, above the first event, and of an event."""
 _LONGEST_GAP = 60
 """Pixels more, at most, between two events: a day is longer than a second, but not as many times."""
@@ -56,7 +55,7 @@ class Diagram:
         y, before = _TOP, None
         for event in events:
             gap = event.at - before if before else timedelta(0)
-            y += _ROW + min(_LONGEST_GAP, round(6 * math.log10(1 + gap / timedelta(milliseconds=1))))
+            y += _ROW + min(_LONGEST_GAP, round(4 * math.log10(1 + gap / timedelta(milliseconds=1))))
             points.append(Point(event, lanes[event.who], y, _short(event.what), _span(gap) if before else ""))
             before = event.at
         arrows = [(start, end) for start in points if start.event.sends for end in _heard(start, points)]

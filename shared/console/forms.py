@@ -1,19 +1,51 @@
 """Reads forms: filters, and a body, which is replaced only if the operator changed it."""
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self
 
-from ..operations.failed_messages import Selection
+from ..operations.edits import Edit
+from ..operations.errors import Gaps, InvalidRequest
+from ..operations.failed_messages import FailedMessage, FailedMessages, Selection
 
-FILTERS = ("consumer", "reason", "message_id")
+MAX_BODY = 2**20
+"""Bytes that a page shows and edits."""
 
 
-def selection(values: Mapping[str, object], names: frozenset[str] = frozenset()) -> Selection:
-    """The `FILTERS` of a query or form. An empty one selects all."""
-    consumer, reason, message_id = (str(values.get(name, "")) or None for name in FILTERS)
-    return Selection(names=names, consumer=consumer, reason=reason, message_id=message_id)
+def filters_of(values: Mapping[str, object]) -> dict[str, str]:
+    """The filters in a query or form. An empty one matches all."""
+    return {name: str(values.get(name, "")) for name in ("consumer", "reason", "message_id", "text")}
+
+
+async def matching(
+    source: FailedMessages, filters: Mapping[str, str], gaps: Gaps | None = None
+) -> Sequence[FailedMessage]:
+    """The messages of a list, and of its "all" buttons."""
+    consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
+    found = await source.find(Selection(consumer=consumer, reason=reason, message_id=message_id), gaps)
+    return [message for message in found if _lines(filters["text"]) in _lines(message.description)]
+
+
+def edit_of(form: Mapping[str, object]) -> Edit:
+    """Empty fields change nothing. Raises `InvalidRequest`."""
+
+    def entries(field: str) -> list[str]:
+        return [line.strip() for line in _lines(str(form.get(field, ""))).split("\n") if line.strip()]
+
+    properties = {}
+    for line in entries("properties"):
+        name, equals, value = line.partition("=")
+        if not name or not equals:
+            raise InvalidRequest(f"Invalid property {line!r}. Write NAME=VALUE.")
+        properties[name.strip()] = value.strip()
+    return Edit(
+        body=_edited_body(form),
+        new_id=str(form.get("new_id", "")).strip() or None,
+        partition_key=str(form.get("partition_key", "")).strip() or None,
+        properties=properties,
+        remove_properties=tuple(entries("remove_properties")),
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +59,9 @@ class EditableBody:
 
     @classmethod
     def of(cls, body: bytes) -> Self:
-        """Any body."""
+        if len(body) > MAX_BODY:
+            start = body[:MAX_BODY].decode(errors="backslashreplace")
+            return cls(f"{start}\n({len(body) - MAX_BODY:,} more bytes)", None)
         try:
             text = body.decode()
         except UnicodeDecodeError:
@@ -35,8 +69,8 @@ class EditableBody:
         return cls(text, None if "\0" in text else _digest(text))
 
 
-def edited_body(form: Mapping[str, object]) -> bytes | None:
-    """The body that a person has written; None if it is as it was shown, or was not shown."""
+def _edited_body(form: Mapping[str, object]) -> bytes | None:
+    """The body that the operator entered; None if it is as it was shown, or was not shown."""
     if "body" not in form or _digest(text := str(form["body"])) == form.get("digest"):
         return None
     return _lines(text).encode()

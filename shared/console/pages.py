@@ -1,4 +1,4 @@
-"""What waits, and what became of a message. Nothing here changes anything, and no content is shown unless asked for."""
+"""The pages that only read. Bodies and header values are shown only on request."""
 
 import asyncio
 import re
@@ -6,132 +6,169 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import chain
 
 from aiohttp import web
 
-from ..operations import effects, outbox, status, traffic
+from ..operations import originals, outbox, status, traffic
+from ..operations.audit import find_actions
 from ..operations.duplicates import duplicates
-from ..operations.errors import Gaps
-from ..operations.failed_messages import open_by_name
+from ..operations.errors import Gaps, InvalidRequest
+from ..operations.failed_messages import FailedMessage, open_by_name
 from ..operations.history import UNKNOWN, History, history
+from ..operations.remedies import next_step
 from ..operations.services import Services
-from ..operations.text import labelled
+from ..operations.text import moment
+from .chart import Chart
 from .diagram import Diagram
-from .forms import FILTERS, EditableBody, selection
-from .rendering import Renderer
+from .forms import EditableBody, filters_of, matching
+from .pending_operations import offered
+from .rendering import Renderer, section_of
 
 _ROWS = 100
 """On a page."""
-_NUMBER = re.compile(r"[0-9]{1,6}")
-
-_RELEASED_PATHS = {"claims": "effects", "lines": "sessions"}
+_CAUSES, _CAUSE_LENGTH = 5, 200
+_MAX_AUDIT_ROWS = 1_000
+_SHOWN_ELSEWHERE = ("name", "description", "property_names")
 
 
 @dataclass(frozen=True, slots=True)
-class Part[Row]:
-    """A page of a long list."""
+class Page[Row]:
+    """One page of a list."""
 
     rows: Sequence[Row]
-    """Those on it."""
     number: int
-    """From 1."""
     last: int
-    """The last page's number."""
+    total: int
 
     @classmethod
-    def of(cls, rows: Sequence[Row], asked: str) -> "Part[Row]":
-        """`asked`: a page's number as it stands in an address; the nearest is taken, or the first."""
-        last = max(1, -(-len(rows) // _ROWS))
-        number = min(max(int(asked) if _NUMBER.fullmatch(asked) else 1, 1), last)
-        return cls(rows[(number - 1) * _ROWS : number * _ROWS], number, last)
+    def of(cls, rows: Sequence[Row], request: web.Request) -> "Page[Row]":
+        """The page nearest to the requested one."""
+        asked, last = request.query.get("page", ""), max(1, -(-len(rows) // _ROWS))
+        number = min(max(int(asked) if re.fullmatch(r"[0-9]{1,6}", asked) else 1, 1), last)
+        return cls(rows[(number - 1) * _ROWS : number * _ROWS], number, last, len(rows))
 
 
 class Pages:
-    """All that is only looked at."""
-
     def __init__(self, services: Services, renderer: Renderer) -> None:
         self._services = services
-        self._renderer = renderer
+        self._render = renderer.page
 
     def routes(self) -> list[web.RouteDef]:
-        """Where they are."""
         return [
             web.get("/", self._overview),
-            web.get("/{pile:dead-letters|parked}", self._letters),
-            web.get("/{pile:dead-letters|parked}/one", self._letter),
-            web.get("/{command:effects|outbox|sessions|claims|lines}", self._waiting),
-            web.get("/story", self._story),
+            web.get("/queued", self._queued),
+            web.get("/{section:dead-letters|parked}", self._messages),
+            web.get("/{section:dead-letters|parked}/one", self._message),
+            web.post("/{section:dead-letters|parked}/one", self._message),  # keeps the edits made so far
+            web.get("/{section:effects|outbox|sessions|claims|lines}", self._pending),
+            web.get("/{section:history|story}", self._history),
+            web.get("/audit", self._audit),
+            web.get("/audit/original", self._original),
         ]
 
     async def _overview(self, request: web.Request) -> web.Response:
-        gaps = Gaps()
-        found, goes_on, unsent, shares = await asyncio.gather(
-            status.status(self._services, gaps),
-            traffic.traffic(self._services, datetime.now(UTC)),
-            outbox.oldest_unsent(self._services),
-            duplicates(self._services),
+        services, gaps, now = self._services, Gaps(), datetime.now(UTC)
+        groups, consumers, unsent, shares = await asyncio.gather(
+            gaps.collect(status.status(services, gaps)),
+            traffic.traffic(services, now, gaps),
+            gaps.collect(asyncio.gather(outbox.oldest_unsent(services))),
+            duplicates(services),
         )
-        if gaps.errors:
-            raise gaps.errors[0]
         counts = Counter[str]()
-        for each in found:
-            counts[each.command] += each.count
+        for group in groups:
+            counts[group.command] += group.count
+        since = max((each.since for each in consumers if each.since), default=None)  # known of every container
+        times = {each.consumer: each.processed for each in consumers if each.since}
         values = {
-            "part": Part.of(found, _page(request)),
+            "gaps": gaps,
+            "complete": not gaps.errors,
+            "page": Page.of(groups, request),
             "counts": counts,
-            "traffic": goes_on,
-            "unsent": unsent,
+            "traffic": consumers,
+            "chart": since and Chart.of(chain(*times.values()), since, now),
+            "trends": {name: Chart.of(each, since, now) for name, each in times.items() if since},
+            "unsent": unsent if services.runtime.relays else (),
             "duplicates": shares,
         }
-        return self._renderer.page(request, "overview.html", values)
+        return self._render(request, "overview.html", values)
 
-    async def _letters(self, request: web.Request) -> web.Response:
-        command, asked = request.match_info["pile"], {name: request.query.get(name, "") for name in FILTERS}
-        found = await status.SOURCES[command](self._services).find(selection(asked))
+    async def _queued(self, request: web.Request) -> web.Response:
+        consumer = request.query.get("consumer", "")
+        messages = await traffic.queued(self._services, consumer, _ROWS)
+        return self._render(request, "queued.html", {"consumer": consumer, "messages": messages, "limit": _ROWS})
+
+    async def _messages(self, request: web.Request) -> web.Response:
+        filters, gaps = filters_of(request.query), Gaps()
+        found = await matching(status.SOURCES[section_of(request)](self._services), filters, gaps)
+        consumers = {*self._services.consumers, *(each.consumer for each in found), filters["consumer"]}
         values = {
-            "command": command,
-            "asked": asked,
+            "gaps": gaps,
+            "filters": filters,
+            "consumers": sorted(consumers - {""}),
+            "page": Page.of(sorted(found, key=lambda message: message.since), request),
+            "causes": Counter(map(_cause, found)).most_common(_CAUSES),
+        }
+        return self._render(request, "messages.html", values)
+
+    async def _message(self, request: web.Request) -> web.Response:
+        source, draft = status.SOURCES[section_of(request)](self._services), await request.post()
+        asked = {**draft, **request.query}
+        opened = await open_by_name(source, str(asked.get("name", "")))
+        message, delivery = opened.failed, opened.delivery
+        details = opened.details() | {"since": f"{moment(message.since)} UTC"}
+        values = {
+            "message": message,
+            "step": None if message.state else await next_step(self._services, source, message),
+            "details": {name: value for name, value in details.items() if name not in _SHOWN_ELSEWHERE},
+            "headers": [*delivery.properties.items(), *delivery.headers.items(), *delivery.system_properties.items()],
+            "show_headers": bool(asked.get("headers")),
+            "body": EditableBody.of(delivery.body) if "body" in asked else None,
             "consumers": sorted(self._services.consumers),
-            "part": Part.of(sorted(found, key=lambda letter: letter.since), _page(request)),
-            "counts": Counter(letter.reason for letter in found),
+            "draft": draft,
         }
-        return self._renderer.page(request, "letters.html", values)
+        return self._render(request, "message.html", values)
 
-    async def _letter(self, request: web.Request) -> web.Response:
-        command, name = request.match_info["pile"], request.query.get("name", "")
-        found = await open_by_name(status.SOURCES[command](self._services), name)
-        body = EditableBody.of(found.delivery.body) if "body" in request.query else None
-        values = {"command": command, "letter": found.failed, "facts": labelled(found.details()), "body": body}
-        return self._renderer.page(request, "letter.html", values)
+    async def _pending(self, request: web.Request) -> web.Response:
+        section, gaps = section_of(request), Gaps()
+        filters = {name: request.query.get(name, "") for name in ("consumer", "reason")}
+        found = [
+            item
+            for item in await status.PENDING[section](self._services)
+            if filters["consumer"] in ("", item.owner) and filters["reason"] in ("", item.state)
+        ]
+        page = Page.of(sorted(found, key=lambda item: item.since), request)
+        shown = await status.with_next_steps(self._services, section, page.rows, gaps)
+        items = [(item, offered(section, item)) for item in shown]
+        return self._render(request, "pending.html", {"gaps": gaps, "filters": filters, "page": page, "items": items})
 
-    async def _waiting(self, request: web.Request) -> web.Response:
-        command = request.match_info["command"]
-        command = _RELEASED_PATHS.get(command, command)
-        found = sorted(await status.PENDING[command](self._services), key=lambda each: each.since)
-        part, rows = Part.of(found, _page(request)), []
-        for each in await status.with_next_steps(self._services, command, part.rows, Gaps()):
-            sending = "send" if each.state == outbox.PARKED else "give-up"
-            action = {"effects": "resolve", "sessions": "unblock", "outbox": sending}[command]
-            rows.append((each, [action], effects.unresolved(each)))
-        values = {"command": command, "part": Part(rows, part.number, part.last)}
-        return self._renderer.page(request, "waiting.html", values)
-
-    async def _story(self, request: web.Request) -> web.Response:
-        asked, source = request.query.get("id", "").strip(), request.query.get("source", "").strip()
-        gaps = Gaps()
-        found = await history(self._services, asked, source or None, gaps) if asked else History((), ())
-        events, places, unsaid = found.events, found.documents, " ".join(map(str, (*gaps.errors, *gaps.notes)))
+    async def _history(self, request: web.Request) -> web.Response:
+        id, source, gaps = request.query.get("id", "").strip(), request.query.get("source", "").strip(), Gaps()
+        found = await history(self._services, id, source or None, gaps) if id else History((), ())
         values = {
-            "asked": asked,
+            "gaps": gaps,
+            "id": id,
             "source": source,
-            "events": events,
-            "places": places,
-            "unsaid": unsaid,
-            "picture": Diagram.of(events),
-            "unknown": UNKNOWN if asked and not events and not gaps.errors else "",
+            "history": found,
+            "diagram": Diagram.of(found.events),
+            "unknown": UNKNOWN,
         }
-        return self._renderer.page(request, "story.html", values)
+        return self._render(request, "history.html", values)
+
+    async def _audit(self, request: web.Request) -> web.Response:
+        id, gaps = request.query.get("id", "").strip(), Gaps()
+        actions = await find_actions(self._services, {id} if id else None, max_rows=_MAX_AUDIT_ROWS, gaps=gaps)
+        return self._render(request, "audit.html", {"gaps": gaps, "id": id, "page": Page.of(actions[::-1], request)})
+
+    async def _original(self, request: web.Request) -> web.Response:
+        name = request.query.get("name", "")
+        details = await originals.load(self._services, request.query.get("key", ""), name)
+        if not details:
+            raise InvalidRequest(f"The audit trail has no original of {name}.")
+        body, diff = EditableBody.of(details.pop("body", b"")), details.pop("diff", ())
+        return self._render(request, "original.html", {"name": name, "details": details, "body": body, "diff": diff})
 
 
-def _page(request: web.Request) -> str:
-    return request.query.get("page", "")
+def _cause(message: FailedMessage) -> tuple[str, str]:
+    """A `Failed` description has the exception and its call site before the semicolon, and counts after it."""
+    return message.reason, message.description.partition(";")[0][:_CAUSE_LENGTH]

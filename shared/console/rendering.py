@@ -1,53 +1,101 @@
-"""How pages are written, and what is said when one cannot be."""
+"""Renders pages, including those for errors."""
 
+import json
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any
+from urllib.parse import urlencode
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 from jinja2 import Environment, PackageLoader, StrictUndefined
+from markupsafe import Markup
 
-from ..operations.errors import InvalidRequest, ServiceUnavailable
+from ..operations.effects import unresolved
+from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.target import Target
-from ..operations.text import age, moment, tally
+from ..operations.text import age, escaped, labelled, moment, tally
 from .auth import Auth
 
 type CommandLine = Callable[[Sequence[str]], str]
 """Formats arguments as a command to paste into a shell."""
 
+_TITLES = {
+    "dead-letters": "Dead-lettered messages",
+    "parked": "Parked events",
+    "effects": "Open external calls",
+    "sessions": "Blocked sessions",
+    "outbox": "Unsent messages",
+}
+_ALIASES = {"claims": "effects", "lines": "sessions", "story": "history"}
+
+
+def section_of(request: web.Request) -> str:
+    """The first segment of the path, under its current name."""
+    first = request.path.split("/")[1]
+    return _ALIASES.get(first, first)
+
 
 class Renderer:
-    """Writes pages. Whatever stands in messages is escaped."""
+    """Escapes markup and control characters in every value."""
 
     def __init__(self, auth: Auth, target: Target, command_line: CommandLine) -> None:
-        self._templates = Environment(
-            loader=PackageLoader(__package__), autoescape=True, undefined=StrictUndefined, trim_blocks=True
+        self._templates = templates = Environment(
+            loader=PackageLoader(__package__),
+            autoescape=True,
+            undefined=StrictUndefined,
+            trim_blocks=True,
+            finalize=_visible,
         )
-        self._templates.globals.update(form_token=auth.form_token, target=str(target))
-        self._templates.filters.update(moment=moment, age=age, command_line=command_line, tally=tally, rate=_rate)
+        templates.globals.update(form_token=auth.form_token, target=target, titles=_TITLES)
+        templates.globals.update(url=_url, unresolved=unresolved)
+        templates.filters.update(moment=moment, age=age, command_line=command_line, tally=tally, labelled=labelled)
+        templates.filters.update(
+            rate=_rate, prose=_prose, number="{:,}".format, json=partial(json.dumps, ensure_ascii=False)
+        )
 
     def page(
-        self, request: web.Request, template: str, values: Mapping[str, Any], status: HTTPStatus = HTTPStatus.OK
+        self, request: web.Request, template: str, values: Mapping[str, Any], status: int = HTTPStatus.OK
     ) -> web.Response:
-        """A page from its template. `values`: what the template names."""
-        text = self._templates.get_template(template).render(values, here=request.path)
-        return web.Response(text=text, content_type="text/html", status=status)
+        text = self._templates.get_template(template).render({"section": section_of(request), "gaps": Gaps(), **values})
+        body = text.encode(errors="backslashreplace")
+        return web.Response(body=body, content_type="text/html", charset="utf-8", status=status)
 
     @web.middleware
     async def explained(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """A middleware that says in a sentence why something was not done, as the command line does."""
+        """A middleware that shows an error as the command line words it."""
         try:
             return await handler(request)
-        except InvalidRequest as error:
-            return self.page(request, "refused.html", {"why": str(error)}, HTTPStatus.CONFLICT)
-        except ServiceUnavailable as failure:
-            why = f"{failure} It is safe to try again."
-            return self.page(request, "refused.html", {"why": why}, HTTPStatus.SERVICE_UNAVAILABLE)
+        except (InvalidRequest, ServiceUnavailable) as error:
+            status, cause = explanation(error)
+            title = "Request refused" if isinstance(error, InvalidRequest) else "Service unavailable"
+        except (web.HTTPNotFound, web.HTTPMethodNotAllowed) as error:
+            status, title, cause = error.status, "Page not found", "There is no page at this address."
+        return self.page(request, "error.html", {"title": title, "cause": cause}, status)
+
+
+def explanation(error: InvalidRequest | ServiceUnavailable) -> tuple[int, str]:
+    """The HTTP status and the text for an error."""
+    if isinstance(error, InvalidRequest):
+        return HTTPStatus.CONFLICT, str(error)
+    return HTTPStatus.SERVICE_UNAVAILABLE, f"{error} It is safe to try again."
+
+
+def _visible(value: object) -> str:
+    return value if isinstance(value, Markup) else escaped(str(value).replace("\r\n", "\n"), keep="\n\t")
+
+
+def _prose(text: str) -> Markup:
+    """Text in backticks as code."""
+    parts = _visible(text).split("`") if text.count("`") % 2 == 0 else [_visible(text)]
+    return Markup().join(Markup("<code>{}</code>").format(part) if at % 2 else part for at, part in enumerate(parts))
+
+
+def _url(path: str, /, **query: object) -> str:
+    given = urlencode({name: value for name, value in query.items() if value}, errors="replace")
+    return f"/{path}?{given}" if given else f"/{path}"
 
 
 def _rate(a_minute: float | None) -> str:
-    """With a decimal where it is small."""
-    if a_minute is None:
-        return "not counted"
-    return f"{a_minute:,.{1 if 0 < a_minute < 10 else 0}f}"
+    return "n/a" if a_minute is None else f"{a_minute:,.{1 if 0 < a_minute < 10 else 0}f}"

@@ -10,12 +10,13 @@ from ..operations.services import Services
 from ..operations.text import shell_words
 from .actions import Actions
 from .auth import Auth
+from .forms import MAX_BODY
 from .pages import Pages
 from .rendering import CommandLine, Renderer
 
 _HERE = "127.0.0.1"
-_LARGEST_FORM = 4 * 2**20
-"""Bytes: a body of 1 MB, as forms write it."""
+_LARGEST_FORM = 7 * MAX_BODY
+"""Bytes: a form writes a line break as six."""
 
 
 def site(services: Services, auth: Auth, command_line: CommandLine = shell_words) -> web.Application:

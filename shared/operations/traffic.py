@@ -4,20 +4,18 @@ Database and brokers tell it, not the app: so it is true of an app that stands s
 operator does not have anyway. Duplicates leave no trace there: `duplicates` asks the telemetry.
 """
 
-import asyncio
-from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any
 
-from azure.servicebus import ServiceBusMessageState
+from azure.servicebus import ServiceBusMessageState, ServiceBusReceivedMessage
 
 from ..app import Declared, Service
 from ..idempotency import IdempotentConsumer
 from ..transports.event_hubs import StreamConsumer
-from ..transports.service_bus import QueueConsumer, Subscribed, SubscriptionConsumer
+from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from .checkpoints import readings
+from .errors import Gaps, InvalidRequest, gather
 from .services import Services
 from .text import age
 
@@ -29,7 +27,7 @@ _LOOKED_AT = 10
 """Messages at the head of a queue, of which some may be there for a later time."""
 _ANSWERS_WITHIN = 5.0
 """Seconds for the broker to show them."""
-_NOTHING = "nothing"
+_NOTHING = "none"
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,57 +40,71 @@ class Traffic:
     """Messages that it has done lately; None for one that leaves no markers."""
     waiting: str
     """For how long a message waits for it, or how many events do; empty for one that reads from no broker."""
+    can_peek: bool = False
+    """Whether `queued` has messages to show."""
+    since: datetime | None = None
+    processed: Sequence[datetime] = ()
+    """When it processed each message after `since`."""
 
 
-async def traffic(services: Services, now: datetime) -> list[Traffic]:
-    """Of all consumers, in the order in which they are declared. Raises `InvalidRequest` or `ServiceUnavailable`."""
-    idempotent = [each for each in services.consumers.values() if isinstance(each.consumer, IdempotentConsumer)]
-    homes = {services.runtime.container_of(each) for each in idempotent}
-    rates = await asyncio.gather(*(_rates(services, each, now) for each in homes))
-    waits = await asyncio.gather(*(_waits(services, each, now) for each in services.consumers.values()))
-    done = {name: rate for some in rates for name, rate in some.items()}
-    return [
-        Traffic(each.consumer.name, done.get(each.consumer.name, 0.0) if each in idempotent else None, before)
-        for each, before in zip(services.consumers.values(), waits, strict=True)
-    ]
+async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic]:
+    """Of all consumers, in the order of their declaration. A service that fails is reported in `gaps`."""
+    containers = {
+        name: services.runtime.container_of(each)
+        for name, each in services.consumers.items()
+        if isinstance(each.consumer, IdempotentConsumer)
+    }
+    markers: dict[str | None, Sequence[tuple[str, datetime]]] = {}
+    backlogs: dict[str, tuple[str, bool]] = {}
+
+    async def read_markers(container: str) -> None:
+        markers[container] = await services.queries.processed_since(container, now - _WINDOW, _MOST)
+
+    async def read_backlog(name: str) -> None:
+        backlogs[name] = await _backlog(services, services.consumers[name], now)
+
+    def traffic_of(name: str) -> Traffic:
+        backlog, found = backlogs.get(name, ("unknown", False)), markers.get(containers.get(name))
+        if found is None:
+            return Traffic(name, None, *backlog)
+        since = min(at for _, at in found) if len(found) == _MOST else now - _WINDOW
+        times = [at for consumer, at in found if consumer == name]
+        return Traffic(name, len(times) * 60 / max((now - since).total_seconds(), 1), *backlog, since, times)
+
+    reads = [*map(read_markers, set(containers.values())), *map(read_backlog, services.consumers)]
+    await gather(gaps.collect(gather([read])) for read in reads)
+    return list(map(traffic_of, services.consumers))
 
 
-async def _rates(services: Services, container: str, now: datetime) -> Mapping[str, float]:
-    """Messages a minute by consumer, from the newest markers. The index of `_ts`, which every container has, finds
-    them."""
-    since = now - _WINDOW
-    found = await services.queries.processed_since(container, since, _MOST)
-    if len(found) == _MOST:
-        since = min(at for _, at in found)
-    minutes = max((now - since).total_seconds(), 1) / 60
-    return {name: number / minutes for name, number in Counter(consumer for consumer, _ in found).items()}
+async def queued(services: Services, consumer: str, limit: int) -> list[ServiceBusReceivedMessage]:
+    """Peek at the active messages among the first `limit`. Raises `InvalidRequest` or `ServiceUnavailable`."""
+    declared = services.consumers.get(consumer)
+    if not isinstance(declared, QueueConsumer | SubscriptionConsumer) or declared.session_lock:
+        raise InvalidRequest(f"{consumer!r} is not the consumer of a queue or subscription without sessions.")
+    async with services.calling(Service.SERVICE_BUS):
+        client = services.service_bus()
+        if isinstance(declared, QueueConsumer):
+            opening = client.get_queue_receiver(declared.queue)
+        else:
+            opening = client.get_subscription_receiver(declared.topic, declared.subscription)
+        async with opening as receiver:
+            messages = await receiver.peek_messages(limit, timeout=_ANSWERS_WITHIN)
+    return [each for each in messages if each.state is ServiceBusMessageState.ACTIVE]
 
 
-async def _waits(services: Services, declared: Declared, now: datetime) -> str:
+async def _backlog(services: Services, declared: Declared, now: datetime) -> tuple[str, bool]:
+    """`Traffic.waiting` and `Traffic.can_peek`."""
     match declared:
         case StreamConsumer(hub=hub):
             async with services.calling(Service.EVENT_HUBS, hub):
-                return await _behind(services, hub)
+                return await _behind(services, hub), False
         case QueueConsumer(session_lock=timedelta()) | SubscriptionConsumer(session_lock=timedelta()):
-            return "unavailable for session queues"
+            return "unavailable for session queues", False
         case QueueConsumer() | SubscriptionConsumer():
-            async with services.calling(Service.SERVICE_BUS):
-                oldest = await _oldest(services, declared)
-            return f"for {age(oldest, now)}" if oldest else _NOTHING
-    return ""
-
-
-async def _oldest(services: Services, declared: Subscribed[Any]) -> datetime | None:
-    """When the first message came that is in a queue. It stays there: it is only looked at."""
-    client = services.service_bus()
-    if isinstance(declared, QueueConsumer):
-        opening = client.get_queue_receiver(declared.queue)
-    else:
-        opening = client.get_subscription_receiver(declared.topic, declared.subscription)
-    async with opening as receiver:
-        messages = await receiver.peek_messages(_LOOKED_AT, timeout=_ANSWERS_WITHIN)
-    came = [each.enqueued_time_utc for each in messages if each.state is ServiceBusMessageState.ACTIVE]
-    return min(filter(None, came), default=None)
+            messages = await queued(services, declared.consumer.name, _LOOKED_AT)
+            oldest = min(filter(None, (each.enqueued_time_utc for each in messages)), default=None)
+            return (f"waiting for {age(oldest, now)}", True) if oldest else (_NOTHING, False)
+    return "", False
 
 
 async def _behind(services: Services, hub: str) -> str:

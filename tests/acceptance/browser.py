@@ -29,6 +29,13 @@ class Browser:
         """As typed into the address bar."""
         await self._call("Page.navigate", url=address)
 
+    async def emulates(self, width: int, scheme: str = "light", height: int = 800) -> None:
+        """A window of this size and colour scheme."""
+        await self._call(
+            "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False
+        )
+        await self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+
     async def until(self, script: str) -> Any:
         """What an expression says of the page, once it says anything; pages may be loaded meanwhile."""
         async with asyncio.timeout(_PATIENCE):

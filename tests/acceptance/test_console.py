@@ -28,18 +28,18 @@ async def test_an_order_is_mended_in_the_browser(stack, desk, tmp_path):
     try:
         async with TestServer(site(app, door)) as server, browser(tmp_path) as page:
             await page.goes_to(str(server.make_url("/").with_query(token=door.token)))
-            await page.clicks("dead letters")
+            await page.clicks("Dead-lettered messages")
             await page.writes("message_id", "PG1/placed")
-            await page.clicks("Show")
+            await page.clicks("Filter")
             await page.until("location.search.includes('PG1')")  # the list before it has others' letters, too
             await page.clicks("place_order:")
-            await page.clicks("Show its content")
+            await page.clicks("Show body")
             await page.writes("body", place_order_body("PG1").decode())
-            await page.clicks("Send again")
+            await page.clicks("Resubmit…")
             await page.until("document.body?.innerText.includes('1 would be resubmitted')")
             assert await effects(desk, "PG1") == {}
             await page.writes("why", "The shop has said what it meant.")
-            await page.clicks("Do it")
+            await page.clicks("Confirm")
             await page.until("document.body?.innerText.includes('1 resubmitted')")
             await desk.until_quiet()
             assert await effects(desk, "PG1") == ONE_EFFECT
@@ -69,11 +69,11 @@ async def test_a_parked_event_is_mended_on_the_page(stack, desk, stream):
             form = {"token": door.form_token, "plan": plan, "why": "The warehouse has counted."}
             assert "1 resubmitted" in await (await client.post("/do", data=form, headers=own)).text()
             await stream.until_read()
-            assert "Nothing is there" in await (await client.get("/parked?message_id=m-PG2")).text()
+            assert "No parked events found" in await (await client.get("/parked?message_id=m-PG2")).text()
             overview = await (await client.get("/")).text()
-            [cells] = re.findall(r"record_movement</td>(.*)</tr>", overview)
-            done, _, waiting = re.findall(r">([^<]*)</td>", cells)
-            assert (float(done) > 0, waiting) == (True, "nothing")
+            [cells] = re.findall(r"record_movement</th>(.*?)</tr>", overview, re.DOTALL)
+            done, *_, waiting = re.findall(r">([^<]*)</td>", cells)
+            assert (float(done) > 0, waiting) == (True, "none")
         assert [each["sum"] for each in (await desk.documents("stock", "PG2"))["level"]] == ["-3.5"]
     finally:
         await app.close()

@@ -142,7 +142,7 @@ async def test_what_goes_on_is_shown_without_telemetry(hotel, operator, client, 
     monkeypatch.setattr("shared.operations.traffic.traffic", traffic)
     await operator.enter(client)
     cells = re.findall(r"<td[^>]*>(.*?)</td>", await (await client.get("/")).text())
-    assert cells == ["bookings", "6.0", "not configured", "for 3 h"]
+    assert cells == ["6.0", "", "not configured", "for 3 h"]
 
 
 async def test_a_long_list_comes_in_pages(hotel, operator, client, monkeypatch) -> None:
@@ -156,17 +156,17 @@ async def test_a_long_list_comes_in_pages(hotel, operator, client, monkeypatch) 
 
     monkeypatch.setattr(ParkedEvents, "find", many)
     first = await (await client.get("/parked?reason=Refused")).text()
-    assert (first.count('type="checkbox"'), "page 1 of 100" in first) == (100, True)
-    assert 'href="/parked?consumer=&amp;reason=Refused&amp;message_id=&amp;page=2"' in first
-    assert "page 100 of 100" in await (await client.get("/parked?page=9999")).text()
-    assert "page 1 of 100" in await (await client.get("/parked?page=-1")).text()
+    assert (first.count('type="checkbox"'), "Page 1 of 100" in first) == (100, True)
+    assert 'href="/parked?page=2&amp;reason=Refused"' in first
+    assert "Page 100 of 100" in await (await client.get("/parked?page=9999")).text()
+    assert "Page 1 of 100" in await (await client.get("/parked?page=-1")).text()
 
 
 async def test_a_call_is_resolved_as_on_the_command_line(hotel, operator, client) -> None:
     """What the other side has answered is shown before it is written, and has to be JSON."""
     await operator.enter(client)
     await hotel.deliver(booking("1", fault="Uncertain"), "m")
-    [name] = re.findall(r'name="name" value="([^"]+)"', await (await client.get("/claims")).text())
+    name, _ = re.findall(r'name="name" value="([^"]+)"', await (await client.get("/claims")).text())
     form = {"name": name, "effect": "charge", "answer": "done"}
     assert (await operator.posts(client, "/claims/resolve", **form, result="taken")).status == 409
     shown = await (await operator.posts(client, "/claims/resolve", **form, result='{"chargeId": "7"}')).text()

@@ -10,6 +10,8 @@ import pytest
 from azure.servicebus import ServiceBusMessageState
 
 from shared.app import Runtime
+from shared.console.chart import Chart
+from shared.operations.errors import Gaps
 from shared.operations.services import Services
 from shared.operations.target import Target
 from shared.operations.traffic import traffic
@@ -59,7 +61,7 @@ class Behind(Services):
 
 
 async def told(app: Any) -> dict[str, tuple[float | None, str]]:
-    return {each.consumer: (each.a_minute, each.waiting) for each in await traffic(app, NOON)}
+    return {each.consumer: (each.a_minute, each.waiting) for each in await traffic(app, NOON, Gaps())}
 
 
 def markers(number: int, over: timedelta) -> list[tuple[str, datetime]]:
@@ -79,6 +81,11 @@ async def test_a_rate_is_true_of_few_and_of_many(number: int, over: timedelta, a
     assert (rates["agency"][0], rates["rates/$Default"][0]) == (0, None), "one that leaves no markers"
 
 
+def test_the_chart_counts_each_message_in_its_interval():
+    times = [NOON + timedelta(seconds=offset) for offset in (-301, -300, -291, -290, -1, 0, 5)]
+    assert Chart.of(times, NOON - timedelta(minutes=5), NOON) == Chart([2, 1, *[0] * 27, 3], "5 min", "10 s")
+
+
 async def test_what_waits_is_told_as_the_broker_shows_it() -> None:
     """The first message that is there to be taken, and the events that are still there behind the last checkpoint."""
     app = Behind()
@@ -90,6 +97,6 @@ async def test_what_waits_is_told_as_the_broker_shows_it() -> None:
     app.checkpoints["host/doors/$default/checkpoint/0"] = 4
     app.checkpoints["host/doors/$default/checkpoint/1"] = 7  # long gone
     rates = await told(app)
-    assert (rates["bookings"][1], rates["news/billing"][1]) == ("for 3 h", "nothing")
+    assert (rates["bookings"][1], rates["news/billing"][1]) == ("waiting for 3 h", "none")
     assert (rates["doors/$Default"][1], rates["rates/$Default"][1]) == ("25 events", "30 events")
     assert "session" in rates["stays"][1]

@@ -1,0 +1,31 @@
+"""The bars of the throughput chart."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Self
+
+from ..operations.text import age
+
+_BARS = 30
+
+
+@dataclass(frozen=True, slots=True)
+class Chart:
+    counts: Sequence[int]
+    """For equal intervals, oldest first."""
+    span: str
+    interval: str
+
+    @classmethod
+    def of(cls, times: Iterable[datetime], since: datetime, now: datetime) -> Self:
+        """Times after `now` come from another machine's clock, and count in the last bar."""
+        interval, counts = max(now - since, timedelta(seconds=1)) / _BARS, [0] * _BARS
+        for at in times:
+            if at >= since:
+                counts[min((at - since) // interval, _BARS - 1)] += 1
+        return cls(counts, age(since, now), f"{interval.total_seconds():.2g} s")
+
+    @property
+    def peak(self) -> int:
+        return max(self.counts)

@@ -1,0 +1,81 @@
+"""The buttons for external calls, blocked sessions and outbox messages."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import partial
+
+from ..operations import effects, outbox, sessions
+from ..operations.pending import Change, Pending
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    title: str
+    change: Change
+    outcome: str
+    consequence: str
+    states: tuple[str, ...] = ()
+    """Those in which it is offered; all if empty."""
+    destructive: bool = False
+
+
+OPERATIONS = {
+    "effects/lift": Operation(
+        "Lift refusal",
+        effects.lift,
+        "allowed to run again",
+        "The message can be resubmitted. Completed calls are not repeated.",
+        (effects.UNACCOUNTED,),
+    ),
+    "effects/close": Operation(
+        "Close",
+        effects.close,
+        "closed",
+        "Records that you reversed or completed the calls by hand. Copies of the message are refused.",
+        destructive=True,
+    ),
+    "sessions/unblock": Operation(
+        "Unblock",
+        sessions.unblock,
+        "unblocked",
+        "The session continues without its failed messages, which stay dead-lettered.",
+        destructive=True,
+    ),
+    "outbox/send": Operation(
+        "Send", outbox.send, "queued for sending", "The relay tries to send it again.", (outbox.PARKED,)
+    ),
+    "outbox/give-up": Operation(
+        "Give up", outbox.give_up, "parked", "The messages behind it are sent.", (outbox.LATE, outbox.REFUSED)
+    ),
+    "outbox/discard": Operation(
+        "Discard",
+        outbox.discard,
+        "discarded",
+        "It is never sent. The audit trail keeps a copy.",
+        (outbox.PARKED,),
+        destructive=True,
+    ),
+}
+"""By path."""
+
+
+def offered(section: str, item: Pending) -> dict[str, Operation]:
+    return {
+        path: operation
+        for path, operation in OPERATIONS.items()
+        if path.startswith(f"{section}/") and (not operation.states or item.state in operation.states)
+    }
+
+
+def resolution(form: Mapping[str, object]) -> Operation:
+    """Resolve or correct one call. Raises `InvalidRequest` for a result that is not JSON."""
+    effect, text, correct = str(form.get("effect", "")), str(form.get("result", "")), bool(form.get("correct"))
+    result = None if form.get("answer") == "not-done" else effects.parse_result(text)
+    return Operation(
+        f"{'Correct' if correct else 'Resolve'} {effect}",
+        partial(effects.resolve, effect=effect, result=result, correct=correct),
+        "resolved as done" if result else "resolved as not done",
+        f"After resubmission, the handler receives `{text}`."
+        if result
+        else "After resubmission, the call is made again.",
+    )

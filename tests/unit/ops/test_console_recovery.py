@@ -1,0 +1,195 @@
+"""An operator finishes each kind of job in the console."""
+
+import html
+import re
+from datetime import timedelta
+from unittest.mock import AsyncMock
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+from azure.servicebus import ServiceBusMessage
+
+from shared.console.auth import Auth
+from shared.console.server import serving, site
+from shared.idempotency import Processed, Rejected
+from shared.operations.dead_letters import DeadLetters
+from shared.operations.errors import ServiceUnavailable
+from tests.acceptance.browser import CHROMIUM, browser
+from tests.hotel import booking
+
+
+class Console:
+    """Checks that every page names its target."""
+
+    def __init__(self, client, auth):
+        self.client, self.auth = client, auth
+
+    async def get(self, path, status=200):
+        return await self._text(await self.client.get(path), status)
+
+    async def follow(self, page, words):
+        return await self.get(html.unescape(re.search(f'href="([^"]+)">{words}', page)[1]))
+
+    async def post(self, path, status=200, **form):
+        origin = {"Origin": str(self.client.make_url("/").origin())}
+        response = await self.client.post(path, data={"token": self.auth.form_token, **form}, headers=origin)
+        return await self._text(response, status)
+
+    async def confirm(self, preview, status=200):
+        return await self.post("/do", status, plan=value_of("plan", preview), why="Checked.")
+
+    async def press(self, path, **form):
+        """A button of the first item in a list."""
+        page = await self.get(path.rpartition("/")[0])
+        assert f'action="{path}"' in page
+        return await self.confirm(await self.post(path, name=value_of("name", page), **form))
+
+    async def _text(self, response, status):
+        text = await response.text()
+        assert (response.status, "Target: the test (" in text) == (status, True), text
+        return text
+
+
+def value_of(field, page):
+    return html.unescape(re.search(f'name="{field}" value="([^"]*)"', page)[1])
+
+
+@pytest.fixture
+async def console(hotel):
+    auth = Auth()
+    async with TestClient(TestServer(site(hotel.services, auth))) as client:
+        await client.get("/", params={"token": auth.token})
+        yield Console(client, auth)
+
+
+async def test_empty_pages_error_pages_and_aliases_name_the_target(console):
+    for path in ("/parked", "/claims", "/lines", "/outbox", "/audit"):
+        assert " found." in await console.get(path)
+    assert "Message history" in await console.get("/story")
+    await console.get("/nowhere", 404)
+    await console.get("/parked/one?name=gone", 409)
+    await console.post("/parked/discard", 409)
+
+
+async def test_groups_open_their_own_messages_and_only_those_previewed_are_discarded(hotel, console):
+    for id, description in (("a", "KeyError in f; 1"), ("b", "KeyError in f; 2"), ("c", "KeyError in g; 1")):
+        await hotel.park(booking(f"room-{id}"), id, description=description)
+    await hotel.park(booking("1"), "d", consumer="removed")
+    group = await console.follow(await console.get("/"), "3 . Refused")
+    cause = await console.follow(group, "2 . Refused")
+    assert [page.count('type="checkbox"') for page in (group, cause)] == [3, 2]
+    preview = await console.post("/parked/discard", listed="yes", text=value_of("text", cause))
+    await hotel.park(booking("1"), "late", description="KeyError in f; 3")
+    assert "2 discarded" in await console.confirm(preview)
+    assert "Discard all 3" in await console.get("/parked")
+    assert "room-a" in await console.follow(await console.get("/audit?id=a"), "Show original")
+
+
+async def test_a_failing_service_hides_neither_itself_nor_the_others(hotel, console, monkeypatch):
+    await hotel.deliver(booking("1"), "done")
+    async with hotel.services.service_bus().get_queue_sender("bookings") as sender:
+        await sender.send_messages(ServiceBusMessage("{}", message_id="still-queued"))
+    monkeypatch.setattr(DeadLetters, "_find", AsyncMock(side_effect=ServiceUnavailable("Service Bus is down.")))
+    page = await console.get("/")
+    assert ("Service Bus is down." in page, "Nothing needs attention" in page) == (True, False)
+    assert "1 messages processed in 5 min" in page
+    assert "still-queued" in await console.follow(page, "waiting for")
+    assert " found." not in await console.get("/dead-letters")
+
+
+async def test_properties_and_partition_key_are_edited(hotel, console):
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), application_properties={"old": 1}), queue="agency")
+    path, form = "/dead-letters/resubmit", {"name": "agency:1", "partition_key": "1", "remove_properties": "old"}
+    assert "NAME=VALUE" in await console.post(path, 409, **form, properties="Reference")
+    await console.confirm(await console.post(path, **form, properties="Reference=a=b\r\n"))
+    [sent] = await hotel.queued("agency")
+    properties = sent.application_properties
+    assert (sent.partition_key, properties[b"Reference"], b"old" in properties) == ("1", b"a=b", False)
+
+
+async def test_the_event_of_a_removed_consumer_goes_to_its_successor(hotel, console):
+    name = await hotel.park(booking("1"), "e\u202e", consumer="removed")
+    page = await console.get(f"/parked/one?name={name}")
+    assert ('name="to"' in page, "\u202e" in page, "e\\u202e" in page) == (True, False, True)
+    await console.press("/parked/resubmit", to="portal")
+    assert await hotel.nights("1") == 1
+
+
+async def test_a_wrong_resolution_is_corrected(hotel, console):
+    await hotel.deliver(booking("1", fault="Uncertain"), "m")
+    assert " found." in await console.get("/effects?consumer=agency")
+    for id in ("wrong", "right"):
+        correct = value_of("correct", await console.get("/effects?consumer=bookings"))
+        await console.press("/effects/resolve", effect="charge", result=f'{{"chargeId": "{id}"}}', correct=correct)
+    await hotel.deliver(booking("1", fault="Uncertain"), "m")
+    assert (await hotel.rooms.read("1", "total")).body["charge"] == "right"
+
+
+async def test_an_unaccounted_call_is_lifted_or_closed(hotel, console):
+    await hotel.deliver(booking("1", fault="Unaccounted"), "m")
+    assert "1 allowed to run again" in await console.press("/effects/lift")
+    await console.press("/effects/close")
+    assert " found." in await console.get("/effects")
+
+
+async def test_a_declined_message_offers_to_lift_its_refusal(hotel, console):
+    await hotel.deliver(body := booking("1", fault="Declined"), "m")
+    await hotel.dead_letter(ServiceBusMessage(body, message_id="m"))
+    page = (await console.get("/dead-letters/one?name=bookings:1")).partition('action="/effects/lift"')[2]
+    assert "1 allowed" in await console.confirm(await console.post("/effects/lift", name=value_of("name", page)))
+
+
+async def test_a_session_is_unblocked(hotel, console):
+    assert isinstance(await hotel.deliver(booking("1", fault="Refused"), "a", "stays", session_id="1"), Rejected)
+    await console.press("/sessions/unblock")
+    assert isinstance(await hotel.deliver(booking("1"), "b", "stays", session_id="1"), Processed)
+
+
+async def test_an_outbox_message_is_parked_sent_and_discarded(hotel, console, monkeypatch):
+    monkeypatch.setattr("shared.operations.outbox._LATE_AFTER", timedelta(minutes=-1))
+    await hotel.deliver(booking("1", confirm=True), "m")
+    for action in ("give-up", "send", "give-up", "discard"):
+        await console.press(f"/outbox/{action}")
+    assert " found." in await console.get("/outbox")
+
+
+@pytest.mark.skipif(not CHROMIUM, reason="No browser is installed: apt install chromium")
+async def test_editing_and_discarding_on_a_phone_screen(hotel, tmp_path):
+    name = await hotel.park(booking("1", nights=9), "e" * 120, properties={"guest": "personal"})
+    await hotel.park(booking("1"), "junk")
+    async with serving(hotel.services) as url, browser(tmp_path / "profile") as page:
+
+        async def click(button, then):
+            await page.clicks(button)
+            await page.until(f"document.readyState == 'complete' && document.body.innerText.includes({then!r})")
+            assert await page.until("document.documentElement.scrollWidth") <= 390
+
+        async def texts(selector):
+            return await page.until(f"[...document.querySelectorAll({selector!r})].map(each => each.textContent)")
+
+        await page.emulates(390)
+        await page.goes_to(url)
+        await click("Refused", "Discard all 2")
+        await click(name, "guest")
+        assert "personal" not in await page.until("document.body.innerHTML")
+        fonts = await page.until("['dt', '.id'].map(s => getComputedStyle(document.querySelector(s)).fontFamily)")
+        assert ["monospace" in font for font in fonts] == [False, True]
+        await page.clicks("Show body")
+        await page.writes("body", booking("1", nights=2).decode())
+        await click("Show values", "personal")
+        await click("Resubmit…", "Changes")
+        await click("Continue editing", "personal")
+        await click("Resubmit…", "Changes")
+        assert (await texts("del, ins"), await hotel.nights("1")) == (['- "nights": 9}', '+ "nights": 2}'], 0)
+        await page.writes("why", "Two nights.")
+        await click("Confirm", "1 resubmitted")
+        assert await hotel.nights("1") == 2
+        await click("History", "Message history")
+        await page.writes("id", "1")
+        await click("Search", "processed")
+        assert set(await texts("svg .failed text")) == {"parked"}
+        await click("Parked", "Discard all 1")
+        await click("Discard all", "1 would be discarded")
+        await page.writes("why", "Junk.")
+        await click("Confirm", "1 discarded")
+        await click("Back to the list", "No parked events")
