@@ -32,6 +32,7 @@ OPERATIONS = {
         effects.close,
         "closed",
         "Records that you reversed or completed the calls by hand. Copies of the message are refused.",
+        (effects.UNACCOUNTED, effects.UNCOMMITTED),
         destructive=True,
     ),
     "sessions/unblock": Operation(

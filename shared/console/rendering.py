@@ -1,9 +1,11 @@
 """Renders pages, including those for errors."""
 
 import json
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
+from itertools import cycle
 from typing import Any
 from urllib.parse import urlencode
 
@@ -24,10 +26,11 @@ type CommandLine = Callable[[Sequence[str]], str]
 _TITLES = {
     "dead-letters": "Dead-lettered messages",
     "parked": "Parked events",
-    "effects": "Open external calls",
+    "effects": "In-doubt external calls",
     "sessions": "Blocked sessions",
-    "outbox": "Unsent messages",
+    "outbox": "Stuck outbox messages",
 }
+_CODE = re.compile(r"`([^`]+)`|\b([0-9a-f]{32,64})\b")
 _ALIASES = {"claims": "effects", "lines": "sessions", "story": "history"}
 
 
@@ -87,9 +90,11 @@ def _visible(value: object) -> str:
 
 
 def _prose(text: str) -> Markup:
-    """Text in backticks as code."""
-    parts = _visible(text).split("`") if text.count("`") % 2 == 0 else [_visible(text)]
-    return Markup().join(Markup("<code>{}</code>").format(part) if at % 2 else part for at, part in enumerate(parts))
+    """Text in backticks as code. The style sheet shortens hashes, which are still copied whole."""
+    forms = cycle(map(Markup, ("{0}", "<code>{0}</code>", '<code class="hash" title="{0}">{0}</code>')))
+    return Markup().join(
+        form.format(part) for form, part in zip(forms, _CODE.split(_visible(text)), strict=False) if part
+    )
 
 
 def _url(path: str, /, **query: object) -> str:

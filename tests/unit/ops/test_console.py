@@ -166,7 +166,7 @@ async def test_a_call_is_resolved_as_on_the_command_line(hotel, operator, client
     """What the other side has answered is shown before it is written, and has to be JSON."""
     await operator.enter(client)
     await hotel.deliver(booking("1", fault="Uncertain"), "m")
-    name, _ = re.findall(r'name="name" value="([^"]+)"', await (await client.get("/claims")).text())
+    [name] = re.findall(r'name="name" value="([^"]+)"', await (await client.get("/claims")).text())
     form = {"name": name, "effect": "charge", "answer": "done"}
     assert (await operator.posts(client, "/claims/resolve", **form, result="taken")).status == 409
     shown = await (await operator.posts(client, "/claims/resolve", **form, result='{"chargeId": "7"}')).text()

@@ -115,12 +115,14 @@ async def test_the_event_of_a_removed_consumer_goes_to_its_successor(hotel, cons
     assert await hotel.nights("1") == 1
 
 
-async def test_a_wrong_resolution_is_corrected(hotel, console):
+@pytest.mark.parametrize("answer", ["done", "not-done"])
+async def test_a_wrong_resolution_is_corrected(hotel, console, answer):
     await hotel.deliver(booking("1", fault="Uncertain"), "m")
     assert " found." in await console.get("/effects?consumer=agency")
-    for id in ("wrong", "right"):
-        correct = value_of("correct", await console.get("/effects?consumer=bookings"))
-        await console.press("/effects/resolve", effect="charge", result=f'{{"chargeId": "{id}"}}', correct=correct)
+    done = await console.press("/effects/resolve", effect="charge", answer=answer, result='{"chargeId": "wrong"}')
+    audit = await console.follow(done, "audit trail")
+    form = {field: value_of(field, audit) for field in ("name", "effect", "correct")}
+    await console.confirm(await console.post("/effects/resolve", **form, result='{"chargeId": "right"}'))
     await hotel.deliver(booking("1", fault="Uncertain"), "m")
     assert (await hotel.rooms.read("1", "total")).body["charge"] == "right"
 
@@ -128,6 +130,7 @@ async def test_a_wrong_resolution_is_corrected(hotel, console):
 async def test_an_unaccounted_call_is_lifted_or_closed(hotel, console):
     await hotel.deliver(booking("1", fault="Unaccounted"), "m")
     assert "1 allowed to run again" in await console.press("/effects/lift")
+    await hotel.deliver(booking("1", fault="Unaccounted"), "m")
     await console.press("/effects/close")
     assert " found." in await console.get("/effects")
 
@@ -155,7 +158,7 @@ async def test_an_outbox_message_is_parked_sent_and_discarded(hotel, console, mo
 
 @pytest.mark.skipif(not CHROMIUM, reason="No browser is installed: apt install chromium")
 async def test_editing_and_discarding_on_a_phone_screen(hotel, tmp_path):
-    name = await hotel.park(booking("1", nights=9), "e" * 120, properties={"guest": "personal"})
+    name = await hotel.park(booking("1", nights=9), "e" * 120, properties={"guest": "secret"})
     await hotel.park(booking("1"), "junk")
     async with serving(hotel.services) as url, browser(tmp_path / "profile") as page:
 
@@ -171,14 +174,14 @@ async def test_editing_and_discarding_on_a_phone_screen(hotel, tmp_path):
         await page.goes_to(url)
         await click("Refused", "Discard all 2")
         await click(name, "guest")
-        assert "personal" not in await page.until("document.body.innerHTML")
+        assert "secret" not in await page.until("document.body.innerHTML")
         fonts = await page.until("['dt', '.id'].map(s => getComputedStyle(document.querySelector(s)).fontFamily)")
         assert ["monospace" in font for font in fonts] == [False, True]
         await page.clicks("Show body")
         await page.writes("body", booking("1", nights=2).decode())
-        await click("Show values", "personal")
+        await click("Show values", "secret")
         await click("Resubmit…", "Changes")
-        await click("Continue editing", "personal")
+        await click("Continue editing", "secret")
         await click("Resubmit…", "Changes")
         assert (await texts("del, ins"), await hotel.nights("1")) == (['- "nights": 9}', '+ "nights": 2}'], 0)
         await page.writes("why", "Two nights.")
