@@ -112,8 +112,9 @@ class CosmosQueries:
         return await self._select(container, "c.id = @id AND ARRAY_LENGTH(c.awaited) > 0", {"id": id})
 
     async def processed_since(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
-        """Consumer and time of the newest markers."""
-        where = "c._ts >= @second AND c.marker.processedAt >= @since ORDER BY c._ts DESC"
+        """Consumer and time of the newest markers of committed messages."""
+        where = "c._ts >= @second AND c.marker.processedAt >= @since AND NOT IS_DEFINED(c.marker.claim.until)"
+        where += " ORDER BY c._ts DESC"
         values = {"second": int(since.timestamp()), "since": since.isoformat()}
         rows = await self._rows(container, "c.marker.consumer, c.marker.processedAt", where, values, limit)
         return [(row["consumer"], datetime.fromisoformat(row["processedAt"])) for row in rows]

@@ -87,6 +87,7 @@ async def test_groups_open_their_own_messages_and_only_those_previewed_are_disca
 
 async def test_a_failing_service_hides_neither_itself_nor_the_others(hotel, console, monkeypatch):
     await hotel.deliver(booking("1"), "done")
+    await hotel.deliver(booking("2", fault="Declined"), "not processed")
     async with hotel.services.service_bus().get_queue_sender("bookings") as sender:
         await sender.send_messages(ServiceBusMessage("{}", message_id="still-queued"))
     monkeypatch.setattr(DeadLetters, "_find", AsyncMock(side_effect=ServiceUnavailable("Service Bus is down.")))
