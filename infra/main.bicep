@@ -108,6 +108,7 @@ var queues = items(topology.?queues ?? {})
 var topics = items(topology.?topics ?? {})
 var hubs = items(topology.?eventHubs ?? {})
 var containers = items(topology.?containers ?? {})
+var tables = items(topology.?tables ?? {})
 var relays = topology.?deployment.?relays ?? []
 var httpConsumers = topology.?deployment.?httpConsumers ?? []
 
@@ -152,6 +153,8 @@ module storage 'modules/storage.bicep' = {
   scope: group
   params: {
     name: '${abbreviations.storageAccount}${token}'
+    tableNames: map(tables, table => table.key)
+    lock: lockDatabase && !empty(tables)
     zoneRedundant: zoneRedundant
     workspaceId: monitoring.outputs.workspaceId
     privateNetworking: privateNetworking

@@ -21,7 +21,7 @@ var grants = {
     }
     {
       role: 'Storage Table Data Contributor'
-      because: 'Parked events are rows of a table that the app makes when it is missing; diagnostic events of the host.'
+      because: 'Markers and documents in tables, parked events, and diagnostic events of the host.'
     }
   ]
   serviceBus: [

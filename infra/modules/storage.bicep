@@ -1,6 +1,10 @@
 // What the Functions host keeps (leases, checkpoints of event hubs), the deployed package, and parked events. The table
 // and the container of parked events are made by the app when the first event is parked.
 param name string
+@description('The tables that hold markers and documents.')
+param tableNames array
+@description('True: the account cannot be deleted.')
+param lock bool
 @description('Three copies in three zones in place of one.')
 param zoneRedundant bool
 @description('Of Log Analytics: who deleted checkpoints or bodies of parked events.')
@@ -45,6 +49,25 @@ resource account 'Microsoft.Storage/storageAccounts@2025-06-01' = {
       name: packageContainer
       properties: { publicAccess: 'None' }
     }
+  }
+}
+
+resource tableService 'Microsoft.Storage/storageAccounts/tableServices@2025-06-01' = if (!empty(tableNames)) {
+  parent: account
+  name: 'default'
+}
+
+resource tables 'Microsoft.Storage/storageAccounts/tableServices/tables@2025-06-01' = [for table in tableNames: {
+  parent: tableService
+  name: table
+}]
+
+resource kept 'Microsoft.Authorization/locks@2020-05-01' = if (lock) {
+  scope: account
+  name: 'kept'
+  properties: {
+    level: 'CanNotDelete'
+    notes: 'The tables of this account hold markers and business documents.'
   }
 }
 

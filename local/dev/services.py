@@ -10,6 +10,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from azure.core.exceptions import ResourceNotFoundError
+from azure.data.tables.aio import TableServiceClient
 from azure.storage.blob.aio import ContainerClient
 
 from ..stack import Cosmos, EventHubs, Monitor, Ports, ServiceBus
@@ -46,7 +47,7 @@ class Services:
         self._topology_file.write_text(json.dumps(plan.topology, indent=2), encoding="utf-8")
         try:
             async with asyncio.TaskGroup() as group:
-                storage = group.create_task(self._provide_storage())
+                storage = group.create_task(self._provide_storage(plan))
                 monitor = group.create_task(self._provide_monitor())
                 for broker in plan.connections.keys() & {"service_bus", "event_hubs"}:
                     group.create_task(self._provide_broker(broker, plan))
@@ -76,7 +77,7 @@ class Services:
         draft.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
         draft.replace(file)
 
-    async def _provide_storage(self) -> str:
+    async def _provide_storage(self, plan: Plan) -> str:
         if self._storage is None:
             ports = (self._ports.azurite_blob, self._ports.azurite_queue, self._ports.azurite_table)
             (folder := self._data / "storage").mkdir(exist_ok=True)
@@ -86,6 +87,10 @@ class Services:
             async with asyncio.timeout(CONTROL_SECONDS), checkpoints:
                 with suppress(ResourceNotFoundError):
                     await checkpoints.delete_container()
+        tables = TableServiceClient.from_connection_string(self._storage.connection_string)
+        async with asyncio.timeout(CONTROL_SECONDS), tables:
+            for name in plan.topology.get("tables", ()):
+                await tables.create_table_if_not_exists(name)
         return self._storage.connection_string
 
     async def _provide_monitor(self) -> Monitor:

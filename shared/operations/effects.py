@@ -34,7 +34,7 @@ async def find(services: Services) -> list[Pending]:
     """Claims that no worker is processing, also those of a consumer that no longer exists."""
     found: list[Stored] = []
     for name in services.runtime.stores:
-        if "/claimedUntil/?" in services.topology.container(name).indexed_paths:
+        if services.topology.indexes(name, "/claimedUntil/?"):
             found += await services.queries.idle_claims(name, datetime.now(UTC))
     copies = Counter(each.id for each in found)
     return [item for each in found if (item := _pending(services, each, qualified=copies[each.id] > 1))]
@@ -100,6 +100,7 @@ async def _by_name(services: Services, name: str) -> Pending:
     found = [
         item
         for container in services.runtime.stores
+        if container not in services.topology.tables
         for stored in await services.queries.by_id(container, {MARKER_PREFIX + key})
         if (item := _pending(services, stored, qualified=bool(partition)))
     ]

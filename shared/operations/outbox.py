@@ -24,7 +24,7 @@ async def find(services: Services) -> list[Pending]:
     """Messages that are late or parked, also in a container whose consumers no longer publish."""
     found: list[Stored] = []
     for name in services.runtime.stores:
-        if "/unsent/?" in services.topology.container(name).indexed_paths:
+        if services.topology.indexes(name, "/unsent/?"):
             found += await services.queries.unsent(name, datetime.now(UTC) - _LATE_AFTER)
             found += await services.queries.parked_outbox(name)
     return [_pending(each) for each in found]

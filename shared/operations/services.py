@@ -22,8 +22,9 @@ from ..idempotency import TransientFailure
 from ..parking.storage_account import Clients
 from ..relay.sender import SendingRefused
 from ..stores.cosmos_account import ContainerUnusable
-from .cosmos_queries import CosmosQueries
+from ..stores.errors import TableError
 from .errors import InvalidRequest, ServiceUnavailable, first_line
+from .table_queries import Queries
 from .target import Target
 from .throttle import Throttle
 
@@ -47,7 +48,7 @@ class Services:
         self.target = target
         self.consumers = runtime.consumers
         self.topology = runtime.topology
-        self.queries = CosmosQueries(runtime, lambda: self.calling(Service.COSMOS))
+        self.queries = Queries(runtime, lambda: self.calling(Service.COSMOS))
         self.throttle = Throttle()
         self.insights = target.settings.get("APPLICATIONINSIGHTS_CONNECTION_STRING")
         self._tables: dict[str, TableClient] = {}
@@ -112,7 +113,7 @@ class Services:
     ) -> AsyncIterator[None]:
         """Give calls a deadline, and raise their failure as `InvalidRequest` or `ServiceUnavailable`.
 
-        `subject`: the queue or hub, for the message.
+        `subject`: the queue or hub, for the message. `Service.COSMOS` stands for any store, also a table.
         """
         try:
             async with asyncio.timeout(timeout):
@@ -139,8 +140,12 @@ class Services:
         await self.runtime.close()
 
     def _explained(self, service: Service, subject: str, error: Exception) -> Exception:
+        declarations = self.runtime.declarations
+        only_tables = declarations.tables and Service.COSMOS not in declarations.services
+        if service is Service.COSMOS and (only_tables or any(isinstance(each, TableError) for each in causes(error))):
+            service = Service.STORAGE
         name = _NAMES[service] + (f" ({subject})" if subject else "")
-        check = f"Check the {self.runtime.declarations.connections[service]} setting in {self.target.name}"
+        check = f"Check the {declarations.connections[service]} setting in {self.target.name}"
         for cause in causes(error):
             status = getattr(cause, "status_code", None)
             if isinstance(cause, SettingsError):

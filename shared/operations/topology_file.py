@@ -100,6 +100,7 @@ def _entities(topology: Topology) -> Iterator[str]:
     yield from (f"queues.{name}" for name in topology.queues)
     yield from (f"eventHubs.{name}" for name in topology.event_hubs)
     yield from (f"containers.{name}" for name in topology.containers)
+    yield from (f"tables.{name}" for name in topology.tables)
     for name, topic in topology.topics.items():
         yield f"topics.{name}"
         yield from (f"topics.{name}.subscriptions.{each}" for each in topic.subscriptions)

@@ -1,5 +1,4 @@
-"""Cosmos DB: containers, commits, leases. Probes write documents of their own, in a partition of their own, and remove
-them."""
+"""Containers, tables, commits and leases. Probes write documents in a partition of their own, and remove them."""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -16,6 +15,7 @@ from .checks import Check, CheckFailed, Role
 
 _READER = Role(Service.COSMOS, "Cosmos DB Built-in Data Reader")
 _WRITER = Role(Service.COSMOS, "Cosmos DB Built-in Data Contributor")
+_TABLES = Role(Service.STORAGE, "Storage Table Data Contributor")
 _SKEW_SECONDS = 5.0
 """Between this machine and the database. Claims are judged with as much to spare."""
 
@@ -24,10 +24,13 @@ def checks(services: Services) -> Iterator[Check]:
     """All of them."""
     for name, store in services.runtime.stores.items():
         fit = "has its partition key, TTL enabled, one write region and a supported consistency level"
-        yield Check(f"container {name} {fit}", _READER, partial(_opens, store))
+        kind, reader, writer = "container", _READER, _WRITER
+        if name in services.topology.tables:
+            kind, fit, reader, writer = "table", "exists", _TABLES, _TABLES
+        yield Check(f"{kind} {name} {fit}", reader, partial(_opens, store))
         safe = "batches are atomic, ETags are enforced, clocks agree"
         if not PartitionKey.parse(store.partition_property).includes_id:  # its partitions cannot hold a batch
-            yield Check(f"container {name}: {safe}", _WRITER, partial(_commits, services, name))
+            yield Check(f"{kind} {name}: {safe}", writer, partial(_commits, services, name))
     if services.runtime.relays:
         yield Check(
             f"container {services.topology.lease_container} can hold change feed leases",
@@ -49,7 +52,7 @@ async def _commits(services: Services, container: str) -> None:
     first, second = ({"id": id, "type": "probe"} for id in (one, two))
     [etag] = await store.commit(partition, [Create(one, first, ttl=60)])
     try:
-        for document in await services.queries.by_id(container, {one}):
+        for document in await services.queries.newest(container, partition, 1):
             if abs(skew := (document.written_at - now).total_seconds()) > _SKEW_SECONDS:
                 raise CheckFailed(f"The database is {skew:.0f} s ahead of this machine. Synchronize the clock.")
         try:

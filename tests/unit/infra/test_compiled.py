@@ -17,6 +17,7 @@ RECEIVING = {"lockDuration": "PT1M", "maxDeliveryCount": 3}
 SENDING = {"defaultMessageTimeToLive": "P7D", "duplicateDetectionHistoryTimeWindow": "PT10M"}
 HUB = {"partitionCount": 2, "messageRetention": "P1D", "consumerGroups": ["$Default"]}
 DATABASE = {"database": "bank", "containers": {"accounts": {"partitionKeyPath": "/accountId", "indexedPaths": []}}}
+TABLES = {"tables": {"members": {"partitionKeyPath": "/tenant"}}}
 QUEUES = {"queues": {"eu/deposits": RECEIVING | SENDING}}
 HUBS = {"eventHubs": {"rates": HUB, "audit": HUB | {"consumerGroups": []}}}
 SUBSCRIPTIONS = {"mail": RECEIVING | {"maxDeliveryCount": 7, "requiresSession": True}}
@@ -73,6 +74,7 @@ def test_a_warning_fails_the_build(tmp_path):
         ({}, ""),
         (DATABASE, "documentdb"),
         (QUEUES, "servicebus"),
+        (TABLES | QUEUES, "servicebus"),
         (HUBS, "eventhub"),
         (BANK, "documentdb servicebus eventhub"),
     ],
@@ -93,6 +95,12 @@ def test_leases_an_always_ready_relay_and_its_alerts_come_with_an_outbox(deploy,
     assert ("outbox-falls-behind" in deployment.of("scheduledQueryRules")) == outbox
     relay = {"name": "function:relay_accounts_outbox", "instanceCount": 1}
     assert config_of(deployment)["scaleAndConcurrency"]["alwaysReady"] == [relay] * outbox
+
+
+@pytest.mark.parametrize(("topology", "tables", "locks"), [(TABLES, ["members"], ["kept"]), (QUEUES, [], [])])
+def test_tables_are_created_and_their_account_can_be_locked(deploy, topology, tables, locks):
+    deployment = deploy(topology=topology, lockDatabase=True)
+    assert (list(deployment.of("tableServices/tables")), list(deployment.of("/locks"))) == (tables, locks)
 
 
 def test_a_trial_lacks_always_ready_instances_and_log_alerts_and_nothing_else(deploy):

@@ -3,6 +3,7 @@
 import json
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
+from pkgutil import resolve_name
 
 import aiohttp
 import pytest_asyncio
@@ -23,7 +24,6 @@ from shared.transports.parking import ParkedEvent, Position
 from tests.hotel import app
 from tests.terminal import Terminal
 
-TOPOLOGY = declarations_of(app).topology.to_json()
 TIME_TO_LIVE = declarations_of(app).topology.queue("bookings").default_message_time_to_live
 
 
@@ -86,17 +86,22 @@ async def azurite(tmp_path_factory):
 
 
 @pytest_asyncio.fixture
-async def hotel(azurite, tmp_path):
-    (topology := tmp_path / "topology.json").write_text(json.dumps(TOPOLOGY))
+async def hotel(azurite, tmp_path, request):
+    """A test module can name another app in `APP`."""
+    name = getattr(request.module, "APP", "tests.hotel:app")
+    declarations = declarations_of(resolve_name(name))
+    (topology := tmp_path / "topology.json").write_text(json.dumps(declarations.topology.to_json()))
     async with TableServiceClient.from_connection_string(azurite) as tables:
         async for table in tables.list_tables():
             await tables.delete_table(table.name)
+        for table_name in declarations.tables:
+            await tables.create_table(table_name)
     async with ServiceBus.serving(topology) as bus, Cosmos.serving(topology=topology) as cosmos:
         settings = {
             "ServiceBusConnection": bus.connection_string,
             "CosmosConnection": cosmos.connection_string,
             "AzureWebJobsStorage": azurite,
         }
-        services = Services.of(app, Target("the test", settings))
-        yield Hotel(services, Terminal(tmp_path, settings), bus, cosmos)
+        services = Services.of(declarations, Target("the test", settings))
+        yield Hotel(services, Terminal(tmp_path, settings, name), bus, cosmos)
         await services.close()

@@ -1,0 +1,36 @@
+"""The hotel's handler on every kind of partition key, and on Table storage."""
+
+import json
+from datetime import timedelta
+
+from pydantic import BaseModel
+
+from shared.app import IdempotentApp, Topology
+from tests.hotel import COMMON, book
+
+KEYS = {
+    "nested": ("/hotel/code", lambda room: f"eu:{room}"),
+    "numeric": ("/number:number", int),
+    "hierarchical": ("/chain,/room/number:number", lambda room: ('Ré "1": a/b', int(room))),
+}
+
+
+class Guest(BaseModel):
+    name: str
+
+
+app = IdempotentApp(database="hotel", topology=Topology())
+app.queue("mail")
+for name, (key, value) in KEYS.items():
+    options = COMMON | {
+        "container": app.container(name, partition_key=key),
+        "partition": lambda delivery, value=value: value(json.loads(delivery.body)["room"]),
+    }
+    app.on_queue(name, function_name=name, **options)(book)
+    app.on_queue(f"{name}-stays", sessions=True, function_name=f"{name}-stays", **options)(book)
+
+ON_TABLE = {"container": app.table("rooms", partition_key="/room"), "partition": "room"}
+app.on_queue("bookings", function_name="bookings", **ON_TABLE)(book)
+app.on_queue("table-stays", sessions=True, function_name="stays", **ON_TABLE)(book)
+app.on_webhook("portal", function_name="portal", retention=timedelta(days=2), **ON_TABLE)(book)
+app.resource("guests/{id}", name="guest", container=ON_TABLE["container"], model=Guest, writable=True)
