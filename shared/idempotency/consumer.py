@@ -11,6 +11,7 @@ from .errors import Contended, Rejection, Superseded
 from .flow import many, one
 from .flow.admission import Admission
 from .flow.course import Course, Underway
+from .flow.duplicate_rate import DuplicateRate
 from .flow.exceptions import ExceptionTypes, check_transient
 from .flow.failures import Failures
 from .flow.holding import Holding, hold
@@ -107,6 +108,8 @@ class IdempotentConsumer[M]:
     """Receives the outgoing messages of each commit: `OutboxRelay.dispatch`. Must not block or raise."""
     cache: CompletedMarkers | None = None
     """Completed markers kept in the process, or None."""
+    duplicate_rate: DuplicateRate = field(default_factory=DuplicateRate, repr=False, compare=False)
+    """Makes the consumer read the marker first during a run of duplicates."""
     clock: Clock = field(default_factory=SystemClock)
     """Time and waiting."""
     hook: Hook = silent

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from ..errors import AlreadyExists, CommitConflict, Contended, Reason, Rejection, Superseded, TooLarge, TransientFailure
+from ..outcome import Duplicate
 from ..proof.marker import Marker, Told
 from ..proof.placement import marker_in
 from ..store import Document, Operation
@@ -81,7 +82,16 @@ class Group[M]:
             if marker := recall(self._parts, member.intake):
                 self._known[marker.key] = marker
         redelivered = any(member.intake.delivery.attempt > 1 for member in self._pending)
-        attempts = self._attempts(Told.REDELIVERED if redelivered else None)
+        # The first delivery of each key: a repeat within the batch costs no request.
+        firsts = {member.intake.key.digest: member.course for member in reversed(self._pending)}
+        uncached = [course for key, course in firsts.items() if key not in self._known]
+        rate = self._parts.duplicate_rate
+        await self._settle_together(self._attempts(Told.REDELIVERED if redelivered or rate.is_high else None))
+        if len(uncached) > 1 and not redelivered:  # `one.settle` counts a single one
+            rate.record(duplicate=any(isinstance(course.outcome, Duplicate) for course in uncached))
+        return None
+
+    async def _settle_together(self, attempts: Attempts[M]) -> None:
         while self._judge_what_is_known():
             try:
                 if len(self._pending) == 1:
@@ -101,7 +111,6 @@ class Group[M]:
                     await self._settle_each_alone()
             except Rejection:
                 await self._settle_each_alone()
-        return None
 
     def _attempts(self, told: Told | None) -> Attempts[M]:
         return Attempts(self._parts, self._first, self._patience, told)

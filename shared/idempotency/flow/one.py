@@ -2,7 +2,7 @@
 
 A delivery has a key. Its first delivery is processed without looking: the handler stages its writes, and they are
 committed together with a marker in one atomic step. A marker that is there already makes that commit fail as a whole;
-only then, or when the broker says that it delivered before, is the marker read and compared.
+only then is the marker read and compared. It is read first after a redelivery, and during a run of duplicates.
 
 A handler that calls what cannot join that commit, such as a payment, has the marker written before the first call, as a
 claim: `claiming.py`. The commit then replaces that claim, and fails if somebody else has taken it over.
@@ -11,7 +11,7 @@ claim: `claiming.py`. The commit then replaces that claim, and fails if somebody
 from collections.abc import Sequence
 
 from ..errors import CommitConflict, IdentityMismatch, Rejection, Superseded, TransientFailure
-from ..outcome import Outcome, Processed
+from ..outcome import Duplicate, Outcome, Processed
 from ..proof.marker import Told
 from ..proof.placement import marker_in
 from ..proof.tombstones import is_tombstone, recreate
@@ -34,17 +34,23 @@ async def settle[M](parts: Parts[M], intake: Intake, patience: Patience) -> Outc
     known = recall(parts, intake)
     if known and (outcome := intake.judge(Told.REDELIVERED, known, passed(parts))):
         return outcome
-    attempts = Attempts(parts, intake, patience, Told.REDELIVERED if intake.delivery.attempt > 1 else None)
+    redelivered = intake.delivery.attempt > 1
+    read_first = redelivered or parts.duplicate_rate.is_high
+    attempts = Attempts(parts, intake, patience, Told.REDELIVERED if read_first else None)
     claiming = Claiming(parts, intake)
     try:
         while True:
             try:
-                return await _try(parts, intake, attempts, claiming)
+                outcome = await _try(parts, intake, attempts, claiming)
             except (Rejection, Superseded) as cause:
                 try:
                     raise await claiming.rejected(cause)
                 except (MarkerConflict, TransientFailure) as failure:
                     await attempts.failed(failure)
+            else:
+                if not redelivered:
+                    parts.duplicate_rate.record(duplicate=isinstance(outcome, Duplicate))
+                return outcome
     except Exception:
         await claiming.release()
         raise

@@ -22,6 +22,7 @@ from ..work.reads import StaleRead
 from ..work.unit_of_work import UnitOfWork
 from ..work.versions import Versions, advance
 from .conflicts import LostRace
+from .duplicate_rate import DuplicateRate
 from .exceptions import ExceptionTypes, classify
 from .intake import Intake
 
@@ -71,6 +72,8 @@ class Parts[M](Watched, Protocol):
     def dispatch(self) -> Callable[[Sequence[Unsent]], None] | None: ...
     @property
     def cache(self) -> CompletedMarkers | None: ...
+    @property
+    def duplicate_rate(self) -> DuplicateRate: ...
     @property
     def random(self) -> Callable[[], float]: ...
 
