@@ -13,5 +13,5 @@ def harmless[**P, T](tell: Callable[P, T], *args: P.args, **kwargs: P.kwargs) ->
         return tell(*args, **kwargs)
     except Exception:
         with suppress(Exception):  # it may be logging that fails
-            _logger.exception("Telemetry failed; the delivery goes on without.")
+            _logger.exception("Telemetry failed; the delivery is not affected.")
         return None

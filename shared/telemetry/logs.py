@@ -77,18 +77,19 @@ def _sentence(event: Event, fields: Fields) -> str:
         case DeliveryEnded():
             return f"{event.consumer}: {fields['outcome']} {which}"
         case Retrying():
-            return f"{event.consumer}: trying {which} again in {event.delay:.2f} s: {why}"
+            return f"{event.consumer}: retrying {which} in {event.delay:.2f} s: {why}"
         case SettlementFailed():
             return f"{event.consumer}: {event.settlement} failed for {which}: {why}"
         case Parked():
             return f"{event.consumer}: parked {which}: {event.reason}"
         case LineBroken(stopped=True):
-            behind = "Those behind it wait among the dead letters: send it again first, then them, in their order."
-            return f"{event.consumer}: {event.reason} stops the line of {which}. {behind}"
+            behind = "Later messages are dead-lettered. Resubmit this message first, then the others in order."
+            return f"{event.consumer}: {event.reason} blocks the session of {which}. {behind}"
         case LineBroken():
-            return f"{event.consumer}: the line goes on without {which}: {event.reason}"
+            return f"{event.consumer}: the session continues without {which}: {event.reason}"
         case Held():
-            return f"{event.consumer}: held {which} for {event.seconds:.0f} s, fault of the {fault_in(event)}: {why}"
+            cause = f"probably because of the {fault_in(event)}"
+            return f"{event.consumer}: {which} has been failing for {event.seconds:.0f} s, {cause}: {why}"
         case StoreCall():
             charge = f"{event.request_charge:.2f} RU"
             return f"{event.operation} {event.container}: {event.status}, {charge}, {event.seconds:.4f} s"

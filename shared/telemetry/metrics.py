@@ -1,5 +1,7 @@
 """Hooks to metrics. Attributes have few values, known in advance: no id, key or partition is ever one of them."""
 
+from collections.abc import Sequence
+
 from opentelemetry.metrics import Meter
 
 from ..idempotency import (
@@ -16,13 +18,14 @@ from ..idempotency import (
     OutboxStaged,
     OutboxWaiting,
     Parked,
+    Reason,
     RelayRetrying,
     Retrying,
     SettlementFailed,
     StoreCall,
 )
 from .bounded import FewNames
-from .ends import cause_of, end_in, fault_in, reason_in, those_behind, waits_for
+from .ends import End, cause_of, end_in, fault_in, reason_in, those_behind, waits_for
 
 
 class Metrics:
@@ -57,7 +60,7 @@ class Metrics:
         """A `Hook`."""
         match event:
             case DeliveryEnded():
-                self._tell_end(event)
+                self.record_deliveries((event,))
             case StoreCall():
                 where: dict[str, str | int] = {"operation": event.operation, "container": event.container}
                 self._store_duration.record(event.seconds, {**where, "status": event.status})
@@ -100,15 +103,20 @@ class Metrics:
             case RelayRetrying():
                 self._outbox_retries.add(1, {**where, "cause": cause_of(event)})
 
-    def _tell_end(self, event: DeliveryEnded) -> None:
-        who = {"consumer": event.consumer}
-        how = {**who, "outcome": end_in(event).value}
-        reason = reason_in(event)
-        self._deliveries.add(1, {**how, "reason": reason.value} if reason else how)
-        self._duration.record(event.seconds, how)
+    def record_deliveries(self, events: Sequence[DeliveryEnded]) -> None:
+        """Record one invocation: for each outcome the exact count, the longest duration and the greatest lag."""
+        groups: dict[tuple[str, End, Reason | None], list[DeliveryEnded]] = {}
+        for event in events:
+            groups.setdefault((event.consumer, end_in(event), reason_in(event)), []).append(event)
         now = self._clock.now()
-        # Other machines wrote the times that are compared with ours: a negative age is no age.
-        if isinstance(event.outcome, Duplicate):
-            self._duplicate_age.record(max(0.0, (now - event.outcome.processed_at).total_seconds()), who)
-        if event.delivery.enqueued_at:
-            self._lag.record(max(0.0, (now - event.delivery.enqueued_at).total_seconds()), who)
+        for (consumer, end, reason), group in groups.items():
+            who = {"consumer": consumer}
+            how = {"consumer": consumer, "outcome": end.value}
+            self._deliveries.add(len(group), {**how, "reason": reason.value} if reason else how)
+            self._duration.record(max([event.seconds for event in group]), how)
+            # Other machines wrote the times that are compared with ours: a negative age is no age.
+            if enqueued := [event.delivery.enqueued_at for event in group if event.delivery.enqueued_at]:
+                self._lag.record(max(0.0, (now - min(enqueued)).total_seconds()), who)
+            for event in group:
+                if isinstance(event.outcome, Duplicate):  # one each: the workbook counts these
+                    self._duplicate_age.record(max(0.0, (now - event.outcome.processed_at).total_seconds()), who)

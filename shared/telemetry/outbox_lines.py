@@ -18,15 +18,15 @@ from .ends import cause_of, text_of
 type OutboxEvent = OutboxStaged | OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying
 
 _TO_DO = {
-    SendRefusal.TOO_LARGE: "Publish less, or where the content is to be found instead of the content.",
-    SendRefusal.UNSENDABLE: "Mend the code that publishes it.",
+    SendRefusal.TOO_LARGE: "Publish a smaller message, or a reference to the content.",
+    SendRefusal.UNSENDABLE: "Fix the code that publishes it.",
     SendRefusal.NO_SUCH_DESTINATION: "Deploy the destination, or declare it in the app.",
-    SendRefusal.NOT_ALLOWED: "Give the app's identity the right to send there.",
-    SendRefusal.REFUSED: "Act on the description.",
+    SendRefusal.NOT_ALLOWED: "Grant the app's identity the Data Sender role on the destination.",
+    SendRefusal.REFUSED: "Fix the cause that the broker reports.",
 }
 """What a person does about it."""
-_SEND_AGAIN = "Then have it sent again: docs/how-it-works.md, 'What a message causes next'."
-_COMES_BY_ITSELF = "It is tried again every minute, and what its partition sends there waits for it."
+_SEND_AGAIN = "Then resend it with the `outbox` command (docs/outbox.md)."
+_COMES_BY_ITSELF = "It is retried every minute. Later messages from its partition to this destination wait for it."
 
 
 def level(event: OutboxEvent) -> int:
@@ -51,18 +51,18 @@ def sentence(event: OutboxEvent) -> str:
             what = f"sent {_quoted(event.message_id)}{' again' if event.again else ''} to {_quoted(event.destination)}"
             return f"{event.container}: {what}, {event.seconds:.2f} s after it was published"
         case OutboxParked():
-            what = f"{_quoted(event.destination)} refuses {_quoted(event.document)} for good"
+            what = f"{_quoted(event.destination)} permanently rejected {_quoted(event.document)}"
             why = f"{event.reason}, {json.dumps(bounded_text(event.description))}"
             next = _COMES_BY_ITSELF if event.key_waits else _SEND_AGAIN
             return f"{event.container}: {what}: {why}. {_TO_DO[event.reason]} {next}"
         case OutboxWaiting(oldest=0.0):
-            return f"{event.container}: nothing waits that should have been sent"
+            return f"{event.container}: no outgoing message is overdue"
         case OutboxWaiting():
             what = f"a message has waited {event.oldest:.0f} s to be sent"
-            return f"{event.container}: {what}. The lines RelayRetrying and OutboxParked say why."
+            return f"{event.container}: {what}. See the RelayRetrying and OutboxParked logs for the cause."
         case RelayRetrying():
             where = f"for {_quoted(event.destination)}" if event.destination else "to be read or marked"
-            what = f"{event.waiting} messages {where} are tried again: {json.dumps(_error(event))}"
+            what = f"{event.waiting} messages {where} will be retried: {json.dumps(_error(event))}"
             return f"{event.container}: {what}. {_advice(event)}"
 
 
@@ -114,10 +114,10 @@ def _may_pass(event: RelayRetrying) -> bool:
 
 def _advice(event: RelayRetrying) -> str:
     if event.refusal:
-        return f"{_TO_DO[event.refusal]} If it stays so, they are refused for good."
+        return f"{_TO_DO[event.refusal]} If the error persists, the messages are parked."
     if _may_pass(event):
-        return "Nothing is lost, and nothing is to be done unless it lasts."
-    return "This is a bug: mend and deploy. Nothing is lost."
+        return "Nothing is lost. No action is needed unless the error persists."
+    return "This is a bug: fix it and redeploy. Nothing is lost."
 
 
 def _error(event: RelayRetrying) -> str:

@@ -1,12 +1,13 @@
 """Everything that is told of one worker's deliveries, in one object: a `Hook`, and what transports observe with."""
 
+import os
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import Self
 
 from opentelemetry import metrics, trace
 
-from ..idempotency import Clock, Delivery, DeliveryEnded, Event, SystemClock, Unsent
+from ..idempotency import Clock, Delivery, DeliveryEnded, Event, Processed, SystemClock, Unsent
 from . import logs, tracebacks
 from .harmless import harmless
 from .metrics import Metrics
@@ -14,29 +15,40 @@ from .producers import traceparent_for
 from .traces import Traces
 from .underway import underway
 
+LOG_EVERY_EVENT = "IDEMPOTENCY_LOG_EVERY_EVENT"
 _SCOPE = "idempotency"
 """Whose metrics and spans these are (OpenTelemetry, "Instrumentation scope")."""
 
 
 class Telemetry:
-    """Tells metrics, spans and log lines. Nothing in here raises: a delivery does not fail for its telemetry."""
+    """Emits metrics, spans and logs. It never raises, so a delivery cannot fail because of its telemetry."""
 
-    def __init__(self, meter: metrics.Meter, tracer: trace.Tracer, clock: Clock | None = None) -> None:
-        """`clock` tells how old things are; the machine's own if None."""
+    def __init__(
+        self, meter: metrics.Meter, tracer: trace.Tracer, clock: Clock | None = None, *, log_every_event: bool = True
+    ) -> None:
+        """Without `log_every_event`, a message that is processed on its first delivery is counted but not logged."""
         self._metrics = Metrics(meter, clock or SystemClock())
-        self._traces = Traces(tracer)
+        self._traces = Traces(tracer, self._metrics.record_deliveries)
+        self._log_every_event = log_every_event
 
     @classmethod
     def of_process(cls) -> Self:
-        """For whoever listens in this process, now or later."""
-        return cls(metrics.get_meter(_SCOPE), trace.get_tracer(_SCOPE))
+        """Use the process's OpenTelemetry providers and the app setting `IDEMPOTENCY_LOG_EVERY_EVENT`."""
+        every_event = os.environ.get(LOG_EVERY_EVENT, "").strip().lower() in ("true", "1")
+        return cls(metrics.get_meter(_SCOPE), trace.get_tracer(_SCOPE), log_every_event=every_event)
 
     def hook(self, event: Event) -> None:
         """A `Hook`."""
-        if isinstance(event, DeliveryEnded) and (invocation := underway()):
-            invocation.ended.append(event)
-        for tell in (self._metrics.tell, self._traces.tell, tracebacks.tell, logs.tell):
-            harmless(tell, event)
+        if not isinstance(event, DeliveryEnded):
+            for tell in (self._metrics.tell, self._traces.tell, tracebacks.tell, logs.tell):
+                harmless(tell, event)
+            return
+        if (invocation := underway()) and not invocation.finished:
+            invocation.ended.append(event)  # recorded together when the invocation ends
+        else:
+            harmless(self._metrics.tell, event)
+        if self._log_every_event or not isinstance(event.outcome, Processed) or event.delivery.attempt > 1:
+            harmless(logs.tell, event)
 
     def message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
         """Observe one message of a Service Bus queue, with all the deliveries it brings."""

@@ -1,7 +1,7 @@
 """Invocations and database requests as spans. docs/telemetry.md lists their names and attributes."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from time import time_ns
@@ -9,7 +9,7 @@ from time import time_ns
 from opentelemetry import context, trace
 from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanKind, StatusCode
 
-from ..idempotency import Delivery, EffectDone, Event, StoreCall, Unsent
+from ..idempotency import Delivery, DeliveryEnded, EffectDone, Event, Property, StoreCall, Unsent
 from .bounded import bounded_id
 from .ends import end_in, reason_in
 from .harmless import harmless
@@ -26,24 +26,26 @@ _FIRST_ERROR = 400
 class Traces:
     """One span an invocation that has something to do; beneath it one a request to the database, and one an effect."""
 
-    def __init__(self, tracer: trace.Tracer) -> None:
+    def __init__(self, tracer: trace.Tracer, on_end: Callable[[Sequence[DeliveryEnded]], None] | None = None) -> None:
+        """`on_end` receives the deliveries of each invocation when it returns or raises."""
         self._tracer = tracer
+        self._on_end = on_end
 
     def message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
         """A span that continues the trace of the message's producer."""
-        return _within(partial(self._start_message, consumer, queue, deliveries), Underway(consumer, deliveries))
+        return self._within(partial(self._start_message, consumer, queue, deliveries), Underway(consumer, deliveries))
 
     def batch(self, consumer: str, hub: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
         """A span that links to the traces of the events' producers, for it can continue only one."""
-        return _within(partial(self._start_batch, consumer, hub, deliveries), Underway(consumer, deliveries))
+        return self._within(partial(self._start_batch, consumer, hub, deliveries), Underway(consumer, deliveries))
 
     def request(self, consumer: str, route: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
         """A span that continues the client's trace."""
-        return _within(partial(self._start_request, consumer, route, deliveries), Underway(consumer, deliveries))
+        return self._within(partial(self._start_request, consumer, route, deliveries), Underway(consumer, deliveries))
 
     def page(self, container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:
         """A span that links to whatever published the messages. None for a page without any: most have none."""
-        return _within(partial(self._start_page, container, entries)) if entries else nullcontext()
+        return self._within(partial(self._start_page, container, entries)) if entries else nullcontext()
 
     def tell(self, event: Event) -> None:
         """A `Hook`: requests to the database and effects, told when they are over, become spans of their own."""
@@ -82,14 +84,14 @@ class Traces:
         return self._tracer.start_span(f"process {route}", parent, SpanKind.SERVER, attributes, links)
 
     def _start_batch(self, consumer: str, hub: str, deliveries: Sequence[Delivery]) -> Span:
-        links = [Link(producer) for producer in producers_of(delivery.properties for delivery in deliveries)]
         attributes: Attributes = {"consumer": consumer, "messaging.batch.message_count": len(deliveries)}
-        return self._start("eventhubs", hub, attributes, context.get_current(), links)
+        span = self._start("eventhubs", hub, attributes, context.get_current(), ())
+        return _linked(span, (delivery.properties for delivery in deliveries))
 
     def _start_page(self, container: str, entries: Sequence[Unsent]) -> Span:
-        links = [Link(each) for each in producers_of(entry.message.properties for entry in entries if entry.message)]
         attributes: Attributes = {"container": container, "messages": len(entries)}
-        return self._tracer.start_span(f"relay {container}", attributes=attributes, links=links)
+        span = self._tracer.start_span(f"relay {container}", attributes=attributes)
+        return _linked(span, (entry.message.properties for entry in entries if entry.message))
 
     def _start(
         self, system: str, source: str, attributes: Attributes, parent: context.Context, links: Sequence[Link]
@@ -103,10 +105,42 @@ class Traces:
         }
         return self._tracer.start_span(f"process {source}", parent, SpanKind.CONSUMER, attributes, links)
 
+    @contextmanager
+    def _within(self, start: Callable[[], Span], invocation: Underway | None = None) -> Iterator[None]:
+        """Run the block in a span of its own, as part of an invocation if it is one."""
+        before = UNDERWAY.set(invocation)
+        span = harmless(start) or trace.get_current_span()
+        here = context.attach(trace.set_span_in_context(span))
+        error: BaseException | None = None
+        try:
+            yield
+        except BaseException as raised:
+            error = raised
+            raise
+        finally:
+            if invocation and self._on_end:
+                invocation.finished = True
+                harmless(self._on_end, invocation.ended)
+            context.detach(here)
+            harmless(_end, span, invocation, error)
+            UNDERWAY.reset(before)
+
+
+def _linked(span: Span, messages: Iterable[Mapping[str, Property]]) -> Span:
+    """Link a span to its messages' producers. Their contexts are parsed only if the span is sampled."""
+    if span.is_recording():
+        for producer in producers_of(messages):
+            span.add_link(producer)
+    return span
+
 
 def _is_left_out() -> bool:
-    """Whether nobody keeps the span of the invocation at work: then nobody keeps what lies beneath it."""
-    return underway() is not None and not trace.get_current_span().is_recording()
+    """Whether the sampler dropped the span of this invocation or relay page, and so all spans beneath it."""
+    span = trace.get_current_span()
+    if span.is_recording():
+        return False
+    parent = span.get_span_context()
+    return underway() is not None or (parent.is_valid and not parent.is_remote and not parent.trace_flags.sampled)
 
 
 def _continuing(deliveries: Sequence[Delivery]) -> tuple[context.Context, list[Link]]:
@@ -118,24 +152,6 @@ def _continuing(deliveries: Sequence[Delivery]) -> tuple[context.Context, list[L
             parent = trace.set_span_in_context(NonRecordingSpan(producer), parent)
             return parent, [Link(host)] if host.is_valid else []
     return parent, []
-
-
-@contextmanager
-def _within(start: Callable[[], Span], invocation: Underway | None = None) -> Iterator[None]:
-    """Run the block in a span of its own, as part of an invocation if it is one."""
-    before = UNDERWAY.set(invocation)
-    span = harmless(start) or trace.get_current_span()
-    here = context.attach(trace.set_span_in_context(span))
-    error: BaseException | None = None
-    try:
-        yield
-    except BaseException as raised:
-        error = raised
-        raise
-    finally:
-        context.detach(here)
-        harmless(_end, span, invocation, error)
-        UNDERWAY.reset(before)
 
 
 def _end(span: Span, invocation: Underway | None, error: BaseException | None) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from ..idempotency import Delivery, DeliveryEnded
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Underway:
     """One invocation of a trigger."""
 
@@ -17,6 +17,8 @@ class Underway:
     """What came."""
     ended: list[DeliveryEnded] = field(default_factory=list)
     """What has been told of their ends; grows."""
+    finished: bool = False
+    """Whether the trigger has returned. A task that it started may still be running."""
 
     @property
     def only(self) -> Delivery | None:

@@ -124,7 +124,7 @@ async def test_a_refused_step_stops_those_behind_it(desk):
     assert await steps_of(desk, "P5") == ["picked"]
     letters = [letter for step in STEPS for letter in await desk.dead_letters("order-steps", f"P5/{step}")]
     assert [letter.dead_letter_reason for letter in letters] == ["Malformed", "Blocked"]
-    assert 'Malformed stops the line of "P5/packed"' in desk.app_log()
+    assert 'Malformed blocks the session of "P5/packed"' in desk.app_log()
     for step in ("packed", "shipped"):
         await resend(desk, "P5", step)
         await desk.until_empty()

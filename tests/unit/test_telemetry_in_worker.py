@@ -31,6 +31,7 @@ async def run() -> dict[str, Any]:
             "CosmosConnection": cosmos.connection_string,
             "AzureWebJobsStorage": _NO_STORAGE,
             "PYTHON_ENABLE_OPENTELEMETRY": "true",
+            "IDEMPOTENCY_LOG_EVERY_EVENT": "true",
             **SERVICES,
         }
         arguments = ("--host", host, "--port", port)

@@ -192,14 +192,18 @@ def test_a_refused_message_is_an_error_that_says_what_to_do(
     level, found, text = line(refused(refusal), caplog)
     assert level == logging.ERROR
     assert (found["refusal"], found["document"]) == (refusal.value, f"outbox-{OUTBOX_ID}")
-    assert text.startswith(f'orders: "order-events" refuses "outbox-{OUTBOX_ID}" for good: {refusal.value}, "300000 ')
-    assert "docs/how-it-works.md" in text
+    assert text.startswith(
+        f'orders: "order-events" permanently rejected "outbox-{OUTBOX_ID}": {refusal.value}, "300000 '
+    )
+    assert "docs/outbox.md" in text
 
 
 def test_a_refused_message_that_others_wait_for_says_so(caplog: pytest.LogCaptureFixture) -> None:
     """Nobody has to send it again, but somebody has to mend what stands in its way."""
     *_, text = line(refused(key_waits=True), caplog)
-    assert text.endswith("It is tried again every minute, and what its partition sends there waits for it.")
+    assert text.endswith(
+        "It is retried every minute. Later messages from its partition to this destination wait for it."
+    )
 
 
 def test_a_sweep_that_finds_something_is_a_warning(caplog: pytest.LogCaptureFixture) -> None:
@@ -213,15 +217,15 @@ def test_a_sweep_that_finds_something_is_a_warning(caplog: pytest.LogCaptureFixt
 @pytest.mark.parametrize(
     ("cause", "refusal", "level", "error", "advice"),
     [
-        (None, None, logging.WARNING, "TransientFailure: connection refused", "nothing is to be done unless it lasts"),
+        (None, None, logging.WARNING, "TransientFailure: connection refused", "No action is needed"),
         (
             OSError("no claim"),
             SendRefusal.NOT_ALLOWED,
             logging.WARNING,
             "no claim",
-            "Give the app's identity the right",
+            "Data Sender role",
         ),
-        (KeyError("secret"), None, logging.ERROR, "KeyError", "mend and deploy"),
+        (KeyError("secret"), None, logging.ERROR, "KeyError", "fix it and redeploy"),
     ],
     ids=["away", "refused", "bug"],
 )
