@@ -30,16 +30,15 @@ from local.stack import Stack
 
 ROOT = Path(__file__).parents[1]
 STAGES = {
-    "worker": "a function that does nothing: Microsoft's worker and its log lines",
-    "transport": "+ deliveries are made of it; a message is settled",
-    "library": "+ key, fingerprint, marker, outcome; in memory",
-    "handler": "+ the sample's message and handler",
-    "database": "+ Microsoft's SDK, and a database to answer it",
-    "telemetry": "+ metrics, spans and log lines: as deployed",
+    "worker": "an empty function",
+    "handler": "+ library and handler, in memory",
+    "database": "+ Cosmos DB SDK",
+    "telemetry": "+ telemetry, deployed defaults",
+    "logs": "+ success logs",
 }
 ARTICLES = TOGETHER = 10
 """The movements of each hundred are ten of each of ten articles."""
-SETTLED_SECONDS = 1.5
+SETTLED_SECONDS = 1.0
 """After the last message: what is told of it is sent by then."""
 LOOK_SECONDS = 0.25
 PATIENCE_SECONDS = 120.0
@@ -47,8 +46,9 @@ AS_DEPLOYED = {
     "OTEL_TRACES_SAMPLER": "microsoft.rate_limited",
     "OTEL_TRACES_SAMPLER_ARG": "5",
     "OTEL_METRIC_EXPORT_INTERVAL": "60000",
+    "IDEMPOTENCY_LOG_EVERY_EVENT": "false",
 }
-"""What Azure Monitor's distro does by itself: the stack would send all, and at once."""
+"""The defaults in Azure. Only the export of spans and logs stays early, so that it counts for the right stage."""
 FULL_BATCHES = {
     "AzureFunctionsJobHost__extensions__eventHubs__minEventBatchSize": "100",
     "AzureFunctionsJobHost__extensions__eventHubs__maxWaitTime": "00:00:02",
@@ -62,7 +62,7 @@ type Send = Callable[[str, int], Awaitable[None]]
 def topology() -> dict[str, Any]:
     """The deployed one, and a queue and a hub for each stage."""
     deployed: dict[str, Any] = json.loads((ROOT / "topology.json").read_text())
-    for stage in STAGES:
+    for stage in (*STAGES, "memory"):
         deployed["queues"][f"orders-{stage}"] = deployed["queues"]["orders"]
         deployed["eventHubs"][f"movements-{stage}"] = deployed["eventHubs"]["stock-movements"] | {"partitionCount": 1}
     return deployed
@@ -129,9 +129,22 @@ class Instance:
         calls = after["calls"][entity] - before["calls"].get(entity, 0)
         return (after["seconds"] - before["seconds"]) / count, count / calls
 
+    async def memory(self) -> float:
+        """The worker's peak resident memory in MiB."""
+        return float((await self._spent())["memory"])
+
     async def _spent(self) -> dict[str, Any]:
         async with self._session.get(self._url) as answer:
             return dict(await answer.json(content_type=None))
+
+
+async def measure_memory(instance: Instance, producer: Producer, orders: int, events: int) -> None:
+    """Print the worker's memory over ten equal loads. Runs before the stage that keeps documents in memory."""
+    print("| orders | events | peak worker memory, MiB |\n|---|---|---|")
+    for load in range(1, 11):
+        await instance.cost(producer.orders, "orders-memory", orders)
+        await instance.cost(producer.movements, "movements-memory", events)
+        print(f"| {load * orders:,} | {load * events:,} | {await instance.memory():.1f} |", flush=True)
 
 
 async def measure(instance: Instance, send: Send, kind: str, count: int, rounds: int) -> None:
@@ -150,13 +163,17 @@ async def measure(instance: Instance, send: Send, kind: str, count: int, rounds:
 def print_table(kind: str, seen: Mapping[str, Sequence[tuple[float, float]]]) -> None:
     together = statistics.mean(size for costs in seen.values() for _, size in costs)
     print(f"\n{kind}, {together:.0f} in an invocation\n")
-    print("| what takes part | processor time, ms | of it new in this row | a processor second |")
+    print("| stage | CPU, ms | added by this stage | messages per CPU second |")
     print("|---|---|---|---|")
     before = 0.0
     for stage, costs in seen.items():
         cost = statistics.median(seconds for seconds, _ in costs)
         print(f"| {STAGES[stage]} | {cost * 1000:.2f} | {(cost - before) * 1000:.2f} | {1 / cost:,.0f} |")
         before = cost
+    for stage in ("telemetry", "logs"):
+        shares = [1 - without / cost for (without, _), (cost, _) in zip(seen["database"], seen[stage], strict=True)]
+        spread = f"rounds: {min(shares):.0%} to {max(shares):.0%}"
+        print(f"\nTelemetry's share at '{STAGES[stage]}': {statistics.median(shares):.0%} ({spread})")
 
 
 async def run(messages: int, batches: int, rounds: int) -> None:
@@ -174,6 +191,7 @@ async def run(messages: int, batches: int, rounds: int) -> None:
         ):
             producer = Producer(queues, stack.event_hubs.connection_string)
             instance = Instance(stack.host.url, session)
+            await measure_memory(instance, producer, messages, batches * ARTICLES * TOGETHER)
             await measure(instance, producer.orders, "orders", messages, rounds)
             await measure(instance, producer.movements, "movements", batches * ARTICLES * TOGETHER, rounds)
 

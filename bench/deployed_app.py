@@ -5,22 +5,26 @@ Every stage reads a queue and an event hub of its own, and `GET /api/spent` says
 
 import json
 import os
+import resource
+import sys
 import time
 import typing
 from collections import Counter
-from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 import azure.functions as func
+from opentelemetry import metrics, trace
 
 from shared import wiring
-from shared.idempotency import Delivery, Hook, IdempotentConsumer, Outcome, Processed, silent
+from shared.idempotency import CompletedMarkers, IdempotentConsumer, silent
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
+from shared.telemetry import Telemetry
 from shared.transports import event_hubs, service_bus
 from shared.transports.event_hubs import StreamConsumer
 from shared.transports.observation import unobserved
@@ -34,25 +38,16 @@ CALLS: Counter[str] = Counter()
 """Invocations by queue or hub."""
 HELD = AsyncExitStack()
 """Connections, for as long as the worker lives."""
-
-
-@dataclass(frozen=True, slots=True)
-class Nothing:
-    """A consumer that is done at once: what remains is the transport."""
-
-    name: str
-    max_body_bytes: int
-    hook: Hook = silent
-
-    async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float) -> list[Outcome]:  # noqa: ARG002 - the port's
-        return [Processed(None) for _ in deliveries]
+OBSERVED = ("telemetry", "logs", "memory")
+"""The stages with telemetry."""
+SMALL_CACHE = 100
+"""Markers. It is full before memory is first read, so that any later growth is a leak."""
+MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
+"""In the unit of `ru_maxrss`."""
 
 
 def stages(whole: IdempotentConsumer[Any], container: str, partition_property: str) -> dict[str, Any]:
-    """The consumer by stage. Only the last one tells telemetry of it."""
-
-    async def nothing(message: Any, work: Any) -> None:
-        pass
+    """The consumer that the sample's decorator declares, as each stage runs it."""
 
     async def opened() -> CosmosStore:
         account = Account.from_connection_string(os.environ["CosmosConnection"])  # noqa: SIM112 - a setting's name
@@ -62,12 +57,13 @@ def stages(whole: IdempotentConsumer[Any], container: str, partition_property: s
         return CosmosStore(container=proxy, partition_property=partition_property)
 
     quiet = replace(whole, hook=silent)
+    verbose = Telemetry(metrics.get_meter("idempotency"), trace.get_tracer("idempotency"), log_every_event=True)
     return {
-        "transport": Nothing(whole.name, whole.max_body_bytes),
-        "library": replace(quiet, parse=lambda _: None, handler=nothing, store=MemoryStore(partition_property)),
         "handler": replace(quiet, store=MemoryStore(partition_property)),
         "database": replace(quiet, store=LateStore(opened, partition_property)),
         "telemetry": whole,
+        "logs": replace(whole, hook=verbose.hook),
+        "memory": replace(whole, cache=CompletedMarkers(SMALL_CACHE, timedelta(days=1))),
     }
 
 
@@ -114,16 +110,17 @@ def take_movements(stage: str, consumer: StreamConsumer[Any] | None) -> None:
 PLACE_ORDER, RECORD_MOVEMENT = wiring.consumer("place_order"), wiring.stream_consumer("record_movement")
 take_orders("worker", None)
 for name, each in stages(PLACE_ORDER.consumer, "orders", "orderId").items():
-    whole = name == "telemetry"
+    whole = name in OBSERVED
     take_orders(name, replace(PLACE_ORDER, consumer=each, observe=PLACE_ORDER.observe if whole else unobserved))
 take_movements("worker", None)
 for name, each in stages(RECORD_MOVEMENT.consumer, "stock", "sku").items():
-    whole = name == "telemetry"
+    whole = name in OBSERVED
     observe = RECORD_MOVEMENT.observe if whole else unobserved
     take_movements(name, replace(RECORD_MOVEMENT, consumer=each, observe=observe))
 
 
 @app.route(route="spent", trigger_arg_name="request", methods=["GET"], auth_level=func.AuthLevel.ANONYMOUS)
 async def spent(request: func.HttpRequest) -> func.HttpResponse:  # noqa: ARG001 - the trigger's
-    """What this process has done, and its processor time in seconds."""
-    return func.HttpResponse(json.dumps({"done": DONE, "calls": CALLS, "seconds": time.process_time()}))
+    """This process's progress, CPU seconds and peak memory in MiB."""
+    used = {"seconds": time.process_time(), "memory": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / MEBIBYTE}
+    return func.HttpResponse(json.dumps({"done": DONE, "calls": CALLS, **used}))

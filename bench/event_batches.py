@@ -131,7 +131,7 @@ async def run(count: int, skus: Sequence[int], sizes: Sequence[int], rounds: int
                 print(".", end="", flush=True, file=sys.stderr)
     print(file=sys.stderr)
     print(f"{count} new events, {latency:g} ms added to a request, medians of {rounds} rounds\n")
-    print("| articles | events at a time | client CPU, ms | times less | events/s | requests | request units |")
+    print("| articles | events at a time | client CPU, ms | times less | events/s | requests | RU (local formula) |")
     print("|---|---|---|---|---|---|---|")
     for (articles, size), each in seen.items():
         cpu = statistics.median(one.cpu for one in each)

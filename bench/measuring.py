@@ -156,7 +156,7 @@ def print_tables(ways: Sequence[Way], results: Results) -> None:
     floors = {way.name: way.floor or ways[0].name for way in ways}
     for (at_once, phase), seen in results.items():
         print(f"\n{phase}, {at_once} at a time\n")
-        print("| way | client CPU, ms | times the floor | requests | request units | p50, ms | p99, ms |")
+        print("| way | client CPU, ms | times the floor | requests | RU (local formula) | p50, ms | p99, ms |")
         print("|---|---|---|---|---|---|---|")
         cpu = {name: statistics.median(each.cpu) for name, each in seen.items()}
         for way in ways:

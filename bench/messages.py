@@ -17,11 +17,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from azure.cosmos.aio import ContainerProxy, CosmosClient
 from azure.functions.servicebus import ServiceBusMessage
+from azure.monitor.opentelemetry.exporter import RateLimitedSampler
 from opentelemetry.instrumentation.logging.handler import LoggingHandler
 from opentelemetry.sdk._logs import LoggerProvider, ReadableLogRecord
 from opentelemetry.sdk._logs.export import BatchLogRecordProcessor, LogRecordExporter, LogRecordExportResult
@@ -29,33 +31,34 @@ from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, SpanExportResult
+from opentelemetry.sdk.trace.sampling import ALWAYS_ON, Sampler
 
 from local.stack import Stack
+from shared.app import Adapters, IdempotentApp, Runtime
+from shared.app.triggers import functions_for
 from shared.idempotency import (
-    CompletedMarkers,
     DeduplicationKey,
     Delivery,
-    IdempotentConsumer,
     InboxMarker,
     RetentionWindow,
-    Store,
     UnitOfWork,
+    silent,
 )
 from shared.retail.orders import PlaceOrder, order_id_of
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
-from shared.stores.late import LateStore
+from shared.stores.late import LateStore, SearchedStore
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
-from shared.transports import service_bus
-from shared.transports.observation import unobserved
-from shared.transports.service_bus import QueueConsumer
 
 from .measuring import Way, measure, print_tables
 
 DAY = RetentionWindow(86_400)
-_REMEMBERED = 10_000
-"""Markers, as in `shared/app/consumers.py`."""
+TRACES_PER_SECOND = 5
+"""The default of Azure Monitor's distro, which the deployment does not change."""
+
+app = IdempotentApp(database="retail")
+orders = app.container("orders", partition_key="/orderId")
 
 
 def placed_orders(count: int) -> list[Delivery]:
@@ -87,6 +90,7 @@ def order_document(order: PlaceOrder) -> dict[str, Any]:
     }
 
 
+@app.on_queue("orders", name="keep_order", container=orders, partition="order_id", parse=PlaceOrder.from_delivery)
 async def keep_order(order: PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
     """The handler."""
     work.create(order_document(order))
@@ -128,43 +132,27 @@ class Floor:
         self.done.add(order_id)
 
 
-@dataclass(slots=True)
 class Library:
-    """The library over the same container."""
+    """The decorated app over the same container."""
 
-    store: Store
-    telemetry: Telemetry | None = None
-    """As `shared/app/consumers.py` wires it; None without."""
-    queue: QueueConsumer[IdempotentConsumer[PlaceOrder]] = field(init=False)
-
-    def __post_init__(self) -> None:
+    def __init__(self, store: SearchedStore, telemetry: Telemetry | None = None) -> None:
+        self._adapters = Adapters(store=lambda _: store, telemetry=telemetry, hook=None if telemetry else silent)
         self.forget()
 
     def forget(self) -> None:
-        """Begin with an empty cache."""
-        told: dict[str, Any] = {}
-        if self.telemetry:
-            told = {"hook": self.telemetry.hook, "traceparent": self.telemetry.traceparent}
-        consumer = IdempotentConsumer(
-            name="keep_order",
-            parse=PlaceOrder.from_delivery,
-            partition=order_id_of,
-            handler=keep_order,
-            store=self.store,
-            placement=InboxMarker(DAY),
-            cache=CompletedMarkers(_REMEMBERED, DAY.duration),
-            **told,
-        )
-        observe = self.telemetry.message if self.telemetry else unobserved
-        self.queue = QueueConsumer("orders", consumer, observe)
+        """Start as a new worker: with an empty cache, and no recent duplicates."""
+        runtime = Runtime(app, {}, self._adapters)
+        self._consumer = runtime.consumers["keep_order"].consumer
+        [function] = functions_for(runtime)
+        self._function = function.build().get_user_function()
 
     async def consume(self, delivery: Delivery) -> None:
-        """The consumer alone."""
-        await self.queue.consumer.consume(delivery)
+        """The consumer alone, without trigger and telemetry."""
+        await self._consumer.consume(delivery)
 
     async def receive(self, message: ServiceBusMessage) -> None:
-        """All that a trigger calls."""
-        await service_bus.consume(self.queue, message)
+        """The generated Azure function. Like the floor, it does not settle the message."""
+        await self._function(message, None)
 
 
 async def example_marker() -> dict[str, Any]:
@@ -188,11 +176,12 @@ class Discarded(SpanExporter, LogRecordExporter):
         pass
 
 
-def listened_to() -> Telemetry:
-    """Telemetry that OpenTelemetry's SDK takes, every span of it."""
-    tracers = TracerProvider()
+def listened_to(sampler: Sampler, *, log_every_event: bool) -> Telemetry:
+    """Telemetry that OpenTelemetry's SDK records."""
+    tracers = TracerProvider(sampler)
     tracers.add_span_processor(BatchSpanProcessor(Discarded()))
-    return Telemetry(MeterProvider([InMemoryMetricReader()]).get_meter("bench"), tracers.get_tracer("bench"))
+    meter = MeterProvider([InMemoryMetricReader()]).get_meter("bench")
+    return Telemetry(meter, tracers.get_tracer("bench"), log_every_event=log_every_event)
 
 
 @contextmanager
@@ -214,30 +203,34 @@ def ways(container: ContainerProxy, as_it_comes: ContainerProxy, marker: dict[st
     `as_it_comes`: the same container, of a client with the SDK's own settings.
     """
 
-    def wired(telemetry: Telemetry) -> Library:
-        async def opened() -> CosmosStore:
-            return CosmosStore(container=container, partition_property="orderId", hook=telemetry.hook)
-
-        return Library(LateStore(opened, "orderId"), telemetry)
-
-    bare = Library(CosmosStore(container=container, partition_property="orderId"))
-    unheard, heard = wired(Telemetry.of_process()), wired(listened_to())
     records = LoggerProvider()
     records.add_log_record_processor(BatchLogRecordProcessor(Discarded()))
     handler = LoggingHandler(logger_provider=records)
-    message = as_service_bus_message
-    return [
-        Way(name="floor: the SDK alone, client set up as ours", handle=Floor(container, marker).handle),
-        Way(name="the SDK alone, client as it comes", handle=Floor(as_it_comes, marker).handle),
-        Way(name="library", handle=bare.consume, forget=bare.forget),
-        Way(name="wired, nobody listens", handle=unheard.receive, takes=message, forget=unheard.forget),
-        Way(
-            name="wired, OpenTelemetry SDK and INFO lines",
-            handle=heard.receive,
-            takes=message,
-            forget=heard.forget,
+
+    def function(name: str, sampler: Sampler, *, log_every_event: bool) -> Way:
+        telemetry = listened_to(sampler, log_every_event=log_every_event)
+
+        async def opened() -> CosmosStore:
+            return CosmosStore(container=container, partition_property="orderId", hook=telemetry.hook)
+
+        library = Library(LateStore(opened, "orderId"), telemetry)
+        return Way(
+            name=name,
+            handle=library.receive,
+            takes=as_service_bus_message,
+            forget=library.forget,
             during=lambda: info_logs(handler),
-        ),
+        )
+
+    bare = Library(CosmosStore(container=container, partition_property="orderId"))
+    sampled = partial(RateLimitedSampler, TRACES_PER_SECOND)
+    return [
+        Way(name="floor: the SDK alone, our client settings", handle=Floor(container, marker).handle),
+        function("deployed defaults: 5 traces/s, no success logs", sampled(), log_every_event=False),
+        Way(name="consumer alone, no telemetry", handle=bare.consume, forget=bare.forget),
+        function("5 traces/s, success logs", sampled(), log_every_event=True),
+        function("every trace, success logs", ALWAYS_ON, log_every_event=True),
+        Way(name="the SDK alone, its default settings", handle=Floor(as_it_comes, marker).handle),
     ]
 
 

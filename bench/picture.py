@@ -53,7 +53,7 @@ def draw(costs: Costs, theme: Theme) -> None:
         requests, time = figure.add_axes((0.27, 0.03, 0.26, 0.81)), figure.add_axes((0.61, 0.03, 0.33, 0.81))
         requests.set_title("New message: database requests")
         _bars(requests, theme, {name: cost.requests for name, cost in new.items()}, "{:.0f}")
-        time.set_title("Processor time, one bare batch = 1")
+        time.set_title("CPU time, one bare batch = 1")
         _bars(time, theme, {name: cost.times_floor for name, cost in new.items()}, "{:.2f}")
         time.axvline(1, color=theme.ink, linewidth=1, linestyle=":")
         time.tick_params(labelleft=False)
