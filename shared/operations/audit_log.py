@@ -1,4 +1,4 @@
-"""Operators' changes in the app's telemetry, beside the table that keeps them. docs/telemetry.md lists the fields."""
+"""Logs operator actions to the app's telemetry. docs/reference/telemetry.md lists the fields."""
 
 import json
 import logging

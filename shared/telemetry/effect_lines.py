@@ -1,4 +1,4 @@
-"""Log lines of effects, and of claims that nobody has confirmed. docs/telemetry.md lists the fields."""
+"""Log lines of effects, and of claims that nobody has confirmed. docs/reference/telemetry.md lists the fields."""
 
 import json
 import logging

@@ -1,4 +1,4 @@
-"""Hooks to log lines: a sentence for people, and fields for whoever searches. docs/telemetry.md lists the fields.
+"""Turns events into log records: a message, and the fields that docs/reference/telemetry.md lists.
 
 The fields are attributes of the log record: Application Insights shows them as `customDimensions`. Nothing of a
 message's content is ever in them, and no text is longer than people read. Exceptions that travel on to the host appear

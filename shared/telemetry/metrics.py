@@ -29,7 +29,7 @@ from .ends import End, cause_of, end_in, fault_in, reason_in, those_behind, wait
 
 
 class Metrics:
-    """The instruments; docs/telemetry.md says what each means."""
+    """The instruments; docs/reference/telemetry.md says what each means."""
 
     def __init__(self, meter: Meter, clock: Clock) -> None:
         """`clock` tells how old things are."""

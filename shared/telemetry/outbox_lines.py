@@ -1,4 +1,4 @@
-"""Log lines of what is published, sent and refused. docs/telemetry.md lists the fields."""
+"""Log lines of what is published, sent and refused. docs/reference/telemetry.md lists the fields."""
 
 import json
 import logging

@@ -1,4 +1,4 @@
-"""Invocations and database requests as spans. docs/telemetry.md lists their names and attributes."""
+"""Invocations and database requests as spans. docs/reference/telemetry.md lists their names and attributes."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""docs/telemetry.md is the one table of names: what the code emits is in it, and nothing else is."""
+"""docs/reference/telemetry.md is the one table of names: what the code emits is in it, and nothing else is."""
 
 import dataclasses
 import logging
@@ -40,7 +40,7 @@ from tests.listening import (
     unsent,
 )
 
-PAGE = (Path(__file__).parents[2] / "docs" / "telemetry.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "telemetry.md").read_text()
 _ORDINARY = set(vars(logging.makeLogRecord({}))) | {"message"}
 _OF_NO_DELIVERY = OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying | ClaimLeft
 # What metrics may be told apart by: each has few values, and none says which message it was.

@@ -21,8 +21,8 @@ NOT_ON_FLEX = re.compile(
 
 
 def test_telemetry_settings_are_those_that_the_page_explains():
-    """docs/telemetry.md is where names are defined."""
-    page = (ROOT / "docs" / "telemetry.md").read_text().partition("## App settings")[2]
+    """docs/reference/telemetry.md is where names are defined."""
+    page = (ROOT / "docs" / "reference" / "telemetry.md").read_text().partition("## App settings")[2]
     explained = set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE))
     others = {"AZURE_CLIENT_ID"}
     assert explained == {name for name in SETTINGS if "__" not in name} - others

@@ -1,4 +1,4 @@
-"""Queries: only names from docs/telemetry.md, and what the rules and the workbook need."""
+"""Queries: only names from docs/reference/telemetry.md, and what the rules and the workbook need."""
 
 import json
 import re
@@ -29,7 +29,7 @@ OF_THE_APP = {
     and name not in (OF_LOG_LINES, "app-answers-5xx (alerts)", "requests-refused (alerts)")
 }
 OF_THE_WORKSPACE = {name: path for name, path in QUERIES.items() if path.parent.name == "workspace-alerts"}
-PAGE = (ROOT / "docs" / "telemetry.md").read_text()
+PAGE = (ROOT / "docs" / "reference" / "telemetry.md").read_text()
 METRICS = {
     name: set(re.findall(r"`(\w+)`", attributes))
     for name, attributes in re.findall(r"^\| `(idempotency\.[\w.]+)` \| \w+ \|[^|]*\|([^|]*)\|", PAGE, re.MULTILINE)
