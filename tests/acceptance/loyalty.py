@@ -1,0 +1,91 @@
+"""One crash scenario for every store: a documented app in the real worker, killed in the middle of its commits."""
+
+import asyncio
+import json
+import shutil
+import sys
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from azure.servicebus import ServiceBusMessage
+from azure.servicebus.aio import ServiceBusClient
+
+from local.stack import Stack
+from shared.app import declarations_of
+from tests.docs.pages import ROOT, load, source_of
+
+from .desk import Desk
+
+TENANTS = ("before", "after")
+"""Named for when the worker dies: before their commits are executed, or after."""
+CARDS = [(tenant, member) for tenant in TENANTS for member in (0, 7)]
+PURCHASES = [{"tenant": tenant, "member": member, "points": p} for tenant, member in CARDS for p in (1, 10, 100)]
+
+
+def write_app(page, folder):
+    """Return the app's topology."""
+    (folder / "function_app.py").write_text(source_of(page))
+    shutil.copy(ROOT / "host.json", folder)
+    return declarations_of(load(page).app).topology.to_json()
+
+
+@asynccontextmanager
+async def running(page, folder, **settings):
+    topology = folder / "services.json"
+    content = await asyncio.to_thread(write_app, page, folder)
+    topology.write_text(json.dumps({"database": "unused"} | content))  # the stack always starts Cosmos DB
+    options = {"app_dir": folder, "topology": topology, "logs": folder / "logs"}
+    async with (
+        Stack.running(
+            azurite="AzureWebJobsStorage" not in settings, settings={"PYTHONPATH": str(ROOT), **settings}, **options
+        ) as stack,
+        ServiceBusClient.from_connection_string(stack.service_bus.connection_string) as bus,
+    ):
+        (folder / "settings.json").write_text(json.dumps({"Values": stack.services.settings() | settings}))
+        yield Loyalty(Desk(stack, {}, {}, None), bus, folder)
+
+
+@dataclass
+class Loyalty:
+    desk: Desk
+    bus: ServiceBusClient
+    folder: Path
+
+    async def assert_survives_a_kill(self, *, held, release, points):
+        """`held()`: the tenants whose commits hang until `release()`. `points()`: by card, for those that exist."""
+        desk, stack = self.desk, self.desk.stack
+
+        async def both_are_held():
+            return await held() == set(TENANTS)
+
+        async def drained():
+            queue = (await stack.service_bus.statistics())["purchases"]
+            return not queue.waiting and queue
+
+        messages = [ServiceBusMessage(json.dumps(each), message_id=f"m{n}") for n, each in enumerate(PURCHASES)]
+        await self.bus.get_queue_sender("purchases").send_messages(messages)
+        await desk.until(both_are_held)
+        killed = await desk.kill_worker()
+        assert {tenant for tenant, _ in await points()} == {"after"}
+        await release()
+        await stack.host.wait_running(after=killed)
+        await desk.expire_locks()
+        assert (await desk.until(drained)).completed == len(PURCHASES)
+        assert await points() == dict.fromkeys(CARDS, 111)
+
+    async def operate(self, *arguments):
+        """Run an operator command on the app, and return its output."""
+        command = [
+            sys.executable,
+            "-m",
+            "shared.cli",
+            "--app",
+            self.folder,
+            "--settings",
+            self.folder / "settings.json",
+        ]
+        process = await asyncio.create_subprocess_exec(*command, *arguments, cwd=ROOT, stdout=asyncio.subprocess.PIPE)
+        output = (await process.communicate())[0].decode()
+        assert process.returncode == 0, output
+        return output

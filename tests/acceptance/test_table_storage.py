@@ -1,0 +1,64 @@
+"""The documented app on Table storage, in the real worker and without a Cosmos DB connection."""
+
+import asyncio
+import json
+import os
+import sys
+
+from azure.data.tables.aio import TableClient
+
+from tests.distribution.terminal import Terminal
+from tests.docs.pages import ROOT
+from tests.table_proxy import table_proxy
+
+from .loyalty import PURCHASES, TENANTS, running, write_app
+
+PAGE = "table-storage.md"
+
+
+async def test_a_killed_worker_loses_and_doubles_nothing(stack, tmp_path):
+    holding, hanging = set(TENANTS), set()
+
+    async def intercept(body, forward):
+        tenant = next((each for each in holding if each.encode() in body), None)
+        if tenant is None:
+            return await forward()
+        if tenant == "before" or b"odata.error" not in (await forward()).body:
+            hanging.add(tenant)
+        return await asyncio.Event().wait()
+
+    async def held():
+        return hanging
+
+    async def release():
+        holding.clear()
+
+    async def points():
+        cards = [json.loads(row["Body0"]) async for row in table.query_entities("RowKey lt 'd'")]
+        return {(card["tenant"], int(card["id"].removeprefix("card-"))): card["points"] for card in cards}
+
+    storage = stack.services.azurite.connection_string
+    async with (
+        TableClient.from_connection_string(storage, "members") as table,
+        table_proxy(storage, intercept) as proxied,
+    ):
+        await table.create_table()
+        async with running(PAGE, tmp_path, AzureWebJobsStorage=proxied, CosmosConnection="") as app:
+            await app.assert_survives_a_kill(held=held, release=release, points=points)
+            assert "members before: card-" in await app.operate("explain", "m0")
+            assert "table members" in await app.operate("doctor")
+
+
+def test_dev_creates_the_table_and_starts_no_cosmos_db(tmp_path):
+    (folder := tmp_path / "app").mkdir()
+    write_app(PAGE, folder)
+    (folder / "purchase.json").write_text(json.dumps(PURCHASES[0]))
+    (command := tmp_path / "idempotent-consumers").write_text(
+        f'#!/bin/sh\nexec "{sys.executable}" -m shared.cli "$@"\n'
+    )
+    command.chmod(0o700)
+    terminal = Terminal(folder, os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT)})
+    with terminal.dev() as dev:
+        assert "Services   azurite, host, monitor, service-bus\n" in dev.until("Ready")
+        assert "processed" in terminal.run("idempotent-consumers send purchases purchase.json")
+        terminal.run("idempotent-consumers status")
