@@ -12,7 +12,7 @@ def names_of_tests_in(*files: str) -> set[str]:
 
 def test_failure_modes_names_every_crash_test_and_no_other():
     """The table of failures and the acceptance tests of crashes have the same rows."""
-    named = set(re.findall(r"`(test_\w+)`", (ROOT / "docs/failure-modes.md").read_text()))
+    named = set(re.findall(r"`(test_\w+)`", (ROOT / "docs/concepts/failure-modes.md").read_text()))
     crashes = ("test_crashes", "test_death_before_settlement", "test_stream_crashes", "test_outages")
     published = ("test_outbox", "test_outbox_outages", "test_payments")
     files = (*crashes, *published, "test_sessions", "test_prices", "test_http_failures", "test_timers")

@@ -1,4 +1,4 @@
-"""docs/host-settings.md says of every number what it is and why; the code says what it is."""
+"""docs/reference/host-settings.md says of every number what it is and why; the code says what it is."""
 
 import json
 import re
@@ -12,7 +12,7 @@ from tests.unit.infra.tree import ROOT, files
 
 from .test_entities import retries
 
-PAGE = (ROOT / "docs" / "host-settings.md").read_text()
+PAGE = (ROOT / "docs" / "reference" / "host-settings.md").read_text()
 
 
 def leaves(value, path=""):
@@ -38,26 +38,26 @@ def test_every_setting_of_the_extensions_is_explained():
 
 def test_numbers_beside_host_json_are_those_of_the_code():
     """Each row names the file; here it is asked."""
-    said = {name: value for name, value, _, _ in rows("Beside host.json")}
+    said = {name: value for name, value, _, _ in rows("Other defaults")}
     topology = Topology.read(ROOT / "topology.json")
     subscriptions = [each for topic in topology.topics.values() for each in topic.subscriptions.values()]
     queues = [*topology.queues.values(), *subscriptions]
-    assert {queue.lock_duration for queue in queues} == {timedelta(minutes=int(said.pop("lock").split()[0]))}
-    assert {str(queue.max_delivery_count) for queue in queues} == {said.pop("deliveries")}
-    assert said.pop("patience with the database, messages") == f"{service_bus.PATIENCE:.0f} s"
-    assert said.pop("patience with code that fails") == f"{Holding().seconds:.0f} s"
-    assert said.pop("patience with the database, events") == f"{event_hubs.PATIENCE:.0f} s"
+    assert {queue.lock_duration for queue in queues} == {timedelta(minutes=int(said.pop("Lock duration").split()[0]))}
+    assert {str(queue.max_delivery_count) for queue in queues} == {said.pop("Deliveries")}
+    assert said.pop("Retry budget, Service Bus") == f"{service_bus.PATIENCE:.0f} s"
+    assert said.pop("Retry budget, unexpected exceptions") == f"{Holding().seconds:.0f} s"
+    assert said.pop("Retry budget, Event Hubs") == f"{event_hubs.PATIENCE:.0f} s"
     for retry in retries().values():
         said_of_retries = (retry["max_retry_count"], retry["minimum_interval"], retry["maximum_interval"])
         assert said_of_retries == ("-1", "00:00:01", "00:01:00")
-    assert said.pop("retries of a batch, or of a page of the change feed") == "without end, 1 s to 1 min apart"
-    assert said.pop("looks at a change feed without changes") == f"{triggers.FEED_POLL_MILLISECONDS} ms apart"
-    assert said.pop("page of a change feed") == f"{triggers.FEED_PAGE} documents"
+    assert said.pop("Retry policy, hubs and change feed") == "unlimited, 1 s to 1 min apart"
+    assert said.pop("Change feed polling") == f"{triggers.FEED_POLL_MILLISECONDS} ms apart"
+    assert said.pop("Change feed page") == f"{triggers.FEED_PAGE} documents"
     app = files()["function-app"].variables
-    assert said.pop("instances") == f"{app['maximumInstanceCount']} for each function"
-    assert said.pop("instances of a relay that are always there") == str(app["relayInstances"])
-    assert said.pop("memory of an instance") == f"{app['instanceMemoryMB']} MB"
-    assert said.pop("HTTP requests at once on an instance") == str(app["httpConcurrency"])
+    assert said.pop("Maximum instances") == f"{app['maximumInstanceCount']} for each function"
+    assert said.pop("Always-ready instances per relay") == str(app["relayInstances"])
+    assert said.pop("Instance memory") == f"{app['instanceMemoryMB']} MB"
+    assert said.pop("HTTP concurrency") == str(app["httpConcurrency"])
     assert said == {}
 
 
