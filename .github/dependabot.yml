@@ -2,13 +2,13 @@
 version: 2
 updates:
   - package-ecosystem: pip
-    directories: [/, /bench]
+    directories: [/, /bench, /docs/site]
     schedule: {interval: weekly}
     groups:
       azure: {patterns: ["azure-*", "azurefunctions-*"]}
       opentelemetry: {patterns: ["opentelemetry-*"]}
   - package-ecosystem: npm
-    directories: [/local/azurite, /local/sdk_tests/javascript]
+    directories: [/docs/site, /local/azurite, /local/sdk_tests/javascript]
     schedule: {interval: monthly}
   - package-ecosystem: github-actions
     directory: /

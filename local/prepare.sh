@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sets up one part of the project: `sh local/prepare.sh python|bench|azurite|kusto STAMP`; `… check PYTHON_STAMP AZURITE_STAMP` only
+# Sets up one part of the project: `sh local/prepare.sh python|bench|docs|azurite|kusto STAMP`; `… check PYTHON_STAMP AZURITE_STAMP` only
 # says what is missing for what is not set up yet. The Makefile calls it.
 # The stamp file is written last: set-up that was interrupted is done again, from the start.
 set -eu
@@ -94,11 +94,16 @@ check)
     ;;
 python) prepare_python .venv requirements-dev.txt ;;
 bench) prepare_python bench/.venv bench/requirements-peers.txt ;;
+docs)
+    prepare_python build/docs-venv docs/site/requirements.txt
+    quietly 'Installing Mermaid' mermaid.log \
+        npm ci --prefix docs/site --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel=error
+    ;;
 azurite) prepare_azurite ;;
 kusto)
     quietly 'Installing the KQL parser' kusto.log \
         npm ci --prefix tests/kusto --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel=error
     ;;
-*) fail "prepare.sh knows python, bench, azurite, kusto and check, not '$1'." ;;
+*) fail "prepare.sh knows python, bench, docs, azurite, kusto and check, not '$1'." ;;
 esac
 : >"$2"

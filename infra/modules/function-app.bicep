@@ -28,7 +28,7 @@ param tags object
 var instanceMemoryMB = 2048
 
 // Every function scales by itself up to here: the least that the plan has always accepted as a maximum. With 16 messages
-// at once on each it is the database that limits, not this: docs/host-settings.md.
+// at once on each it is the database that limits, not this: docs/reference/host-settings.md.
 var maximumInstanceCount = 40
 
 // The plan's default for Python is 1, which starts an instance for every concurrent request. Handlers are async, so an

@@ -32,7 +32,7 @@ def load(page: str) -> ModuleType:
 
 
 def runnable_pages() -> list[str]:
-    """Every page whose examples use the decorators or the test kit."""
+    """Every page with a Python example."""
     docs = ROOT / "docs"
     pages = ["README.md", *sorted(path.relative_to(docs).as_posix() for path in docs.rglob("*.md"))]
-    return [page for page in pages if re.search(r"idempotent_consumers\.(app|testing)\b", source_of(page))]
+    return [page for page in pages if "node_modules" not in page and source_of(page)]
