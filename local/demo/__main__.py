@@ -13,7 +13,7 @@ from .parameters import Parameters
 HELP = {
     "orders": "how many orders are placed",
     "duplicates": "share of messages that are sent twice, 0 to 1",
-    "crashes": "how often the worker is killed: at most once an order, once a batch",
+    "crashes": "how often the worker is killed: at most once per order",
     "events": "how many events are sent in all, 0 for no stream",
     "seed": "the same seed sends the same messages",
 }
@@ -25,16 +25,19 @@ def main() -> int:
     for each in fields(Parameters):
         kind = type(each.default)
         parser.add_argument(f"--{each.name}", type=kind, default=each.default, help=HELP[each.name])
-    parameters = Parameters(**vars(parser.parse_args()))
+    parser.add_argument("--verbose", action="store_true", help="also print the full tables and the app's telemetry")
+    given = vars(parser.parse_args())
+    verbose = given.pop("verbose")
+    parameters = Parameters(**given)
     if faults := list(parameters.faults()):
         print("\n".join(faults), file=sys.stderr)
         return 2
-    print(f"Drawing {parameters.orders} orders and {parameters.events} events …", flush=True)
+    print(f"Running the retail sample with {parameters.orders} orders and {parameters.events} events …", flush=True)
     from .run import run  # not before: the SDKs take a second or more to load, and a person wants to see a line
 
-    code = run_until_signal(run(parameters, LOGS))
+    code = run_until_signal(run(parameters, LOGS, verbose=verbose))
     if code >= SIGNAL_EXIT_BASE:
-        print("Stopped before its end. Nothing of it runs on.", file=sys.stderr)
+        print("Interrupted. All processes have stopped.", file=sys.stderr)
     return code
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import Any, cast
 
 from azure.core.pipeline.transport import AioHttpTransport
 from azure.cosmos.aio import CosmosClient, DatabaseProxy
@@ -28,22 +28,17 @@ async def open_database(stack: Stack, topology: Topology) -> AsyncIterator[Datab
         yield client.get_database_client(topology.database)
 
 
-async def read_documents(stack: Stack, topology: Topology, containers: Iterable[str]) -> list[Document]:
-    """Everything that is in these containers. Raises what the SDK raises."""
-    async with open_database(stack, topology) as database:
-        return [
-            Document(container, str(content.get(topology.partition_fields[container])), _business(content))
-            for container in containers
-            async for content in database.get_container_client(container).query_items(
-                "SELECT * FROM c", max_item_count=PAGE
-            )
-        ]
+async def read_documents(database: DatabaseProxy, topology: Topology, container: str) -> list[Document]:
+    """Everything that is in a container. Raises what the SDK raises."""
+    found = database.get_container_client(container).query_items("SELECT * FROM c", max_item_count=PAGE)
+    field = topology.partition_fields[container]
+    return [Document(container, str(content.get(field)), _business(content)) async for content in found]
 
 
 async def count_documents(database: DatabaseProxy, containers: Iterable[str], query: str) -> int:
     """The sum of what a query that counts answers for each of these containers. Raises what the SDK raises."""
     counts = [
-        int(count)
+        cast("int", count)  # the SDK declares documents, but SELECT VALUE returns scalars
         for container in containers
         async for count in database.get_container_client(container).query_items(query)
     ]

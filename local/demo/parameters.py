@@ -13,7 +13,7 @@ class Parameters:
     duplicates: float = 0.3
     """Share of messages that are sent twice, 0 to 1."""
     crashes: int = 2
-    """How often the worker is killed in each story: at most once an order, once a batch of events."""
+    """How often the worker is killed: at most once per order. The scenarios share each kill."""
     events: int = 2000
     """How many events are sent in all; 0 leaves the stream out."""
     seed: int = 1
@@ -24,10 +24,10 @@ class Parameters:
         if self.orders < 1:
             yield f"ORDERS={self.orders}: at least 1 order is needed."
         if not 0 <= self.duplicates <= 1:
-            yield f"DUPLICATES={self.duplicates:g}: a share lies between 0 and 1."
+            yield f"DUPLICATES={self.duplicates:g}: must be between 0 and 1."
         if self.crashes < 0:
-            yield f"CRASHES={self.crashes}: 0 is the least."
+            yield f"CRASHES={self.crashes}: must be at least 0."
         if self.crashes > self.orders >= 1:
-            yield f"CRASHES={self.crashes}: at most one an order, and ORDERS={self.orders}."
+            yield f"CRASHES={self.crashes}: at most one per order, and ORDERS={self.orders}."
         if self.events < 0:
-            yield f"EVENTS={self.events}: 0 is the least; it leaves the stream out."
+            yield f"EVENTS={self.events}: must be at least 0, which skips the Event Hubs scenarios."

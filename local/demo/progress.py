@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import TextIO
 
-LIVE_SECONDS = 0.2
+LIVE_SECONDS = 0.5
 """How often the line is written anew on a terminal: it moves, and can still be read."""
 
-LOG_SECONDS = 2.0
+LOG_SECONDS = 5.0
 """How often it is written where every line stays, as in a CI log."""
 
 ERASE_LINE = "\r\x1b[K"

@@ -1,5 +1,6 @@
 """How far the app has read an event hub: what the broker has, held against the checkpoints."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -8,12 +9,15 @@ from typing import Self
 from azure.core.exceptions import ResourceNotFoundError
 from azure.storage.blob.aio import ContainerClient
 
-from local.stack import HubStatistics, Stack
+from local.stack import ControlFailed, HubStatistics, Stack
 
 CONSUMER_GROUP = "$Default"
 """As which the app reads."""
 CHECKPOINTS = "azure-webjobs-eventhub"
 """The container in which the Event Hubs extension keeps them."""
+REWIND_SECONDS = 60.0
+"""Partitions are claimed within a few."""
+POLL_SECONDS = 0.1
 NOTHING_READ = -1
 """Sequence number of a checkpoint before the first event."""
 
@@ -26,8 +30,6 @@ class Situation:
     """As the broker counts."""
     checkpoints: dict[str, int]
     """By partition: the sequence number of the last event that is done with."""
-    in_flight: int = field(compare=False)
-    """Batches at work in the host."""
 
     @property
     def behind(self) -> int:
@@ -39,8 +41,8 @@ class Situation:
 
     @property
     def is_idle(self) -> bool:
-        """Every event is done with, and nobody works."""
-        return not self.behind and not self.in_flight
+        """Every event is done with."""
+        return not self.behind
 
     def __str__(self) -> str:
         return f"{self.hub.sent} sent, {self.hub.delivered} delivered"
@@ -78,7 +80,16 @@ class Reader:
         # The broker first: a checkpoint cannot lag behind what came later.
         hub = (await self.stack.event_hubs.statistics())[self.hub]
         checkpoints = await self._read_checkpoints()
-        return Situation(hub, checkpoints, (await self.stack.host.status()).in_flight)
+        return Situation(hub, checkpoints)
+
+    async def rewind(self, function: str, partition: str, sequence_number: int) -> None:
+        """Have a partition read again. After a kill or rewind, the host refuses until it has claimed it anew."""
+        async with asyncio.timeout(REWIND_SECONDS):
+            while True:
+                try:
+                    return await self.stack.host.rewind(function, partition, sequence_number)
+                except ControlFailed:
+                    await asyncio.sleep(POLL_SECONDS)
 
     async def _read_checkpoints(self) -> dict[str, int]:
         """By partition; none before the first is written, for then there is no container."""

@@ -58,8 +58,12 @@ def table(source: str, rows: Sequence[Row]) -> str:
 def verdict(wrong: Sequence[str], progress: Progress) -> int:
     """Say how it went; answer the exit code."""
     for difference in wrong:
-        progress.say(f"DIFFERS  {difference}")
-    progress.say("Not as it has to be." if wrong else "Nothing lost, nothing doubled.")
+        progress.say(f"MISMATCH {difference}")
+    progress.say(
+        "FAILED: the results differ from the plan."
+        if wrong
+        else "Nothing lost, nothing doubled. Rejected messages were invalid on purpose."
+    )
     return 1 if wrong else 0
 
 

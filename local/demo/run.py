@@ -1,6 +1,5 @@
 """One run from its beginning to its verdict: start everything, tell the stories, gather evidence, draw the balance."""
 
-import asyncio
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -10,25 +9,40 @@ from typing import Any
 
 import aiohttp
 from azure.core.exceptions import AzureError
+from azure.servicebus.aio import ServiceBusClient
 
 from local.stack import ControlFailed, Metric, PartFailed, Stack
 from local.stack.supervisor import TOPOLOGY
 
 from . import days, telemetry
+from .backlog import handled, until_drained
+from .bus import Bus
+from .crash import Kills
+from .database import open_database
+from .estimate import Estimate
 from .parameters import Parameters
 from .people import left_for_people
 from .progress import Progress
 from .report import differences, table, verdict, write_ledger
 from .stage import Balance, Stage, Story
-from .standstill import Standstill
+from .standstill import Standstill, until
 from .stories import STORIES
+from .summary import NEXT_STEPS, summary
 from .topology import read_topology
-from .whole import while_whole
+from .whole import together, while_whole
+from .words import counted
 
 LEDGER = "ledger.json"
 """Beside the parts' logs."""
 TELEMETRY = "telemetry.txt"
 """Beside it: all that the app told."""
+
+SETTINGS = {
+    f"AzureWebJobs.{days.story.FUNCTION}.Disabled": "true",
+    # Hundreds of sessions of three messages each: with host.json's values, the host would mostly wait in empty ones.
+    "AzureFunctionsJobHost__extensions__serviceBus__sessionIdleTimeout": "00:00:00.25",
+    "AzureFunctionsJobHost__extensions__serviceBus__maxConcurrentSessions": "48",
+}
 
 FAILURES = (PartFailed, ControlFailed, AzureError, aiohttp.ClientError, TimeoutError, OSError)
 """What parts, and clients of parts, raise."""
@@ -44,34 +58,39 @@ class Found:
     """One a story."""
     told: list[Metric]
     """The app's own metrics."""
+    kills: int = 0
+    """Workers killed."""
     left: str = ""
     """For people: what operators would be told."""
 
 
-async def run(parameters: Parameters, directory: Path) -> int:
+async def run(parameters: Parameters, directory: Path, *, verbose: bool = False) -> int:
     """Do all of it; logs and ledger go to the directory. Answers the exit code."""
     progress, began = Progress(), monotonic()
     stories = [make(parameters) for make in STORIES]
     for story in stories:
-        if story.outlook:
+        if verbose and story.outlook:
             progress.say(story.outlook)
-    progress.go_on("Starting, and ready:")
+    progress.go_on("Starting:")
     found = Found([], [], [])
     try:
         async with Stack.running(
             azurite=True,
             monitor=True,
-            settings={f"AzureWebJobs.{days.story.FUNCTION}.Disabled": "true"},
+            settings=SETTINGS,
             logs=directory,
             told=lambda part: progress.go_on(f" {part}"),
         ) as stack:
-            progress.go_on(f", after {monotonic() - began:.0f} s.\n")
-            stage = Stage(stack, read_topology(TOPOLOGY), progress)
-            await while_whole(stack, _told_and_read(stories, stage, found, directory))
+            progress.go_on(f" ({monotonic() - began:.0f} s)\n")
+            await while_whole(stack, _told_and_read(stories, stack, progress, found))
+            if verbose:
+                found.left = await left_for_people(stack, directory)
     except FAILURES as failure:
-        print(f"\n{why(failure, found.standstills)}\nThe parts' logs are in {directory}.", file=sys.stderr)
+        print(f"\n{why(failure, found.standstills)}\nLogs are in {directory}.", file=sys.stderr)
         return 1
-    return _report(stories, found, parameters, directory, progress, began)
+    if verbose:
+        _details(stories, found, progress)
+    return _report(stories, found, directory, progress, began)
 
 
 def ledger_of(balances: Sequence[Balance]) -> dict[str, Any]:
@@ -79,22 +98,41 @@ def ledger_of(balances: Sequence[Balance]) -> dict[str, Any]:
     return {name: value for balance in balances for name, value in balance.ledger.items()}
 
 
-async def _told_and_read(stories: Sequence[Story], stage: Stage, found: Found, directory: Path) -> None:
+async def _told_and_read(stories: Sequence[Story], stack: Stack, progress: Progress, found: Found) -> None:
     """Tell the stories to their end, or as far as they go: the ledger then shows what is missing."""
-    try:
-        for story in stories:
-            if story.outlook:
-                await story.tell(stage)
-    except Standstill as standstill:
-        found.standstills.append(str(standstill))
-    stage.progress.say("Reading what broker, database and storage have …")
-    for story in stories:
-        found.balances.append(await story.balance(stage))
-    # Once every ledger is read: the command asks the same brokers and the same database.
-    told, found.left = await asyncio.gather(
-        telemetry.gather(stage.stack.monitor), left_for_people(stage.stack, directory)
-    )
-    found.told.extend(told)
+    topology = read_topology(TOPOLOGY)
+    async with (
+        open_database(stack, topology) as database,
+        ServiceBusClient.from_connection_string(stack.service_bus.connection_string) as client,
+    ):
+        kills = Kills(stack, progress, [story.kills for story in stories])
+        stage = Stage(stack, topology, progress, database, Bus(stack.service_bus, client, topology), kills)
+        try:
+            await _tell([story for story in stories if story.outlook], stage)
+        except Standstill as standstill:
+            found.standstills.append(str(standstill))
+        found.kills = kills.count
+        progress.say("Checking the brokers, database, storage and payment provider …")
+
+        async def read_balances() -> None:
+            found.balances = [await story.balance(stage) for story in stories]
+
+        async def read_telemetry() -> None:
+            found.told = await telemetry.gather(stack.monitor)
+
+        await together(read_balances(), read_telemetry(), stage.bus.close())
+
+
+async def _tell(stories: Sequence[Story], stage: Stage) -> None:
+    estimate = Estimate("messages", sum(story.messages for story in stories))
+
+    async def state() -> str:
+        return estimate.line(await handled(stage), counted(stage.kills.count, "kill"))
+
+    async with stage.progress.showing(state):
+        await together(stage.kills.run(), *(story.tell(stage) for story in stories))
+        await until_drained(stage)
+        await until(stage.stack.host.status, lambda host: not host.in_flight)
 
 
 def why(failure: Exception, standstills: Sequence[str]) -> str:
@@ -103,17 +141,22 @@ def why(failure: Exception, standstills: Sequence[str]) -> str:
     return "\n".join([*standstills, f"The run failed: {what}"])
 
 
-def _report(
-    stories: Sequence[Story], found: Found, parameters: Parameters, directory: Path, progress: Progress, began: float
-) -> int:
-    write_ledger(ledger_of(found.balances), directory / LEDGER)
-    (directory / TELEMETRY).write_text(telemetry.details(found.told), encoding="utf-8")
+def _details(stories: Sequence[Story], found: Found, progress: Progress) -> None:
     for story, balance in zip(stories, found.balances, strict=True):
         if story.outlook:
-            progress.say(f"\n{table(balance.source, balance.rows)}")
-    progress.say(f"\n{telemetry.table(found.told)}\n{telemetry.footnote(parameters.crashes)}\n")
-    progress.say(f"left for people: python -m ops needs-a-person; `make up` has it as a page\n{found.left}\n")
-    wrong = [fault for each in found.balances for fault in (*differences(each.rows), *each.faults)]
+            progress.say(f"\n{story.name}\n{table(balance.source, balance.rows)}")
+    progress.say(f"\n{telemetry.table(found.told)}\n{telemetry.footnote(found.kills)}\n")
+    progress.say(f"Left for an operator (python -m ops status)\n{found.left}")
+
+
+def _report(stories: Sequence[Story], found: Found, directory: Path, progress: Progress, began: float) -> int:
+    write_ledger(ledger_of(found.balances), directory / LEDGER)
+    (directory / TELEMETRY).write_text(telemetry.details(found.told), encoding="utf-8")
+    ran = {story.name: balance for story, balance in zip(stories, found.balances, strict=True)}
+    progress.say(f"\n{summary({story.name: ran[story.name].counts for story in stories if story.outlook})}\n")
+    wrong = [f"{name}: {fault}" for name, each in ran.items() for fault in (*differences(each.rows), *each.faults)]
     code = verdict([*found.standstills, *wrong], progress)
-    progress.say(f"{monotonic() - began:.0f} s. {LEDGER}, {TELEMETRY}, traces.jsonl and logs are in {directory}")
+    shown = directory.relative_to(Path.cwd()) if directory.is_relative_to(Path.cwd()) else directory
+    progress.say(f"Finished in {monotonic() - began:.0f} s, with {counted(found.kills, 'worker')} killed (SIGKILL).")
+    progress.say(f"{LEDGER}, {TELEMETRY}, traces.jsonl and logs are in {shown}\n\n{NEXT_STEPS}")
     return code

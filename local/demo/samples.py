@@ -47,8 +47,8 @@ def draw(number: int, *, again: bool = False) -> Samples:
         order,
         [
             (placed, "an order"),
-            (replace(placed, fate=Fate.DROPPED), "a copy of it"),
-            (Message(queue, bad.message_id, body(no_price), Fate.MALFORMED), "a bad one: a line has no price"),
+            (replace(placed, fate=Fate.DROPPED), "a duplicate"),
+            (Message(queue, bad.message_id, body(no_price), Fate.MALFORMED), "an invalid order: a line has no price"),
         ],
         [first(movement) for movement in movements],
         number,

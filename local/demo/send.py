@@ -1,4 +1,4 @@
-"""`make send`: an order, a copy of it, a bad one and ten events to the stack of `make up`; then what became of them."""
+"""`make send`: an order, a copy of it, an invalid order and ten events to the app of `make up`, with the results."""
 
 import argparse
 import asyncio
@@ -35,12 +35,12 @@ SECONDS = 60.0
 def main() -> int:
     """Exit code 0: all was sent and has come to its end; 1: nothing runs, or something failed."""
     parser = argparse.ArgumentParser(prog="python -m local.demo.send", description=__doc__)
-    parser.add_argument("--again", type=int, help="a number that an earlier call has told: sends the same once more")
+    parser.add_argument("--again", type=int, help="resend the messages of an earlier call, which printed this number")
     given = parser.parse_args()
     try:
         where = read()
     except FileNotFoundError:
-        print("Nothing runs here that could be sent to. `make up` in another terminal starts it.", file=sys.stderr)
+        print("The app is not running. Start it with `make up` in another terminal.", file=sys.stderr)
         return 1
     number = int(time() * TENTHS) if given.again is None else given.again
     try:
@@ -62,7 +62,7 @@ async def send(where: Whereabouts, samples: Samples) -> None:
         for event in samples.events:
             print(f"  {event.body.decode()}")
         await _send_events(where, samples.events)
-        print("\nWhat became of them")
+        print("\nResults")
         async for line in traces.until_done(samples, before):
             print(line, flush=True)
 

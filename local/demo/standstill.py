@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable
 STANDSTILL_SECONDS = 30.0
 """When for so long nothing was done while something waits, nothing will be."""
 
-POLL_SECONDS = 0.05
+POLL_SECONDS = 0.1
 """How soon it is looked again at first."""
-POLL_SHARE = 0.01
-"""Of the time waited so far: after a minute half a second more is nothing, and a look costs every part some work."""
+POLL_SHARE = 0.05
+"""Of the time waited so far: a twentieth more is hardly noticed, and a look costs every part some work."""
 LONGEST_POLL_SECONDS = 0.5
 
 
@@ -32,5 +32,5 @@ async def until[S](look: Callable[[], Awaitable[S]], done: Callable[[S], bool]) 
         elif done(now):
             return
         elif clock() - moved_at > STANDSTILL_SECONDS:
-            raise Standstill(f"for {STANDSTILL_SECONDS:.0f} s nothing moved: {now}")
+            raise Standstill(f"No progress for {STANDSTILL_SECONDS:.0f} s: {now}")
         await asyncio.sleep(min(max(POLL_SECONDS, POLL_SHARE * (clock() - began)), LONGEST_POLL_SECONDS))

@@ -1,4 +1,8 @@
-"""The stories of a run, in the order in which they are told. A new one is a folder and a line here."""
+"""The stories of a run, in the order of the summary. A new one is a folder and a line here.
+
+They run concurrently. The shared kills come first and the broker's outage next, so that the remaining traffic overlaps
+the waits that these cause: claim leases, timeouts and retry delays.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -8,7 +12,7 @@ from .stage import Story
 
 STORIES: Sequence[Callable[[Parameters], Story]] = (
     orders.OrderStory.drawn,
-    web.WebStory.drawn,  # before those that wait until everybody has done his part of every order
+    web.WebStory.drawn,
     payments.PaymentStory.drawn,
     outbox.OutboxStory.drawn,
     sessions.SessionStory.drawn,

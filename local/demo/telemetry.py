@@ -40,7 +40,7 @@ async def gather(monitor: Monitor, *, pause: float = PAUSE_SECONDS) -> list[Metr
 
 def table(metrics: Sequence[Metric]) -> str:
     """For people: a line a consumer, and one for what all of them asked of the database."""
-    heading = f"{'told by the app itself':<24}{''.join(f'{each:>11}' for each in OUTCOMES)}{'mean':>12}{'lag':>12}"
+    heading = f"{'app telemetry':<24}{''.join(f'{each:>11}' for each in OUTCOMES)}{'mean':>12}{'lag':>12}"
     consumers = sorted({metric.attributes["consumer"] for metric in metrics if metric.name == DELIVERIES})
     return "\n".join([heading, *(_consumer(name, metrics) for name in consumers), _database(metrics)])
 
@@ -51,6 +51,8 @@ def details(metrics: Sequence[Metric]) -> str:
     for metric in sorted(metrics, key=lambda each: (each.name, sorted(each.attributes.items()))):
         attributes = " ".join(f"{name}={value}" for name, value in sorted(metric.attributes.items()))
         lines.append(f"{metric.name:<40}{metric.sum:>14.6g}{metric.count:>10}{metric.max:>12.4g}  {attributes}")
+    if any(metric.name == CHARGE for metric in metrics):
+        lines.append(f"\n{CHARGE} comes from the stand-in's formula; it was not measured on Cosmos DB.")
     return "\n".join(lines) + "\n"
 
 
@@ -58,7 +60,7 @@ def footnote(crashes: int) -> str:
     """Why these numbers are not the ledger's."""
     if not crashes:
         return "(Counted by delivery, repeats included.)"
-    return "(Counted by delivery, repeats included, less what killed workers had not sent yet.)"
+    return "(Counted by delivery, repeats included, except metrics lost with killed workers.)"
 
 
 def _consumer(name: str, metrics: Sequence[Metric]) -> str:
@@ -70,7 +72,7 @@ def _consumer(name: str, metrics: Sequence[Metric]) -> str:
 def _database(metrics: Sequence[Metric]) -> str:
     requests, charge = _total(metrics, REQUESTS), _total(metrics, CHARGE)
     processed = _ended(metrics, "processed")
-    each = f", {charge.sum / processed:.3g} RU a message processed" if processed else ""
+    each = f", {charge.sum / processed:.3g} RU per message (stand-in's formula)" if processed else ""
     return f"{requests.count} requests to the database, {_mean(requests)} each{each}"
 
 

@@ -82,11 +82,11 @@ class Traces:
             yield line
         movements = before.movements + (0 if samples.again else len(samples.events))
         await until(look, lambda now: now.movements >= movements)
-        yield f"  the level of {SKU} in the database: {_business(await self._read(CONTAINER, LEVEL, SKU))}"
+        yield f"  the stock level of {SKU} in the database: {_business(await self._read(CONTAINER, LEVEL, SKU))}"
         yield (
-            "The broker drops copies whose id it has seen within ten minutes. After that the marker beside the order\n"
-            "absorbs them, as the markers of the movements do at once. To see that, move the broker's clock and send\n"
-            f"the same again:\n  {self._forget()}\n  make send AGAIN={samples.number}"
+            "\nService Bus drops duplicates for ten minutes. After that, and always on Event\n"
+            "Hubs, the deduplication marker absorbs them. To see it, advance the broker's\n"
+            f"clock and resend:\n  {self._forget()}\n  make send AGAIN={samples.number}"
         )
 
     def _forget(self) -> str:
@@ -116,4 +116,4 @@ class Traces:
 def _business(document: dict[str, Any] | None) -> str:
     """Without what the database adds, and without a marker."""
     said = {name: value for name, value in (document or {}).items() if not name.startswith("_") and name != "marker"}
-    return json.dumps(said, ensure_ascii=False) if said else "(nothing)"
+    return json.dumps(said, ensure_ascii=False) if said else "(not found)"

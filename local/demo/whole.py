@@ -1,7 +1,7 @@
 """Work that makes sense only while every part runs: a part that ends is named, not what its absence does to others."""
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Coroutine
 from typing import Any, Protocol
 
 from local.stack import PartFailed
@@ -33,3 +33,14 @@ async def while_whole[T](parts: Whole, work: Coroutine[Any, Any, T]) -> T:
         for task in (working, watching):
             task.cancel()
         await asyncio.gather(working, watching, return_exceptions=True)
+
+
+async def together[T](*work: Awaitable[T]) -> list[T]:
+    """Like `asyncio.gather`, but the first failure cancels the rest before it is raised."""
+    tasks = [asyncio.ensure_future(each) for each in work]
+    try:
+        return await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

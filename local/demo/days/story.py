@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Self
 
 from ..database import read_documents
@@ -11,6 +11,7 @@ from ..report import read_seconds
 from ..stage import Balance, Stage
 from ..standstill import until
 from ..stream.plan import draw
+from ..summary import Counts
 from ..words import counted
 from .ledger import ClosedDay, expected_days, found_days, reckon, rows
 
@@ -20,21 +21,16 @@ CONTAINER = "warehouses"
 """Where summaries are."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Situation:
-    """How things are at one moment."""
-
-    closed: int
-    """Summaries so far."""
-    in_flight: int
-    """Invocations at work in the host."""
-
-
 class DaysStory:
     """The close of day: told, and proved."""
 
+    name = "Daily close (timer)"
+
     def __init__(self, expected: Counter[ClosedDay]) -> None:
         self._expected = expected
+        self._runs = 0
+        self.kills = 0
+        self.messages = 0
 
     @classmethod
     def drawn(cls, parameters: Parameters) -> Self:
@@ -51,19 +47,22 @@ class DaysStory:
         return f"The day is closed in {counted(len(self._expected), 'warehouse')}, by two runs at once and by a third."
 
     async def tell(self, stage: Stage) -> None:
-        """As `Story.tell`. Raises Standstill, ControlFailed, and what the database's SDK raises."""
+        """As `Story.tell`."""
+        await stage.stock_recorded.wait()
 
-        async def look() -> _Situation:
-            closed = await read_documents(stage.stack, stage.topology, (CONTAINER,))
-            return _Situation(len(closed), (await stage.stack.host.status()).in_flight)
+        async def closed() -> int:
+            return found_days(await read_documents(stage.database, stage.topology, CONTAINER)).total()
 
         for runs in (2, 1):
             await asyncio.gather(*(stage.stack.host.run(FUNCTION) for _ in range(runs)))
-            await until(look, lambda now: not now.in_flight and now.closed >= len(self._expected))
+            self._runs += runs
+            await until(closed, lambda now: now >= len(self._expected))
 
     async def balance(self, stage: Stage) -> Balance:
         """As `Story.balance`."""
         async with asyncio.timeout(read_seconds(self._expected.total())):
-            documents = await read_documents(stage.stack, stage.topology, (CONTAINER,))
+            documents = await stage.documents(CONTAINER)
         ledger = reckon(self._expected, found_days(documents))
-        return Balance("read from the summaries of days", rows(ledger), {"days": asdict(ledger)})
+        sent = self._runs * ledger.expected  # each run closes every warehouse; a timer has nowhere to reject to
+        counts = Counts(sent, sent - ledger.closed, None, ledger.expected - ledger.right, ledger.closed - ledger.right)
+        return Balance("read from the summaries of days", rows(ledger), {"days": asdict(ledger)}, counts)

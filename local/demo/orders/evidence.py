@@ -9,9 +9,8 @@ from azure.servicebus.aio import ServiceBusClient
 
 from local.stack import Stack
 
-from ..database import read_documents
 from ..report import read_seconds
-from ..topology import Topology
+from ..stage import Stage
 from .ledger import Evidence
 from .plan import CONTAINERS, QUEUES
 
@@ -19,14 +18,15 @@ PEEKED_AT_ONCE = 100
 """The service hands out as many messages as fit; a page of this size always fits."""
 
 
-async def gather_evidence(stack: Stack, topology: Topology, expected: int) -> Evidence:
+async def gather_evidence(stage: Stage, expected: int) -> Evidence:
     """Read everything about so many documents. Raises TimeoutError, and what the SDKs and control clients raise."""
+    stack = stage.stack
     async with asyncio.timeout(read_seconds(expected)):
         statistics = await stack.service_bus.statistics()
         return Evidence(
             queues=[statistics[queue] for queue in QUEUES],
             dead_letter_reasons=await _dead_letter_reasons(stack),
-            documents=await read_documents(stack, topology, CONTAINERS),
+            documents=await stage.documents(*CONTAINERS),
             requests=[request for container in CONTAINERS for request in await stack.cosmos.requests(container)],
         )
 

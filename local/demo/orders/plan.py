@@ -29,6 +29,8 @@ SHARE_ELSEWHERE = 10
 """One order more for so many."""
 FEWEST_ELSEWHERE = 10
 """Enough for the mishaps of those stories and for others around them."""
+CRASH_WAVE = 16
+"""New messages around a kill: as many as the host runs at once. With a backlog, held requests would time out."""
 FEW_REUSED_IDS = 4
 """Ids that come again with other content: enough to hit both queues with most seeds."""
 
@@ -61,13 +63,18 @@ class Message:
     fate: Fate
     """What has to become of it."""
 
+    @property
+    def partition(self) -> str:
+        """The order or customer that a valid message is about."""
+        return self.message_id.partition("/")[0]
+
 
 @dataclass(frozen=True, slots=True)
 class Crash:
     """The worker is killed while one of its commits is on the way."""
 
     at: int
-    """Before which message of the wave the trap is laid: the next commit springs it."""
+    """The message of the wave whose commit is held."""
     moment: Moment
     """Before or after that commit is carried out."""
 
@@ -147,17 +154,18 @@ def outlook(plan: Plan) -> str:
     refused = fates.total() - soon - late - fates[Fate.PROCESSED]
     here = fates[Fate.PROCESSED] - len(plan.elsewhere)
     return (
-        f"{here} orders and customers, {soon} sent again at once and {late} after the broker forgot them;\n"
-        f"{counted(refused, 'message')} that must be refused; {counted(plan.crashes, 'crash', 'crashes')}."
+        f"{here} orders and customers, {soon} immediate and {late} late copies;\n"
+        f"{counted(refused, 'message')} to reject; {counted(plan.crashes, 'crash', 'crashes')}."
     )
 
 
 def _waves(entities: Sequence[Entity], copied: set[Entity], crashes: int, random: Random) -> list[Wave]:
     count = crashes + 1
     odd = _odd_messages(FIRST_ORDER + len(entities), random)
+    size = min(CRASH_WAVE, len(entities) // count)
     waves = []
     for n in range(count):
-        originals = entities[n::count]
+        originals = entities[n * size : (n + 1) * size if n < crashes else None]
         messages = [_first(entity) for entity in originals] + odd[n::count]
         random.shuffle(messages)
         copies = [_first(entity, Fate.DROPPED) for entity in originals if entity in copied]

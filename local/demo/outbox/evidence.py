@@ -8,9 +8,8 @@ from azure.eventhub.aio import EventHubConsumerClient, PartitionContext
 
 from local.stack import Stack
 
-from ..database import read_documents
 from ..report import read_seconds
-from ..topology import Topology
+from ..stage import Stage
 from .ledger import Evidence
 from .plan import CONTAINERS, HUB, TOPIC
 
@@ -18,13 +17,14 @@ READER = "$Default"
 """Nobody else reads this hub."""
 
 
-async def gather_evidence(stack: Stack, topology: Topology, expected: int) -> Evidence:
+async def gather_evidence(stage: Stage, expected: int) -> Evidence:
     """Read everything about so many effects. Raises TimeoutError, and what the SDKs and control clients raise."""
+    stack = stage.stack
     async with asyncio.timeout(read_seconds(expected)):
         return Evidence(
             topic=(await stack.service_bus.topics())[TOPIC],
             events=await _events(stack),
-            documents=await read_documents(stack, topology, CONTAINERS),
+            documents=await stage.documents(*CONTAINERS),
         )
 
 

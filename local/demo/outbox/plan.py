@@ -11,8 +11,6 @@ from ..parameters import Parameters
 from ..payments.plan import CHARGED
 from ..words import counted
 
-QUEUE = "orders"
-"""Where orders come from."""
 CONTAINERS = ("orders", "customers")
 """From where something is published."""
 TOPIC = "order-events"
@@ -40,6 +38,11 @@ class Plan:
     effects: Counter[Effect]
     """What has to be published and to arrive, of all orders and customers of the run."""
 
+    @property
+    def undisturbed(self) -> list[Order]:
+        """The orders that are placed and fully processed before the first kill."""
+        return [order for position, order in enumerate(self.orders) if position not in (self.dies_at, self.cut_at)]
+
 
 def draw(parameters: Parameters) -> Plan:
     """The same for the same parameters."""
@@ -65,8 +68,8 @@ def outlook(plan: Plan) -> str:
     """What is going to happen, in a sentence."""
     dies = "" if plan.dies_at is None else " 1 crash between sending and marking as sent;"
     return (
-        f"{counted(len(plan.orders), 'more order')}, each told to {len(SUBSCRIBERS)} other consumers;{dies}\n"
-        "the broker is out of reach for a while."
+        f"{counted(len(plan.orders), 'more order')}, each published to {len(SUBSCRIBERS)} other consumers;{dies}\n"
+        "the broker is briefly unreachable."
     )
 
 

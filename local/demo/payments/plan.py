@@ -63,7 +63,7 @@ def outlook(plan: Plan) -> str:
     """What is going to happen, in a sentence."""
     dies = " 1 crash in the middle of three;" if plan.dies_on else ""
     orders = counted(len(plan.dies_on) + len(plan.placed), "more order")
-    return f"{orders} to charge;{dies} 1 charge without an answer."
+    return f"{orders} to charge;{dies} 1 charge without a response."
 
 
 def _result(order_id: str, total: Decimal) -> Result:

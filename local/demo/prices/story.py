@@ -8,31 +8,29 @@ from typing import Self
 from azure.eventhub import EventData
 from azure.eventhub.aio import EventHubProducerClient
 
-from local.stack import ControlFailed, Host
-
-from ..database import read_documents
-from ..estimate import Estimate
 from ..parameters import Parameters
 from ..reader import NOTHING_READ, Reader
 from ..report import read_seconds
 from ..stage import Balance, Stage
 from ..standstill import until
+from ..stream.evidence import parked_events
+from ..summary import Counts
 from .ledger import reckon, rows
 from .plan import CONSUMER, CONTAINER, HUB, Plan, Price, draw, outlook
 
 SEND_SECONDS = 20.0
 """A batch takes milliseconds; the first opens a link, which takes a second."""
 
-REWIND_SECONDS = 60.0
-"""Partitions are claimed within a few."""
-POLL_SECONDS = 0.1
-
 
 class PriceStory:
     """Prices: told, and proved."""
 
+    name = "Prices (latest state)"
+
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
+        self.kills = 0
+        self.messages = plan.events
 
     @classmethod
     def drawn(cls, parameters: Parameters) -> Self:
@@ -51,38 +49,26 @@ class PriceStory:
             EventHubProducerClient.from_connection_string(connection, eventhub_name=HUB) as producer,
             Reader.of(stage.stack, HUB) as reader,
         ):
-            estimate = Estimate("prices done", self._plan.events)
-
-            async def state() -> str:
-                now = await reader.look()
-                return estimate.line(now.hub.sent - now.behind, str(now))
-
-            async with stage.progress.showing(state):
-                for batch in self._plan.batches:
-                    await _send(producer, batch)
-                await until(reader.look, lambda now: now.is_idle)
-                for partition in (await reader.look()).hub.partitions:
-                    if partition.events:
-                        await _read_again(stage.stack.host, partition.id)
-                await until(reader.look, lambda now: now.is_idle)
+            for batch in self._plan.batches:
+                await _send(producer, batch)
+            await stage.kills.finished.wait()
+            await until(reader.look, lambda now: now.is_idle)
+            for partition in (await reader.look()).hub.partitions:
+                if partition.events:
+                    await reader.rewind(CONSUMER, partition.id, NOTHING_READ)
+            await until(reader.look, lambda now: now.is_idle)
 
     async def balance(self, stage: Stage) -> Balance:
         """As `Story.balance`."""
         async with asyncio.timeout(read_seconds(len(self._plan.newest))):
             hub = (await stage.stack.event_hubs.statistics())[HUB]
-            documents = await read_documents(stage.stack, stage.topology, (CONTAINER,))
+            documents = await stage.documents(CONTAINER)
+            parked = len([each async for each in parked_events(stage.stack, CONSUMER)])
         ledger = reckon(self._plan, hub, documents)
-        return Balance("read from prices and database", rows(self._plan, ledger), {"prices": asdict(ledger)})
-
-
-async def _read_again(host: Host, partition: str) -> None:
-    """From its first event on. The host claims its partitions anew after each time, and refuses until it has."""
-    async with asyncio.timeout(REWIND_SECONDS):
-        while True:
-            try:
-                return await host.rewind(CONSUMER, partition, NOTHING_READ)
-            except ControlFailed:
-                await asyncio.sleep(POLL_SECONDS)
+        # Revisions count up from 1, so an article's stored version is the number of its distinct prices.
+        distinct = sum(each.content["version"] for each in documents)
+        counts = Counts(ledger.sent, ledger.sent - distinct - parked, parked, ledger.wrong, ledger.overwritten_by_older)
+        return Balance("read from prices and database", rows(self._plan, ledger), {"prices": asdict(ledger)}, counts)
 
 
 async def _send(producer: EventHubProducerClient, prices: Sequence[Price]) -> None:

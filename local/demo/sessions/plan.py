@@ -2,10 +2,12 @@
 
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
+from itertools import batched
 from random import Random
 
 from ..crash import MOMENTS, Moment
 from ..orders import plan as orders
+from ..outbox import plan as outbox
 from ..parameters import Parameters
 from ..producers import MOMENT, body
 from ..words import counted
@@ -16,6 +18,8 @@ CONTAINER = "orders"
 """Where they are written down."""
 STEPS = ("picked", "packed", "shipped")
 """What every order goes through."""
+INTERLEAVED = 16
+"""Orders whose steps are shuffled together: few enough that no session times out between its steps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,14 +58,16 @@ def draw(parameters: Parameters) -> Plan:
     """The same for the same parameters."""
     size = asdict(parameters)
     del size["events"]
-    placed = sorted(each.partition for each in orders.draw(**size).effects if each.kind == "order")
+    order_ids = [order.order_id for order in orders.draw(**size).orders]
+    # No other order exists before the first kill.
+    early = [order.order_id for order in outbox.draw(parameters).undisturbed]
     random = Random(parameters.seed)  # noqa: S311  (a seed shall repeat the run)
-    order_ids = random.sample(placed, len(placed))
-    turns = order_ids * len(STEPS)
-    random.shuffle(turns)
+    turns = early * len(STEPS)
+    traps = range(min(parameters.crashes, len(turns)))
+    for group in batched(sorted(set(order_ids) - set(early)), INTERLEAVED, strict=False):
+        turns += random.sample(group * len(STEPS), len(group) * len(STEPS))
     ahead = {order_id: iter(STEPS) for order_id in order_ids}
     steps = [Step(order_id, next(ahead[order_id])) for order_id in turns]
-    traps = sorted(random.sample(range(len(steps)), min(parameters.crashes, len(steps))))
     return Plan(
         order_ids=order_ids,
         steps=steps,
@@ -74,5 +80,5 @@ def outlook(plan: Plan) -> str:
     """What is going to happen, in a sentence."""
     return (
         f"{counted(len(plan.order_ids), 'order')} picked, packed and shipped, in sessions; {len(plan.late)} of"
-        f" {len(plan.steps)} steps sent again behind others; {counted(len(plan.crashes), 'crash', 'crashes')}."
+        f" {len(plan.steps)} steps sent again later; {counted(len(plan.crashes), 'crash', 'crashes')}."
     )

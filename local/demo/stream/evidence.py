@@ -9,9 +9,8 @@ from azure.storage.blob.aio import ContainerClient
 
 from local.stack import Stack
 
-from ..database import read_documents
 from ..report import read_seconds
-from ..topology import Topology
+from ..stage import Stage
 from .ledger import Evidence, Parked
 from .plan import CONSUMER, CONTAINER, HUB
 
@@ -19,26 +18,28 @@ PARKED_ROWS = "ParkedEvents"
 PARKED_BODIES = "parked-events"
 
 
-async def gather_evidence(stack: Stack, topology: Topology, expected: int) -> Evidence:
+async def gather_evidence(stage: Stage, expected: int) -> Evidence:
     """Read everything about so many documents. Raises TimeoutError, and what the SDKs and control clients raise."""
+    stack = stage.stack
     async with asyncio.timeout(read_seconds(expected)):
         return Evidence(
             hub=(await stack.event_hubs.statistics())[HUB],
-            consumer_groups=len(topology.consumer_groups[HUB]),
+            consumer_groups=len(stage.topology.consumer_groups[HUB]),
             requests=await stack.cosmos.requests(CONTAINER),  # before our own are among them
-            documents=await read_documents(stack, topology, (CONTAINER,)),
-            parked=[parked async for parked in _parked(stack.services.settings()["AzureWebJobsStorage"])],
+            documents=await stage.documents(CONTAINER),
+            parked=[parked async for parked in parked_events(stack, CONSUMER)],
         )
 
 
-async def _parked(storage: str) -> AsyncIterator[Parked]:
+async def parked_events(stack: Stack, consumer: str) -> AsyncIterator[Parked]:
     """All rows of the consumer; none when nothing was ever parked, for then there is no table."""
+    storage = stack.services.settings()["AzureWebJobsStorage"]
     table = TableClient.from_connection_string(storage, PARKED_ROWS)
     bodies = ContainerClient.from_connection_string(storage, PARKED_BODIES)
     async with table, bodies:
         try:
             async for row in table.list_entities():
-                if row["Consumer"] != CONSUMER:
+                if row["Consumer"] != consumer:
                     continue
                 blob = row.get("BodyBlob")
                 body = await (await bodies.download_blob(blob)).readall() if blob else row["Body"]

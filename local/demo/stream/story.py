@@ -2,21 +2,22 @@
 
 import asyncio
 from dataclasses import asdict
+from functools import partial
 from typing import Self
 
 from azure.eventhub import EventData
 from azure.eventhub.aio import EventHubProducerClient
 
-from ..crash import Moment, kill_while_committing
-from ..estimate import Estimate
+from ..crash import Trap, hold_commit
 from ..parameters import Parameters
 from ..reader import Reader
 from ..stage import Balance, Stage
 from ..standstill import until
+from ..summary import Counts
 from ..words import counted
 from .evidence import gather_evidence
 from .ledger import reckon, rows, wrong_levels
-from .plan import CONSUMER, HUB, Batch, Plan, draw, outlook
+from .plan import CONSUMER, CONTAINER, HUB, Batch, Plan, draw, outlook
 
 SEND_SECONDS = 20.0
 """A batch takes milliseconds; the first opens a link, which takes a second."""
@@ -25,8 +26,12 @@ SEND_SECONDS = 20.0
 class StreamStory:
     """Stock movements: told, and proved."""
 
+    name = "Stock (Event Hubs)"
+
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
+        self.kills = plan.crashes
+        self.messages = plan.fates().total()
 
     @classmethod
     def drawn(cls, parameters: Parameters) -> Self:
@@ -53,12 +58,15 @@ class StreamStory:
 
     async def balance(self, stage: Stage) -> Balance:
         """As `Story.balance`."""
-        evidence = await gather_evidence(stage.stack, stage.topology, self._plan.effects.total())
+        evidence = await gather_evidence(stage, self._plan.effects.total())
         ledger = reckon(self._plan, evidence)
+        parked = len(evidence.parked)
+        counts = Counts(ledger.sent, ledger.sent - ledger.processed - parked, parked, ledger.lost, ledger.doubled)
         return Balance(
             "read from stream, database and storage",
             rows(self._plan, ledger),
             {"events": asdict(ledger)},
+            counts,
             wrong_levels(ledger),
         )
 
@@ -72,19 +80,19 @@ class _Telling:
         self._producer = producer
         self._reader = reader
         self._plan = plan
-        self._plan_size = sum(len(batch.events) for batch in plan.batches)
-        self._total = self._plan_size
-        self._estimate = Estimate("events done", self._total)
+        self._stage = stage
 
     async def tell(self) -> None:
-        async with self._progress.showing(self._state):
-            for batch in self._plan.batches:
-                if batch.crash is None:
-                    await self._send(batch)
-                else:
-                    await self._crash_on(batch, batch.crash)
-            await until(self._reader.look, lambda now: now.is_idle)
-            await self._read_again(self._plan.kept)
+        for batch in self._plan.batches:
+            if batch.crash is None:
+                await self._send(batch)
+            else:
+                spring = partial(hold_commit, self._stack.cosmos, batch.crash, partial(self._send, batch), CONTAINER)
+                await self._stage.kills.join(Trap(f"{StreamStory.name}: {batch.crash} a commit", spring))
+        await self._stage.kills.finished.wait()
+        await until(self._reader.look, lambda now: now.is_idle)
+        self._stage.stock_recorded.set()
+        await self._read_again(self._plan.kept)
 
     async def _send(self, batch: Batch) -> None:
         async with asyncio.timeout(SEND_SECONDS):
@@ -97,25 +105,11 @@ class _Telling:
                 together.add(sent)
             await self._producer.send_batch(together)
 
-    async def _crash_on(self, batch: Batch, moment: Moment) -> None:
-        """Send a batch and kill the worker while a commit, of this one or another, is in the database's hands."""
-        killed = await kill_while_committing(self._stack, moment, lambda: self._send(batch))
-        self._progress.say(
-            f"Worker {killed.worker_pid} killed {moment} a commit was carried out,"
-            f" {counted(killed.in_flight, 'batch', 'batches')} at work."
-        )
-
     async def _read_again(self, kept: float) -> None:
         """Send the fullest partition back to an old checkpoint, as an operator or a lost checkpoint would."""
         partition = max((await self._reader.look()).hub.partitions, key=lambda each: each.events)
         first = int(kept * partition.events)
         again = partition.events - first
-        self._progress.say(f"Partition {partition.id} is read again from an old checkpoint: {counted(again, 'event')}.")
-        await self._stack.host.rewind(CONSUMER, partition.id, first - 1)
-        self._total, self._estimate = again, Estimate("events read again", again)
+        self._progress.say(f"Replaying {counted(again, 'event')} of partition {partition.id} from an old checkpoint.")
+        await self._reader.rewind(CONSUMER, partition.id, first - 1)
         await until(self._reader.look, lambda now: now.is_idle)
-
-    async def _state(self) -> str:
-        now = await self._reader.look()
-        unsent = max(0, self._plan_size - now.hub.sent)
-        return self._estimate.line(self._total - now.behind - unsent, str(now))

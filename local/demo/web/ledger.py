@@ -79,10 +79,10 @@ def rows(plan: Plan, ledger: Ledger) -> list[Row]:
     """The ledger in reading order. Who had no answer may have placed the order: then the next one is a repetition."""
     copies = len(plan.twice) + len(plan.again)
     return [
-        Row("answered with an order", ledger.created, len(plan.orders) + copies),
-        Row("of those, repetitions", ledger.replayed, copies if plan.dies_at is None else None),
-        Row("refused for a key with other content", ledger.refused, 1),
-        Row("answers to one key that differ", ledger.contradictions, 0),
+        Row("responses with an order", ledger.created, len(plan.orders) + copies),
+        Row("of those, replayed", ledger.replayed, copies if plan.dies_at is None else None),
+        Row("rejected: key reused with other content", ledger.refused, 1),
+        Row("conflicting responses to one key", ledger.contradictions, 0),
         Row("documents order", ledger.orders, len(plan.orders)),
         Row("lost", ledger.lost, 0),
         Row("doubled", ledger.doubled, 0),

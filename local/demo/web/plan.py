@@ -36,7 +36,7 @@ def draw(parameters: Parameters) -> Plan:
     count = max(FEWEST, parameters.orders // SHARE)
     orders = [draw_order(n, 1, random) for n in range(1, count + 1)]
     copies = round(parameters.duplicates * count)
-    dies_at = 1 if parameters.crashes else None
+    dies_at = 0 if parameters.crashes else None  # the commits that an earlier order causes would spring the trap
     others = [order for position, order in enumerate(orders) if position != dies_at]
     return Plan(
         orders=orders,
@@ -49,6 +49,6 @@ def draw(parameters: Parameters) -> Plan:
 
 def outlook(plan: Plan) -> str:
     """What is going to happen, in a sentence."""
-    dies = "; the worker dies before it has answered one" if plan.dies_at is not None else ""
+    dies = "; the worker dies before one response" if plan.dies_at is not None else ""
     asked = len(plan.twice) + len(plan.again)
-    return f"{counted(len(plan.orders), 'order')} over HTTP, {asked} of them asked for twice{dies}."
+    return f"{counted(len(plan.orders), 'order')} over HTTP, {asked} of them sent twice{dies}."

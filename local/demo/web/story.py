@@ -3,20 +3,20 @@
 import asyncio
 import json
 from collections import defaultdict
-from collections.abc import Awaitable
 from dataclasses import asdict
+from functools import partial
 from typing import Self
 
 import aiohttp
 
-from ..crash import kill_while_committing
-from ..database import read_documents
-from ..estimate import Estimate
+from ..crash import Trap, Turn, hold_commit
 from ..orders.entities import Order
 from ..parameters import Parameters
 from ..producers import body
 from ..report import read_seconds
 from ..stage import Balance, Stage
+from ..summary import Counts
+from ..whole import together
 from .ledger import Answer, reckon, rows
 from .plan import Plan, draw, outlook
 
@@ -32,9 +32,13 @@ _SERVER_ERROR = 500
 class WebStory:
     """Orders over HTTP: told, and proved."""
 
+    name = "Orders (HTTP)"
+
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
         self._answers: defaultdict[str, list[Answer]] = defaultdict(list)
+        self.kills = int(plan.dies_at is not None)
+        self.messages = 0
 
     @classmethod
     def drawn(cls, parameters: Parameters) -> Self:
@@ -48,12 +52,7 @@ class WebStory:
 
     async def tell(self, stage: Stage) -> None:
         """As `Story.tell`. Raises Standstill, ControlFailed, TimeoutError."""
-        estimate = Estimate("orders answered", len(self._plan.orders))
-
-        async def state() -> str:
-            return estimate.line(len(self._answers), "over HTTP")
-
-        async with aiohttp.ClientSession(stage.stack.host.url) as client, stage.progress.showing(state):
+        async with aiohttp.ClientSession(stage.stack.host.url) as client:
             for position, order in enumerate(self._plan.orders):
                 if position == self._plan.dies_at:
                     await self._worker_dies_on(order, client, stage)
@@ -66,9 +65,11 @@ class WebStory:
     async def balance(self, stage: Stage) -> Balance:
         """As `Story.balance`."""
         async with asyncio.timeout(read_seconds(len(self._plan.orders))):
-            documents = await read_documents(stage.stack, stage.topology, ["orders"])
+            documents = await stage.documents("orders")
         ledger = reckon(self._plan, self._answers, documents)
-        return Balance("read from answers and database", rows(self._plan, ledger), {"web": asdict(ledger)})
+        sent = sum(map(len, self._answers.values()))
+        counts = Counts(sent, ledger.replayed, ledger.refused, ledger.lost, ledger.doubled)
+        return Balance("read from responses and database", rows(self._plan, ledger), {"web": asdict(ledger)}, counts)
 
     async def _ask(self, client: aiohttp.ClientSession, order: Order) -> None:
         """Until there is an answer that is one."""
@@ -87,13 +88,16 @@ class WebStory:
 
     async def _worker_dies_on(self, order: Order, client: aiohttp.ClientSession, stage: Stage) -> None:
         """Whoever waits for an answer gets an error, and asks again."""
-        asking: list[Awaitable[None]] = []
+        armed = asyncio.Event()
+
+        async def arm() -> None:
+            armed.set()
 
         async def ask() -> None:
-            asking.append(asyncio.create_task(self._ask(client, order)))
+            await armed.wait()
+            await self._ask(client, order)
 
-        killed = await kill_while_committing(stage.stack, "after", ask)
-        await asyncio.gather(*asking)
-        stage.progress.say(
-            f"Worker {killed.worker_pid} killed while an order was placed over HTTP: who got no answer asked again."
-        )
+        spring = partial(hold_commit, stage.stack.cosmos, "after", arm, "orders")
+        trap = Trap(f"{self.name}: after a commit, before the response", spring, Turn.QUIET)
+        await together(stage.kills.join(trap), ask())
+        await stage.kills.finished.wait()
