@@ -23,30 +23,31 @@ check = @printf '\n── %s\n' '$(1)'; $(2) || { printf '\nmake test stopped: %
 export PYTHONDONTWRITEBYTECODE :=
 
 # A name in small letters would be ignored without a word.
-$(foreach name,orders duplicates crashes events seed free_ports again,$(if $(filter command%,$(origin $(name))), \
-	$(error $(name)=$($(name)): the name is in capitals)))
+$(foreach name,orders duplicates crashes events seed verbose free_ports again,$(if $(filter command%,$(origin $(name))), \
+	$(error $(name)=$($(name)): write the parameter name in uppercase)))
 
 .PHONY: help run test test-oldest bench up services func send console clean prerequisites
 
 help:
-	@echo 'make run    process orders and events while workers die and messages come twice, then prove that nothing was lost or doubled'
-	@echo '            [ORDERS=$(ORDERS) DUPLICATES=$(DUPLICATES) CRASHES=$(CRASHES) EVENTS=$(EVENTS) SEED=$(SEED)]'
-	@echo 'make test   check style, types and imports, and run every test'
-	@echo 'make test-oldest  test the library on Python 3.12 with the oldest supported dependencies'
-	@echo 'make bench  measure what a message costs, beside other libraries too; minutes, best on an idle machine'
-	@echo 'make up     run broker, database, storage and the app until Ctrl-C; prints where they are'
-	@echo '            [FREE_PORTS=1 where the usual ports are taken]'
-	@echo 'make services  run Azurite and the stand-ins without a host, and print how to run `func start` against them'
-	@echo 'make func   the same, and run `func start` (needs Azure Functions Core Tools)'
-	@echo 'make send   send an order, a copy of it, a bad one and ten events to what `make up` runs; shows what becomes of them'
-	@echo 'make console  a page in the browser with all that waits for a person in what `make up` runs, until Ctrl-C'
-	@echo 'make clean  remove all that these commands made'
+	@echo 'make run          Run the sample with duplicates and crashes; verify the results'
+	@echo '                  [ORDERS=$(ORDERS) DUPLICATES=$(DUPLICATES) CRASHES=$(CRASHES) EVENTS=$(EVENTS) SEED=$(SEED)]'
+	@echo '                  [VERBOSE=1 prints the full tables]'
+	@echo 'make test         Run lint, type checks and all tests'
+	@echo 'make test-oldest  Test on Python 3.12 with the oldest supported dependencies'
+	@echo 'make bench        Run the benchmarks (minutes; use an idle machine)'
+	@echo 'make up           Run the local services and the app until Ctrl-C'
+	@echo '                  [FREE_PORTS=1 if the default ports are in use]'
+	@echo 'make services     Run only the local services, for use with `func start`'
+	@echo 'make func         Run the local services and `func start` (needs Core Tools)'
+	@echo 'make send         Send sample messages to the running app and show the results'
+	@echo 'make console      Serve the operator console for the running app'
+	@echo 'make clean        Remove installed dependencies, caches and logs'
 	@echo
-	@echo 'Needed: Python 3.13 and Node 20 or newer. PYTHON=/path/to/python3.13 chooses an interpreter.'
+	@echo 'Requires Python 3.13 (or set PYTHON=/path/to/python3.13) and Node 20 or newer.'
 
 run: $(PYTHON_READY) $(AZURITE_READY)
 	@$(BIN)/python -m local.demo --orders $(ORDERS) --duplicates $(DUPLICATES) --crashes $(CRASHES) \
-		--events $(EVENTS) --seed $(SEED)
+		--events $(EVENTS) --seed $(SEED) $(if $(filter-out 0,$(VERBOSE)),--verbose)
 
 # Three processes on two cores, for most tests wait for other processes. In the order of their names: those that take longest begin.
 test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY)
@@ -76,7 +77,7 @@ send: $(PYTHON_READY)
 	@$(BIN)/python -m local.demo.send $(if $(AGAIN),--again $(AGAIN))
 
 console: $(PYTHON_READY)
-	@test -e $(SETTINGS) || { echo 'Nothing runs here: `make up` first, in another terminal.' >&2; exit 1; }
+	@test -e $(SETTINGS) || { echo 'The app is not running. Start it with `make up` in another terminal.' >&2; exit 1; }
 	@$(BIN)/python -m ops --settings $(SETTINGS) console
 
 clean:

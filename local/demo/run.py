@@ -66,7 +66,7 @@ class Found:
 
 async def run(parameters: Parameters, directory: Path, *, verbose: bool = False) -> int:
     """Do all of it; logs and ledger go to the directory. Answers the exit code."""
-    progress, began = Progress(), monotonic()
+    progress, began = Progress(sys.stdout), monotonic()
     stories = [make(parameters) for make in STORIES]
     for story in stories:
         if verbose and story.outlook:

@@ -41,7 +41,7 @@ async def _run(app: Path, ports: Ports, logs: Path, *, host: bool, func: bool) -
             core_tools.find_func()
         # The sample needs no settings of its own, and its file may describe an Azure environment.
         own = read_values(app / "local.settings.json") if host and app != ROOT else {}
-        print("Starting, and ready:", end="", flush=True)
+        print("Starting:", end="", flush=True)
         async with Stack.running(
             app_dir=app,
             host=host,
@@ -101,29 +101,29 @@ def _where(stack: Stack, logs: Path) -> str:
     storage = stack.services.settings()["AzureWebJobsStorage"]
     blobs, queues, tables = (_member(storage, f"{kind}Endpoint") for kind in ("Blob", "Queue", "Table"))
     return f"""
-Send something   make send   (an order, a copy of it, a bad one and ten events; shows what becomes of them)
-See what waits   in the browser, at the address in the last line   (in another browser: make console)
+Send messages    make send   (an order, a duplicate, an invalid order, events)
+Inspect failures open the console link below (for another browser: make console)
 
 Health           {stack.host.url}/api/health
 Functions host   {stack.host.url}/admin/host/status
 Service Bus      {_member(stack.service_bus.connection_string, "Endpoint")}
-  dead letters   in orders/$DeadLetterQueue and so on; `make send` shows them
+  dead-lettered  <queue>/$DeadLetterQueue
   control        {stack.service_bus.channel.base}  (/statistics, /clock, /connections/drop)
 Event Hubs       {_member(stack.event_hubs.connection_string, "Endpoint")}
   control        {stack.event_hubs.channel.base}  (/statistics, /clock, /connections/drop)
-Database         {stack.cosmos.endpoint}
+Cosmos DB        {stack.cosmos.endpoint}
   control        {stack.cosmos.endpoint}/_local/…  (requests, faults, holds, clock)
 Payments         {stack.payments.url}
   control        {stack.payments.url}/_local/…  (books, switches, faults, holds)
 Storage          {blobs}  (blobs)
                  {queues}  (queues)
                  {tables}  (tables)
-  parked events  in table ParkedEvents, what is large in the container parked-events
+  parked events  table ParkedEvents; large bodies in container parked-events
 Metrics          {stack.monitor.channel.base}/_local/metrics
 Traces           {stack.monitor.traces}
-Log lines        {stack.monitor.logs}
+App logs         {stack.monitor.logs}
 App settings     {logs / WHEREABOUTS.name}
-Logs of parts    {logs}/*.log
+Service logs     {logs}/*.log
 
 Running. Ctrl-C stops everything."""
 

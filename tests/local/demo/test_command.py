@@ -15,11 +15,11 @@ from local.stack.launcher import ROOT
     ("arguments", "told"),
     [
         (["--orders", "0"], "ORDERS=0: at least 1"),
-        (["--duplicates", "1.5"], "DUPLICATES=1.5: a share lies between 0 and 1"),
+        (["--duplicates", "1.5"], "DUPLICATES=1.5: must be between 0 and 1"),
         (["--duplicates", "nan"], "DUPLICATES=nan"),
-        (["--crashes", "-1"], "CRASHES=-1: 0 is the least"),
-        (["--orders", "3", "--crashes", "4"], "CRASHES=4: at most one an order, and ORDERS=3"),
-        (["--events", "-5"], "EVENTS=-5: 0 is the least"),
+        (["--crashes", "-1"], "CRASHES=-1: must be at least 0"),
+        (["--orders", "3", "--crashes", "4"], "CRASHES=4: at most one per order, and ORDERS=3"),
+        (["--events", "-5"], "EVENTS=-5: must be at least 0"),
     ],
 )
 def test_a_parameter_that_makes_no_sense_is_named_with_its_value(

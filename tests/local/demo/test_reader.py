@@ -15,13 +15,12 @@ HUB = HubStatistics(
         PartitionStatistics("2", events=0, last_sequence_number=-1, delivered=0, first_delivered=0),
     ),
 )
-DONE = Situation(HUB, {"0": 9, "1": 3}, in_flight=0)
+DONE = Situation(HUB, {"0": 9, "1": 3})
 
 
 def test_it_is_over_when_every_partition_is_checkpointed_at_its_end() -> None:
-    """A partition that never had an event has no checkpoint; one that is being worked on is not done."""
+    """A partition that never had an event has no checkpoint."""
     assert DONE.is_idle
-    assert not replace(DONE, in_flight=1).is_idle
     assert not replace(DONE, checkpoints={"0": 9}).is_idle
 
 
@@ -34,7 +33,7 @@ def test_without_a_checkpoint_everything_is_still_to_do() -> None:
 def test_being_busy_is_no_progress() -> None:
     """A batch that is tried again and again is delivered again and again, and nothing comes of it."""
     busy = replace(HUB, partitions=tuple(replace(each, delivered=99) for each in HUB.partitions))
-    assert replace(DONE, hub=busy, in_flight=2) == DONE
+    assert replace(DONE, hub=busy) == DONE
     assert replace(DONE, checkpoints={"0": 8, "1": 3}) != DONE
 
 

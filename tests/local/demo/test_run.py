@@ -3,14 +3,17 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from local.demo.outbox.plan import NEWS, SUBSCRIBERS
 from local.demo.parameters import Parameters
 from local.demo.run import run, why
+from local.demo.stream.events import Fate
 from local.demo.stream.plan import draw
 from local.stack import PartFailed
 
 
-async def test_a_small_run_loses_and_doubles_nothing(tmp_path: Path) -> None:
+async def test_a_small_run_loses_and_doubles_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """One worker dies before its commit and one after, for orders and for events; nobody would know."""
     assert await run(Parameters(orders=12, duplicates=0.5, crashes=2, events=150, seed=5), tmp_path) == 0
     ledger = json.loads((tmp_path / "ledger.json").read_text())
@@ -42,6 +45,16 @@ async def test_a_small_run_loses_and_doubles_nothing(tmp_path: Path) -> None:
     assert streamed["parked"] == {str(fate): n for fate, n in events.fates().items() if fate.is_parked}
     assert streamed["delivered"] > streamed["sent"]
     assert 0 < streamed["store_requests_per_event"] < 1
+
+    lines = capsys.readouterr().out.replace(str(tmp_path), "local/.run").splitlines()
+    screen = lines[next(n for n, line in enumerate(lines) if line.startswith("Scenario")) :]
+    assert len(screen) < 24
+    assert max(map(len, lines)) <= 80
+    assert sum(line.startswith("Killed worker") for line in lines) == 2
+    rows = [line.split()[-5:] for line in screen[1 : screen.index("")]]
+    assert [row[-2:] for row in rows] == [["0", "0"]] * 8
+    assert all(int(row[1]) > 0 for row in rows)
+    assert rows[5][:3] == ["150", str(events.fates()[Fate.ABSORBED]), str(sum(streamed["parked"].values()))]
 
     spans = [json.loads(line) for line in (tmp_path / "traces.jsonl").read_text().splitlines()]
     assert {"process orders", "commit orders", "process stock-movements", "commit stock"} <= {s["name"] for s in spans}

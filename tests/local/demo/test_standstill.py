@@ -31,5 +31,5 @@ async def test_what_is_done_at_one_look_only_is_not_done() -> None:
 async def test_what_no_longer_changes_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     """With the state it stands at."""
     monkeypatch.setattr(standstill, "STANDSTILL_SECONDS", 0.0)
-    with pytest.raises(Standstill, match="nothing moved: 3"):
+    with pytest.raises(Standstill, match="No progress for 0 s: 3"):
         await until(Queue(5, 3).look, lambda length: length == 0)

@@ -26,11 +26,13 @@ def test_each_consumer_has_a_line() -> None:
         Metric("idempotency.store.duration", {"container": "orders", "status": "200"}, 0.5, 10, 0.1),
         Metric("idempotency.store.request_charge", {"container": "orders"}, 70.0, 10, 9.0),
     ]
-    assert [line.split() for line in table(metrics).splitlines()] == [
-        ["told", "by", "the", "app", "itself", *OUTCOMES, "mean", "lag"],
+    *consumers, database = table(metrics).splitlines()
+    assert [line.split() for line in consumers] == [
+        ["app", "telemetry", *OUTCOMES, "mean", "lag"],
         ["place_order", "7", "0", "0", "0", "1", "1", "s", "1.5", "s"],
-        ["10", "requests", "to", "the", "database,", "0.05", "s", "each,", "10", "RU", "a", "message", "processed"],
     ]
+    assert database == "10 requests to the database, 0.05 s each, 10 RU per message (stand-in's formula)"
+    assert "stand-in's formula" in details(metrics)
 
 
 def test_an_app_that_told_nothing_has_an_empty_table() -> None:

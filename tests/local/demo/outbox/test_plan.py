@@ -55,7 +55,7 @@ def test_its_orders_are_those_that_the_other_story_counts_and_does_not_place(giv
 
 @given(parameters)
 def test_both_mishaps_have_an_order_of_their_own(given: Parameters) -> None:
-    """And others are placed before, between and after them."""
+    """And other orders are left undisturbed."""
     plan = draw(given)
     places = [-1, *([] if plan.dies_at is None else [plan.dies_at]), plan.cut_at, len(plan.orders)]
     assert (plan.dies_at is not None) == (given.crashes > 0)
