@@ -35,6 +35,7 @@ from .unindexed import Unindexed
 
 _ATTEMPTS = 5
 """Transactions for one commit. A third is needed only if another writer or the purge changes an expired row."""
+_MAX_REMEMBERED = 1_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +54,11 @@ class TableStore(Unindexed):
     """Seconds for a request: twice the time after which the service ends a page."""
     max_scanned: int = 10_000
     """Documents that one `find` may compare."""
+    _expired: dict[Place, str] = field(init=False, repr=False, compare=False, default_factory=dict)
+    """The ETags of expired rows that reads met, so that a create after a read overwrites one in its first request.
+
+    Guarding an absent document leaves such a row, and every session message does that.
+    """
 
     @property
     def requests(self) -> TableRequests:
@@ -67,7 +73,12 @@ class TableStore(Unindexed):
         """As `Store.read`."""
         check_ids(partition, [id])
         row = await self._row(partition, id)
-        return row.document(self.clock.now()) if row else None
+        document = row.document(self.clock.now()) if row else None
+        if row and not document:
+            if len(self._expired) >= _MAX_REMEMBERED:
+                self._expired.clear()
+            self._expired[partition, id] = row.etag
+        return document
 
     async def read_many(
         self,
@@ -118,22 +129,22 @@ class TableStore(Unindexed):
         if contradiction:
             await self._check(partition, writes)  # an earlier operation may fail first
             raise contradiction
-        rows: dict[str, Row | None] = {}
+        expired = {each.id: etag for each in operations if (etag := self._expired.pop((partition, each.id), None))}
         for _ in range(_ATTEMPTS):
             try:
-                etags = await self._submit(partition, writes, rows)
+                etags = await self._submit(partition, writes, expired)
                 return [etags.get(operation.id, "") for operation in operations]
             except RowMismatch as mismatch:
                 failed = writes[mismatch.index]
                 if isinstance(failed.first, Replace | Delete) and not mismatch.exists:
                     raise conflict(failed.index, failed.first) from mismatch
-            rows = await self._check(partition, [failed])
-            rows |= await self._check(partition, [each for each in writes if each is not failed])
+            expired = await self._check(partition, [failed])
+            expired |= await self._check(partition, [each for each in writes if each is not failed])
         raise TransientFailure(f"A commit to table {self.table.table_name} met concurrent writes {_ATTEMPTS} times.")
 
-    async def _submit(self, partition: str, writes: Sequence[Write], rows: Mapping[str, Row | None]) -> dict[str, str]:
+    async def _submit(self, partition: str, writes: Sequence[Write], expired: Mapping[str, str]) -> dict[str, str]:
         key, now = self.partition_key(partition), self.clock.now()
-        actions = [each.action(key, rows.get(each.first.id), now) for each in writes]
+        actions = [each.action(key, expired.get(each.first.id), now) for each in writes]
         etags = await self.requests.submit("commit", actions)
         return {
             write.first.id: document_etag(etag, properties)
@@ -141,15 +152,15 @@ class TableStore(Unindexed):
             if write.body is not None
         }
 
-    async def _check(self, partition: str, writes: Sequence[Write]) -> dict[str, Row | None]:
-        """Raise the first conflict with the stored rows. Otherwise return the expired rows that block creates."""
+    async def _check(self, partition: str, writes: Sequence[Write]) -> dict[str, str]:
+        """Raise the first conflict with the stored rows. Otherwise return the ETags of rows that block creates."""
         conditional = [each for each in writes if not isinstance(each.first, Upsert)]
         rows = await for_each(conditional, lambda each: self._row(partition, each.first.id))
         expired = {}
         for write, row in zip(conditional, rows, strict=True):
             write.check(row, self.clock.now())
-            if isinstance(write.first, Create):
-                expired[write.first.id] = row
+            if row and isinstance(write.first, Create):
+                expired[write.first.id] = row.etag
         return expired
 
     async def _row(self, partition: str, id: str) -> Row | None:

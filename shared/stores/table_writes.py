@@ -22,13 +22,13 @@ class Write:
     first: Operation
     body: Mapping[str, Any] | None
 
-    def action(self, partition_key: str, expired: Row | None, now: datetime) -> tuple[str, dict[str, Any], Any]:
-        """The SDK's operation. `expired` is the row that a create must overwrite."""
+    def action(self, partition_key: str, expired: str | None, now: datetime) -> tuple[str, dict[str, Any], Any]:
+        """The SDK's operation. `expired` is the ETag of the row that a create must overwrite."""
         row = properties_of(partition_key, self.first.id, self.body, now)
         whole = {"mode": "replace"}  # the default merges, which would keep old chunks and an old expiry
         match self.first:
             case Create():
-                return ("update", row, whole | _if_match(expired.etag)) if expired else ("create", row, {})
+                return ("update", row, whole | _if_match(expired)) if expired else ("create", row, {})
             case Upsert():
                 return "upsert", row, whole
             case Replace(etag=etag) | Delete(etag=etag):

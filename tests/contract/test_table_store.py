@@ -12,7 +12,17 @@ import pytest_asyncio
 from aiohttp import web
 from azure.data.tables.aio import TableClient
 
-from shared.idempotency import Conflict, Create, Delete, Doubtful, Duplicate, Processed, TooLarge, TransientFailure
+from shared.idempotency import (
+    Conflict,
+    Create,
+    Delete,
+    Doubtful,
+    Duplicate,
+    Processed,
+    TooLarge,
+    TransientFailure,
+    UnitOfWork,
+)
 from shared.stores.table_purge import purge
 from shared.stores.table_rows import LIMITS, properties_of
 from tests.counter import Bench, delivery, kinds
@@ -124,6 +134,22 @@ async def test_many_expired_markers_cost_one_more_transaction(table):
     table.advance(6)
     await commit(table, *markers)
     assert [call.status for call in table.events if call.operation == "commit"] == [200, 409, 200]
+
+
+async def test_guarding_an_absent_document_costs_one_transaction_each_time_and_detects_a_create(table):
+    async def guard():
+        work = UnitOfWork(table.store, table.partition)
+        await work.get("a", for_update=True)
+        return work.operations
+
+    for _ in range(3):
+        await commit(table, *await guard())
+    assert [call.operation for call in table.events] == ["read", "commit"] * 3
+    stale, other_worker = await guard(), replace(table.store)
+    await other_worker.commit(table.partition, [create("a")])
+    with pytest.raises(Conflict):
+        await commit(table, *stale)
+    assert await body(table, "a")
 
 
 async def test_a_purge_during_a_commit_is_no_conflict(table, through):
