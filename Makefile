@@ -5,34 +5,39 @@ DUPLICATES ?= 0.3
 CRASHES ?= 2
 EVENTS ?= 2000
 SEED ?= 1
+JOBS := 4
 
 BIN := .venv/bin
 PYTHON_READY := .venv/.ready
 BENCH_READY := bench/.venv/.ready
 AZURITE_READY := local/azurite/node_modules/.ready
 KUSTO_READY := tests/kusto/node_modules/.ready
+TESTS_COMPILED := .venv/.tests-compiled
+PYTEST := $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder
+UNIT_TESTS := tests/app $(filter-out %_in_worker.py,$(wildcard tests/unit/test_*.py))
 SETTINGS := local/.run/settings.json
 
 # Both are set up side by side.
 MAKEFLAGS += -j2
 
 # Announces a check and says which one failed: $(call check,name,command)
-check = @printf '\n── %s\n' '$(1)'; $(2) || { printf '\nmake test stopped: %s failed\n' '$(1)' >&2; exit 1; }
+check = @printf '\n── %s\n' '$(1)'; $(2) || { printf '\nmake stopped: %s failed\n' '$(1)' >&2; exit 1; }
 
 # Hundreds of processes start here. None of them compiles again what another has compiled.
 export PYTHONDONTWRITEBYTECODE :=
 
 # A name in small letters would be ignored without a word.
-$(foreach name,orders duplicates crashes events seed verbose free_ports again,$(if $(filter command%,$(origin $(name))), \
+$(foreach name,orders duplicates crashes events seed jobs verbose free_ports again,$(if $(filter command%,$(origin $(name))), \
 	$(error $(name)=$($(name)): write the parameter name in uppercase)))
 
-.PHONY: help run test test-oldest bench up services func send console clean prerequisites
+.PHONY: help run lint types check test test-oldest bench up services func send console clean prerequisites
 
 help:
 	@echo 'make run          Run the sample with duplicates and crashes; verify the results'
 	@echo '                  [ORDERS=$(ORDERS) DUPLICATES=$(DUPLICATES) CRASHES=$(CRASHES) EVENTS=$(EVENTS) SEED=$(SEED)]'
 	@echo '                  [VERBOSE=1 prints the full tables]'
-	@echo 'make test         Run lint, type checks and all tests'
+	@echo 'make check        Lint, type check and run the unit tests of the library'
+	@echo 'make test         Lint, type check and run all tests [JOBS=$(JOBS) processes]'
 	@echo 'make test-oldest  Test on Python 3.12 with the oldest supported dependencies'
 	@echo 'make bench        Run the benchmarks (minutes; use an idle machine)'
 	@echo 'make up           Run the local services and the app until Ctrl-C'
@@ -49,13 +54,20 @@ run: $(PYTHON_READY) $(AZURITE_READY)
 	@$(BIN)/python -m local.demo --orders $(ORDERS) --duplicates $(DUPLICATES) --crashes $(CRASHES) \
 		--events $(EVENTS) --seed $(SEED) $(if $(filter-out 0,$(VERBOSE)),--verbose)
 
-# Three processes on two cores, for most tests wait for other processes. In the order of their names: those that take longest begin.
-test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY)
+lint: $(PYTHON_READY)
 	$(call check,ruff check,$(BIN)/ruff check .)
 	$(call check,ruff format,$(BIN)/ruff format --check .)
-	$(call check,mypy,$(BIN)/mypy)
 	$(call check,lint-imports,$(BIN)/lint-imports)
-	$(call check,pytest,$(BIN)/python -m pytest -n 3 --dist loadfile --no-loadscope-reorder)
+
+types: $(PYTHON_READY)
+	$(call check,mypy,$(BIN)/mypy)
+
+check: types lint
+	$(call check,unit tests,$(PYTEST) -n 2 $(UNIT_TESTS))
+
+# More processes than the two cores of a CI runner, because many tests wait. tests/scheduling.py divides the files.
+test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY) types lint $(TESTS_COMPILED)
+	$(call check,pytest,$(PYTEST) -n $(JOBS))
 	@command -v bicep >/dev/null || echo 'The templates were not compiled: there is no `bicep` on the PATH (https://aka.ms/bicep-install).'
 
 test-oldest: $(AZURITE_READY)
@@ -90,6 +102,10 @@ prerequisites:
 
 $(PYTHON_READY): requirements.txt requirements-ops.txt requirements-dev.txt constraints.txt | prerequisites
 	@PYTHON='$(PYTHON)' sh local/prepare.sh python $@
+
+# Compiles the tests and their imports once, while mypy runs, instead of in every test process. The test run reports errors.
+$(TESTS_COMPILED): $(PYTHON_READY)
+	@$(BIN)/python -m pytest --collect-only >/dev/null 2>&1; touch $@
 
 $(BENCH_READY): bench/requirements-peers.txt requirements.txt requirements-ops.txt requirements-dev.txt constraints.txt | prerequisites
 	@PYTHON='$(PYTHON)' sh local/prepare.sh bench $@
