@@ -51,6 +51,10 @@ class Invocation:
     reached_handler: bool = False
     retrying: bool = False
     """Whether it has waited for a transient failure to pass."""
+    skipped_steps: set[str] = field(default_factory=set)
+    """Steps that `work.completed_effect` found."""
+    compensating_steps: set[str] = field(default_factory=set)
+    """Steps that the handler requested after such a find."""
     partitions: set[Partition] = field(default_factory=set)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..idempotency.work.outbox import CAUSATION_ID
-from .messages import EffectCall, PublishedMessage
+from .messages import PublishedMessage
 
 _LONGEST_VALUE = 160
 """Characters of a value in a report."""
@@ -16,10 +16,10 @@ _MISSING = object()
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """One document, published message or effect, without its ignored fields."""
+    """One document or published message, without its ignored fields."""
 
     place: str
-    """The container, destination or effect."""
+    """The container or destination."""
     canonical: str
     value: Any = field(compare=False)
     subject: str = field(compare=False)
@@ -54,10 +54,6 @@ def message_fact(message: PublishedMessage, ignore: Collection[str]) -> Fact:
     }
     value = {"body": body} | {name: each for name, each in envelope.items() if each}
     return Fact.of(message.destination, f"A message published to {message.destination}", value, ignore)
-
-
-def effect_fact(call: EffectCall, ignore: Collection[str]) -> Fact:
-    return Fact.of(call.name, f"Effect {call.name!r}", {"effect_key": call.key}, ignore)
 
 
 def _without(value: object, ignore: Collection[str], path: str = "") -> object:

@@ -1,27 +1,17 @@
 """Fakes for the external services behind an app's effects."""
 
 import inspect
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from copy import deepcopy
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from ..idempotency import Done, Effect, IdempotentConsumer, Rejection, UnitOfWork
-from ..idempotency.work.effects import Perform
+from ..idempotency.work.effect_callables import EffectCallable, unwrap
+from ..idempotency.work.effects import Perform, step_id
 from .calls import INVOCATION, Call, CallKind, Gate, Invocation
 from .messages import EffectCall
-
-
-@dataclass(frozen=True, slots=True)
-class _Substitute:
-    """Replaces a handler's callable. Two are equal if the originals are, which `work.effect` checks."""
-
-    original: Perform
-    call: Callable[[str], Any] = field(compare=False)
-
-    async def __call__(self, idempotency_key: str) -> Any:
-        return await self.call(idempotency_key)
 
 
 class FakeEffects:
@@ -51,19 +41,31 @@ class FakeEffects:
 
         async def handler(message: object, work: UnitOfWork) -> Any:
             placeholders: dict[str, None] = {}
+            invocation = INVOCATION.get()
 
-            async def effect(name: str, perform: Perform, **options: Any) -> Any:
+            async def effect(name: str, perform: Perform, key: str | int | None) -> Any:
+                given = EffectCallable.of(perform)
+
                 async def call(idempotency_key: str) -> Any:
-                    made = EffectCall(name, options.get("key"), idempotency_key, message)
-                    execute = partial(self._perform, declared[name], made, perform)
+                    made = EffectCall(name, key, idempotency_key, message, *unwrap(given.original)[1:])
+                    execute = partial(self._perform, declared[name], made, given.original)
                     return await gate(Call(CallKind.EFFECT, execute, lambda: f"calls effect {made.step!r}"))
 
-                result = await type(work).effect(work, name, _Substitute(perform, call), **options)
+                result = await UnitOfWork._effect(work, name, replace(given, call=call), key)
+                if invocation.skipped_steps:
+                    invocation.compensating_steps.add(step_id(name, key))
                 if name not in self.fakes and not self._real:
                     placeholders[name] = None
                 return result
 
-            work.effect = effect  # type: ignore[method-assign]
+            async def completed_effect(name: str, key: str | int | None) -> Done | None:
+                if done := await UnitOfWork._completed_effect(work, name, key):
+                    invocation.skipped_steps.add(step_id(name, key))
+                return done
+
+            # Behind the public methods, so that their checks apply as in production.
+            work._effect = effect  # type: ignore[method-assign]
+            work._completed_effect = completed_effect  # type: ignore[method-assign]
             try:
                 return await consumer.handler(message, work)
             except Exception as error:

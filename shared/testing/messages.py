@@ -56,7 +56,7 @@ class Tick:
     name: str
     """The `name` given to `on_timer`."""
     due: datetime | None = None
-    """The scheduled time; by default the current virtual time. The clock moves forward to it."""
+    """The scheduled time; by default the latest one of `every=`, or else now. The clock moves forward to it."""
 
     def __post_init__(self) -> None:
         if self.due and self.due.utcoffset() is None:
@@ -125,6 +125,9 @@ class EffectCall:
     idempotency_key: str
     message: Any
     """The handler's first argument."""
+    args: tuple[Any, ...] = ()
+    kwargs: Mapping[str, Any] = field(default_factory=dict)
+    """With `args`, the arguments bound by `functools.partial`. Both are empty for other callables."""
 
     @property
     def step(self) -> str:

@@ -5,14 +5,14 @@ partition is therefore compared on its own, which keeps the number of serial ord
 """
 
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, islice
 
 from ..idempotency import Duplicate, Processed, Reason, Rejected
 from .calls import Partition
 from .choices import Choices
-from .comparison import Facts, differences, document_fact, effect_fact, message_fact
+from .comparison import Facts, differences, document_fact, message_fact
 from .execution import Execution, Job
 from .report import Violation
 from .sandbox import Sandbox
@@ -38,6 +38,10 @@ _UNACCOUNTED = (
     "The external call happened, but the handler then refused the message, or ran again and took another branch. "
     "Commit the decision first and make the call in a subscriber, or compensate and return a result."
 )
+_NOT_REVERSED = (
+    "The handler ran again, found the call with work.completed_effect, and committed without reversing it. "
+    "Make the compensating call, such as a refund, with work.effect on that branch."
+)
 _DOUBLED = "The name and key of an effect must be the same each time the handler runs. Derive them from the message."
 
 
@@ -47,6 +51,13 @@ class _Group:
     jobs: list[Job]
 
 
+@dataclass(frozen=True, slots=True)
+class _Result:
+    facts: Facts
+    steps: Mapping[str, set[str]]
+    """The effects that each job performed, by label. They need not match: a race can add a call and its reversal."""
+
+
 class Oracle:
     """Remembers the result of each serial order that it has run."""
 
@@ -54,13 +65,13 @@ class Oracle:
         self.runs = 0
         self._sandbox = sandbox
         self._ignore = ignore
-        self._results: dict[Hashable, Facts | None] = {}
+        self._results: dict[Hashable, _Result | None] = {}
 
     def check(self, execution: Execution, *, undisturbed: bool) -> None:
         """Judge the run that the sandbox has just finished. Raises `Violation`."""
         self._check_effects(execution.jobs)
         # A serial run resets the sandbox, so everything is read first.
-        observed = [(group, self._facts(group.jobs, group.partitions)) for group in _groups(execution.jobs)]
+        observed = [(group, self._result(group.jobs, group.partitions)) for group in _groups(execution.jobs)]
         for group, actual in observed:
             if (details := self._mismatch(group, actual)) is None:
                 continue
@@ -84,14 +95,22 @@ class Oracle:
                 detail = f"{job.label} performed {names}, but never committed."
                 raise Violation("An effect is unaccounted for.", [detail], advice)
 
-    def _mismatch(self, group: _Group, actual: Facts) -> list[str] | None:
-        """How the result differs from the closest serial order; None if one matches."""
-        tried: dict[tuple[Job, ...], Facts | None] = {}
+    def _mismatch(self, group: _Group, actual: _Result) -> list[str] | None:
+        """How the result differs from the closest serial order; None if one matches.
+
+        Raises `Violation` if every order that matches leaves a call unexplained.
+        """
+        tried: dict[tuple[Job, ...], _Result | None] = {}
+        unreversed: list[str] = []
         for order in islice(_orders([job for job in group.jobs if not _is_blocked(job)]), _MAX_ORDERS):
-            tried[order] = self._serial(order, group.partitions)
-            if tried[order] == actual:
-                return None
-        found = {order: differences(actual, facts) for order, facts in tried.items() if facts is not None}
+            serial = tried[order] = self._serial(order, group.partitions)
+            if serial and serial.facts == actual.facts:
+                unreversed = list(_unreversed(order, actual, serial))
+                if not unreversed:
+                    return None
+        if unreversed:
+            raise Violation("An effect is unaccounted for.", unreversed, _NOT_REVERSED)
+        found = {order: differences(actual.facts, serial.facts) for order, serial in tried.items() if serial}
         if not found:
             return ["Processed again one at a time, the messages failed in every order."]
         closest = min(found, key=lambda order: len(found[order]))
@@ -101,7 +120,7 @@ class Oracle:
             f"Expected values are from processing {' then '.join(job.label for job in closest)}{among}.",
         ]
 
-    def _serial(self, order: Sequence[Job], partitions: set[Partition]) -> Facts | None:
+    def _serial(self, order: Sequence[Job], partitions: set[Partition]) -> _Result | None:
         """The result of one order; None if it cannot be completed."""
         jobs = tuple((job.label, None if _parent(job, order) else job.envelope.identity) for job in order)
         key = (jobs, frozenset(partitions))
@@ -109,7 +128,7 @@ class Oracle:
             self._results[key] = self._replay(order, partitions)
         return self._results[key]
 
-    def _replay(self, order: Sequence[Job], partitions: set[Partition]) -> Facts | None:
+    def _replay(self, order: Sequence[Job], partitions: set[Partition]) -> _Result | None:
         self.runs += 1
         self._sandbox.reset()
         execution = Execution(self._sandbox, Choices(), route=False)
@@ -124,9 +143,9 @@ class Oracle:
                 execution.run([replayed[job]])
             except Violation:
                 return None
-        return self._facts(execution.jobs, partitions.union(*(job.partitions for job in execution.jobs)))
+        return self._result(execution.jobs, partitions.union(*(job.partitions for job in execution.jobs)))
 
-    def _facts(self, jobs: Sequence[Job], partitions: set[Partition]) -> Facts:
+    def _result(self, jobs: Sequence[Job], partitions: set[Partition]) -> _Result:
         facts = Counter(
             document_fact(container, partition, document, self._ignore)
             for container, store in self._sandbox.stores.items()
@@ -136,9 +155,17 @@ class Oracle:
         )
         for job in jobs:
             facts.update(message_fact(message, self._ignore) for message in job.published)
-            performed = self._sandbox.effects.performed_by(job.deliveries)
-            facts.update(effect_fact(call, self._ignore) for call in performed)
-        return facts
+        performed_by = self._sandbox.effects.performed_by
+        return _Result(facts, {job.label: {call.step for call in performed_by(job.deliveries)} for job in jobs})
+
+
+def _unreversed(jobs: Sequence[Job], actual: _Result, serial: _Result) -> Iterator[str]:
+    """Calls that only a race caused, and that the handler acknowledged without making a further call."""
+    for job in jobs:
+        extra = actual.steps[job.label] - serial.steps[job.label]
+        if not any(extra & each.compensating_steps for each in job.deliveries):
+            for step in sorted({step for each in job.deliveries for step in extra & each.skipped_steps}):
+                yield f"{job.label} performed {step!r}, but neither used nor reversed it."
 
 
 def _is_blocked(job: Job) -> bool:

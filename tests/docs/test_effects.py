@@ -8,7 +8,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from shared.idempotency import Done
-from shared.testing import Harness
+from shared.testing import Harness, verify
 
 from .pages import load
 
@@ -54,6 +54,13 @@ async def test_only_the_buyer_who_gets_the_seat_pays(harness, provider):
     for buyer in "abc":
         assert sum(cents for account, cents in provider.transfers if account == buyer) == (-5 if buyer == winner else 0)
     assert any(cents > 0 for _, cents in provider.transfers)
+
+
+async def test_two_buyers_of_one_seat_pass_verify():
+    refunds = set()
+    messages = [("bookings", {"show_id": "s", "seat": 1, "buyer": buyer, "cents": 5}) for buyer in "ab"]
+    await verify(load("effects.md").app, messages, effects={"refund": lambda call: refunds.add(call.args)})
+    assert refunds == {("a", 5), ("b", 5)}
 
 
 async def test_each_artist_is_paid_once(harness, provider):

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from ..errors import TooLarge, Uncertain
 from ..outcome import Json
 from ..proof.claims import EffectRecord
+from ..work.effect_callables import EffectCallable, call_problem
 from ..work.effects import MAX_STEPS, Done, Effect, Perform, step_id
 from .attempts import MarkerConflict
 from .steps import Steps
@@ -29,7 +30,7 @@ class EffectScope[M]:
         self._consumer = consumer
         self._declared = declared
         self._steps = steps
-        self._callables: dict[str, Perform] = {}
+        self._callables: dict[str, EffectCallable] = {}
         self._tasks: list[asyncio.Task[None]] = []
         self._awaited: set[asyncio.Task[None]] = set()
         self._one_by_one = asyncio.Lock()
@@ -55,10 +56,12 @@ class EffectScope[M]:
     async def effect(self, name: str, perform: Perform, key: str | int | None = None) -> Json:
         """As `UnitOfWork.effect`."""
         effect, step = self._identify(name, key)
-        if not callable(perform):
-            raise self._fail(TypeError(f"Effect {name} needs an async function that takes the idempotency key."))
-        if self._callables.setdefault(step, perform) != perform:
-            problem = f"Effect {name} was called twice with the same key and different callables."
+        given = EffectCallable.of(perform)
+        if cause := call_problem(given.original):
+            raise self._fail(TypeError(f"Effect {name} needs an async function of the idempotency key. {cause}"))
+        first = self._callables.setdefault(step, given)
+        if first is not given and not given.repeats(first):
+            problem = f"Effect {name} was called twice with the same key and different callables or captured values."
             raise self._fail(ValueError(f"{problem} Give each call its own key: work.effect(name, perform, key=item)."))
 
         async def run(is_wanted: _IsWanted) -> None:
@@ -71,7 +74,10 @@ class EffectScope[M]:
                     self.attempted.add(step)
             elif is_wanted():
                 self.attempted.add(step)
-                await self._steps.perform(effect, step, claimed, perform)
+                try:
+                    await self._steps.perform(effect, step, claimed, given)
+                finally:
+                    first.record_call()
 
         await self._in_turn(step, run)
         if refusal := self._steps.records[step].refusal:

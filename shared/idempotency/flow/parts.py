@@ -117,10 +117,12 @@ async def handle[M](parts: Parts[M], intake: Intake, message: M, work: UnitOfWor
     except Exception as error:  # noqa: BLE001 - raised below, where a group does not become its own member's context
         failure = classify(error, parts.transient)
     else:
+        await work.awaits.check()
         if work.writes == writes and not work.published and work.has_unchecked_reads:
             await _confirm_reads(work)
         return result
     if isinstance(failure, Rejection | Superseded):
+        await work.awaits.check(rejected=True)
         await _confirm_reads(work)
     if isinstance(failure, TransientFailure):
         failure.from_handler = work.failure is None

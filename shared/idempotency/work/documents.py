@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import dataclass
+from inspect import markcoroutinefunction
 from typing import Any
 
 from ..errors import TooLarge, TransientFailure
@@ -11,6 +12,7 @@ from ..proof.marker import FIELD
 from ..proof.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
 from ..serialization import to_json
 from ..store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
+from .awaits import Awaits, Pending
 from .filters import check_filter, matches
 from .reads import Reads
 
@@ -36,17 +38,22 @@ class Documents:
         self._read = self._reads.documents
         self._staged: dict[str, Operation | _Fleeting] = {}
         self._guards: dict[str, list[Operation]] = {}
+        self.awaits = Awaits()
         self.writes = 0
         """How many document writes have been staged, counting each call."""
         self.failure: TransientFailure | None = None
         """The store's last failure, if any. It is not the message's fault."""
 
-    async def get(self, id: str, *, for_update: bool = False) -> dict[str, Any] | None:
+    @markcoroutinefunction
+    def get(self, id: str, *, for_update: bool = False) -> Pending[dict[str, Any] | None]:
         """Return a copy of a document in this partition, staged writes included, or None if it does not exist.
 
         A later write to this document commits only if it is still as it was read; otherwise the handler runs again.
         `for_update` applies that condition even if the handler does not write it, at the cost of a write.
         """
+        return self.awaits.expect("get", self._get(id, for_update))
+
+    async def _get(self, id: str, for_update: bool) -> dict[str, Any] | None:
         if document_id(id) not in self._staged:
             await self._ask(self._reads.load(id))
         if for_update:
@@ -54,15 +61,19 @@ class Documents:
         body = self._current(id)
         return None if body is None else _without_marker(body)
 
-    async def find(
-        self, where: Where | None = None, *, limit: int = 100, for_update: bool = False
-    ) -> list[dict[str, Any]]:
+    @markcoroutinefunction
+    def find(
+        self, where: Mapping[str, object] | None = None, *, limit: int = 100, for_update: bool = False
+    ) -> Pending[list[dict[str, Any]]]:
         """Return the documents in this partition whose fields equal `where`, sorted by id, staged writes included.
 
+        Values are serialised as in documents, so they can be dates, decimals, enums or UUIDs.
         Write a nested field as `"guest.name"`. Each result counts as read with `get`. A document that another message
         adds before the commit is not detected. Raises `TooLarge` if more than `limit` (at most 1,000) match.
         """
-        where = where or {}
+        return self.awaits.expect("find", self._find(to_json(where or {}), limit, for_update))
+
+    async def _find(self, where: Where, limit: int, for_update: bool) -> list[dict[str, Any]]:
         check_filter(where, limit)
         # Each known document may match in the store and not here.
         await self._ask(self._reads.load_matching(where, limit + 1 + len(self._read.keys() | self._staged.keys())))

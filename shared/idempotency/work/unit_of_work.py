@@ -4,13 +4,16 @@ The writes are committed together with the marker, in one partition, or not at a
 """
 
 from collections.abc import Awaitable, Sequence
+from inspect import markcoroutinefunction
 
 from ..errors import TransientFailure
 from ..identity.delivery import Delivery
 from ..outcome import Json
 from ..proof.document_ids import OUTBOX_PREFIX
 from ..store import Store, Upsert
+from .awaits import Pending
 from .documents import Documents
+from .effect_callables import EffectCallable
 from .effects import Done, Effects, Perform, RecordedEffects
 from .origin import Origin
 from .outbox import Destination, OutboxMessage
@@ -65,7 +68,10 @@ class UnitOfWork(Documents):
         """
         destination = self._publishes.get(message.destination)
         if destination is None:
-            raise LookupError(f"The consumer does not declare that it publishes to {message.destination!r}.")
+            raise LookupError(
+                f"The consumer does not declare that it publishes to {message.destination!r}. "
+                "Add the destination to its publishes=[...]."
+            )
         message.check(destination)
         id = message_id(self.origin, message, len(self.published))
         document = unsent_document(self.origin, message, id, sequence=self._sequence)
@@ -78,22 +84,32 @@ class UnitOfWork(Documents):
         self.published.append((message.destination, id))
         return id
 
-    async def effect(self, name: str, perform: Perform, *, key: str | int | None = None) -> Json:
+    @markcoroutinefunction
+    def effect(self, name: str, perform: Perform, *, key: str | int | None = None) -> Pending[Json]:
         """Make an external call once for this message. A later run of the handler gets its recorded result or refusal.
 
         `name` is a declared effect. `perform` receives the idempotency key and must send the same request each time.
         In a loop, pass each item's id as `key`. Each call costs one store round trip. Raises what `perform` raises,
         and `Uncertain` if the outcome of an earlier call cannot be determined.
         """
+        if isinstance(self._effects, RecordedEffects):
+            perform = EffectCallable.of(perform)  # now: under `gather`, the loop has ended before any step starts
+        return self.awaits.expect("effect", self._effect(name, perform, key))
+
+    async def _effect(self, name: str, perform: Perform, key: str | int | None) -> Json:
         if self._effects is not None and key is None:
             return await self._step(self._effects.effect(name, perform))
         return await self._step(self._recorded(name).effect(name, perform, key))
 
-    async def completed_effect(self, name: str, *, key: str | int | None = None) -> Done | None:
+    @markcoroutinefunction
+    def completed_effect(self, name: str, *, key: str | int | None = None) -> Pending[Done | None]:
         """Return the result of a call that this message has already made, or None. Never makes the call.
 
         Use it on a branch that skips the effect, to reverse what an earlier run did. The commit then accounts for it.
         """
+        return self.awaits.expect("completed_effect", self._completed_effect(name, key))
+
+    async def _completed_effect(self, name: str, key: str | int | None) -> Done | None:
         return await self._step(self._recorded(name).completed_effect(name, key))
 
     def _recorded(self, name: str) -> RecordedEffects:

@@ -1,0 +1,38 @@
+"""Finds the calls on a unit of work that a handler forgot to await."""
+
+import asyncio
+import inspect
+from collections.abc import Coroutine
+from typing import Any
+
+type Pending[T] = Coroutine[Any, Any, T]
+
+
+class Awaits:
+    """The coroutines that one run of a handler was given."""
+
+    __slots__ = ("_calls",)
+
+    def __init__(self) -> None:
+        self._calls: list[tuple[str, Pending[object]]] = []
+
+    def expect[T](self, method: str, call: Pending[T]) -> Pending[T]:
+        self._calls.append((method, call))
+        return call
+
+    async def check(self, *, rejected: bool = False) -> None:
+        """Raise `RuntimeError` for a call that never started. A handler that rejects may leave effects unstarted."""
+        calls, self._calls = self._calls, []
+        left = [(method, call) for method, call in calls if _is_new(call) and not (rejected and method == "effect")]
+        if not left:
+            return
+        await asyncio.sleep(0)  # a task that the handler has only just created starts now
+        if forgotten := [(method, call) for method, call in left if _is_new(call)]:
+            for _, call in forgotten:
+                call.close()
+            written = f"work.{forgotten[0][0]}(...)"
+            raise RuntimeError(f"The handler never awaited {written}. Nothing was committed. Write `await {written}`.")
+
+
+def _is_new(call: Pending[object]) -> bool:
+    return inspect.getcoroutinestate(call) == inspect.CORO_CREATED

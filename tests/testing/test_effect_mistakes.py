@@ -1,0 +1,127 @@
+"""Mistakes with effects fail loudly, whether the effect is real or faked."""
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+
+import pytest
+from idempotent_consumers.testing import Harness, verify
+
+from idempotent_consumers import Effect, Processed, Refused
+
+from .apps import body, queue_app
+
+EFFECTS = [Effect(name="pay"), Effect(name="notify")]
+
+
+@pytest.fixture(params=[True, False], ids=["real", "faked"])
+def harness_of(request):
+    return lambda handler: Harness(queue_app(handler, effects=EFFECTS), real_effects=request.param)
+
+
+async def transfer(account, key, *, cents=1):
+    return account
+
+
+async def rebinds(message: dict, work):
+    async def pay(key):
+        return seller
+
+    for seller in "xy":  # noqa: B007
+        await work.effect("pay", pay)
+
+
+async def gathers(message: dict, work):
+    async def pay(key):
+        return seller
+
+    await asyncio.gather(*[work.effect("pay", pay) for each in "xy" if (seller := each)])
+
+
+async def mutates(message: dict, work):
+    pay = partial(transfer, message)
+    for seller in "xy":
+        message["seller"] = seller
+        await work.effect("pay", pay)
+
+
+@pytest.mark.parametrize("handler", [rebinds, gathers, mutates])
+async def test_changed_captured_values_need_a_key(harness_of, handler):
+    with pytest.raises(ValueError, match=r"captured values.*key=item"):
+        await harness_of(handler).send("in", body())
+
+
+async def test_a_closure_that_only_logs_its_own_call_gets_the_first_result(harness_of):
+    async def handler(message: dict, work):
+        async def pay(key):
+            log.append(pay)
+            return len(log)
+
+        log = []
+        return [await work.effect("pay", pay) for _ in range(2)]
+
+    harness = harness_of(handler)
+    first, second = (await harness.send("in", body())).result
+    assert (first, len(harness.calls())) == (second, 1)
+
+
+@pytest.mark.parametrize(
+    ("wrong", "cause"),
+    [
+        (lambda: transfer("a", "key"), "got a coroutine"),
+        (lambda: partial(transfer), "missing a required argument"),
+        (lambda: partial(transfer, account="a"), "multiple values"),
+        (lambda: partial(transfer, "a", cent=1), "unexpected keyword"),
+        (lambda: None, "got NoneType"),
+    ],
+)
+async def test_an_unusable_callable_is_a_bug_and_leaves_nothing_in_doubt(harness_of, wrong, cause):
+    callables = [wrong(), partial(transfer, "a", cents=2)]
+
+    async def handler(message: dict, work):
+        with suppress(TypeError):
+            await work.effect("pay", callables.pop(0))
+
+    harness = harness_of(handler)
+    with pytest.raises(TypeError, match=cause):
+        await harness.send("in", body(), message_id="m")
+    assert isinstance(await harness.redeliver("m"), Processed)
+    assert [(call.args, call.kwargs) for call in harness.calls()] == [(("a",), {"cents": 2})]
+
+
+@pytest.mark.parametrize(
+    ("method", "args"),
+    [("effect", ["pay", partial(transfer, "a")]), ("completed_effect", ["pay"]), ("get", ["x"]), ("find", [])],
+)
+async def test_a_missing_await_commits_nothing(harness_of, method, args):
+    async def handler(message: dict, work):
+        getattr(work, method)(*args)
+        work.upsert({"id": "paid"})
+
+    harness = harness_of(handler)
+    with pytest.raises(RuntimeError, match=f"never awaited work.{method}"):
+        await harness.send("in", body())
+    assert await harness.documents("accounts") == []
+
+
+async def test_a_missing_await_refuses_nothing(harness_of):
+    async def handler(message: dict, work):
+        if work.get("seat"):
+            raise Refused("Taken.")
+
+    with pytest.raises(RuntimeError, match=r"never awaited work.get"):
+        await harness_of(handler).send("in", body())
+
+
+@pytest.mark.parametrize("looks", [True, False])
+async def test_verify_finds_a_missing_refund(looks):
+    async def handler(message: dict, work):
+        if await work.get("seat"):
+            if looks:
+                await work.completed_effect("pay")
+            await work.effect("notify", partial(transfer, "sold out"))
+        else:
+            work.create({"id": "seat", "receipt": await work.effect("pay", partial(transfer, "a"))})
+
+    with pytest.raises(AssertionError, match="An effect is unaccounted for"):
+        await verify(queue_app(handler, effects=EFFECTS), [("in", body())] * 2, schedules=0)
