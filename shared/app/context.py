@@ -17,6 +17,7 @@ class Scope:
     stores: Mapping[str, SearchedStore]
     environment: Mapping[str, str]
     on_close: Callable[[Callable[[], Awaitable[object]]], object]
+    settings_advice: str
     dependencies: dict[Any, Any] = field(default_factory=dict)
 
     def bind[**P, R](self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:

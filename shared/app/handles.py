@@ -85,16 +85,18 @@ class Setting:
         except ValueError:  # its message may quote the value
             valid = False
         if not valid:
-            raise SettingsError(f"{self.name}: Expected {self.expected}.")
+            missing = "" if value.strip() else ", but the setting is missing or empty"
+            raise SettingsError(f"{self.name}: Expected {self.expected}{missing}.")
         return value
 
     @property
     def value(self) -> str:
         """The value, in a handler. Raises `TransientFailure` if it is missing or invalid, so the message waits."""
+        scope = current_scope()
         try:
-            return self.read(current_scope().environment)
+            return self.read(scope.environment)
         except SettingsError as error:
-            raise TransientFailure(str(error)) from error
+            raise TransientFailure(f"{error} {scope.settings_advice}") from error
 
 
 @dataclass(frozen=True, slots=True, eq=False)

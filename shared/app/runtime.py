@@ -52,6 +52,8 @@ class Adapters:
     dependencies: Mapping[Dependency[Any], object] = field(default_factory=dict)
     customize: Callable[[ConsumerDeclaration, Consumer], Consumer] | None = None
     """Receives each consumer and returns the one to use."""
+    settings_advice: str = "Set it in the function app's settings, or in local.settings.json."
+    """Ends the error for a missing or invalid `app.setting`."""
 
 
 class Runtime:
@@ -80,7 +82,7 @@ class Runtime:
         }
         self._factory = ConsumerFactory(
             topology=self.topology,
-            scope=Scope(self.stores, environment, self.on_close, dict(adapters.dependencies)),
+            scope=Scope(self.stores, environment, self.on_close, adapters.settings_advice, dict(adapters.dependencies)),
             parking=self.parking,
             telemetry=self._telemetry,
             hook=self._hook,

@@ -10,11 +10,12 @@ from typing import Any, get_type_hints
 
 from pydantic import PydanticUserError
 
-from ..idempotency import Delivery, Destination, Effect, Occurrence
+from ..idempotency import Delivery, Destination, Effect, Include, Occurrence, UnitOfWork
 from . import options as accepted
 from .declarations import ROUTE_PARAMETER, SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
 from .fields import field_types
+from .fingerprints import check_included
 from .handles import Container, Table
 from .parsing import body_parser
 from .partitioning import check_partitioning
@@ -158,7 +159,12 @@ def _handler_types(handler: Callable[..., Any], options: Mapping[str, Any]) -> t
         signature.bind(*range(1 if latest_state else 2))
     except TypeError:
         raise DeclarationError(f"The handler has the wrong parameters. Define it as `{form}`.") from None
-    message = next(iter(signature.parameters.values())).annotation
+    first = next(iter(signature.parameters.values()))
+    message = first.annotation
+    _require(
+        _resolve(message, handler) is not UnitOfWork and not (first.name == "work" and message is signature.empty),
+        f"The handler's parameters are swapped: the message comes first. Define it as `{form}`.",
+    )
     _require(
         message is not signature.empty or "parse" in options,
         "Annotate the first parameter with a pydantic model, a dataclass, dict, str or bytes (Occurrence for a timer).",
@@ -193,6 +199,8 @@ def _check_message(declaration: ConsumerDeclaration) -> None:
                 f"Cannot parse a body as {message_type!r}. Annotate the first parameter with a fully defined pydantic "
                 "model, a dataclass, dict, str or bytes, or pass parse=."
             ) from error
+        if isinstance(fingerprint := options.get("fingerprint"), Include):
+            check_included(fingerprint, message_type)
     for name, (needed, unusable) in _SELECTORS.items():
         if isinstance(path := options.get(name), str) and path not in declaration.route_parameters:
             _require(not path.startswith("/"), f"{name}= names a field of the message. Remove the leading slash.")

@@ -17,6 +17,7 @@ def to_json(value: Any) -> Any:
     """Return a deep copy of `value` made of JSON types. Unknown types are left for the store or encoder to reject.
 
     Pydantic models use their aliases. A `Decimal` becomes a string, because Cosmos DB stores numbers as doubles.
+    A time in UTC ends in `Z`, as pydantic writes it.
     """
     if type(value) in _PLAIN:
         return value
@@ -32,7 +33,8 @@ def to_json(value: Any) -> Any:
         case Decimal() if value.is_finite():
             return format(value, "f") if abs(value.adjusted()) <= _MAX_EXPONENT else str(value)
         case date() | time():
-            return value.isoformat()
+            text = value.isoformat()
+            return text.removesuffix("+00:00") + "Z" if text.endswith("+00:00") else text
         case UUID():
             return str(value)
         case type():

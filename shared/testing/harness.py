@@ -103,7 +103,7 @@ class Harness:
         return invocation.response
 
     async def run_timer(self, name: str, due: datetime | None = None) -> list[Outcome]:
-        """Run a timer for a scheduled time, by default now. Returns the outcome of each occurrence."""
+        """Run a timer for `due`: by default the latest time of its `every=`, or else now. Returns each outcome."""
         tick = Tick(name, due)
         if due and due > self.now:
             await self.advance(due - self.now)

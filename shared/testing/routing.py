@@ -7,7 +7,10 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from urllib.parse import unquote, urlsplit
 
+from azure.functions.timer import TimerRequest
+
 from ..app.declarations import ROUTE_PARAMETER, SOURCE_KINDS, Declarations, Trigger
+from ..transports.timer import Every, due_in
 from .messages import Input, Message, Request, Tick, encode
 
 
@@ -25,6 +28,7 @@ class Target:
     """What the subscription's rules accept; empty for everything."""
     sessions: bool = False
     catches_up: bool = False
+    every: Every | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +65,9 @@ class Router:
                 return [self._request(sent, now, number)]
             case Tick():
                 timers = {each.name: each for each in self._targets if each.trigger is Trigger.TIMER}
-                due = sent.due or now
-                return [Envelope(timers[known("timer", sent.name, timers)], Tick(sent.name, due), max(now, due))]
+                timer = timers[known("timer", sent.name, timers)]
+                due = sent.due or (due_in(TimerRequest(), now, timer.every) if timer.every else now)
+                return [Envelope(timer, Tick(sent.name, due), max(now, due))]
 
     def subscribers(self, message: Message, now: datetime) -> Sequence[Envelope]:
         """One envelope for each of the app's own receivers of a published message."""
@@ -144,7 +149,7 @@ def _targets(declarations: Declarations) -> Iterator[Target]:
             subscription = topology.topic(each.source).subscriptions[each.group]
             subjects = [rule.correlation_filter.label for rule in subscription.rules.values()]
             target = replace(target, sessions=subscription.requires_session, subjects=subjects)
-        yield replace(target, catches_up=bool(each.options.get("due")))
+        yield replace(target, catches_up=bool(each.options.get("due")), every=each.options.get("every"))
     for name, resource in declarations.resources.items():
         for method in ("GET", "PUT") if resource.read else ("GET",):
             yield Target(f"{method.lower()}_{name}", resource.route, methods=[method])

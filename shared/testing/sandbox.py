@@ -26,6 +26,7 @@ from ..idempotency import (
 )
 from ..idempotency.work.origin import producers_trace
 from ..transports import http_answers
+from ..transports.signatures import SIGNATURE_CLOCK
 from .calls import INVOCATION, Call, Gate, Invocation
 from .effects import FakeEffects
 from .loop import Loop, VirtualClock
@@ -52,7 +53,7 @@ class Sandbox:
         documents: Sequence[tuple[str, object, object]] = (),
         expire: bool = True,
     ) -> None:
-        """`documents` exist after each reset. Without `expire`, time stands still for the stores."""
+        """`documents` exist after each reset. Without `expire`, time stands still for stores and signatures."""
         if now.utcoffset() is None:
             raise ValueError("now= needs a time zone. Pass tzinfo=UTC.")
         if not all(isinstance(each, tuple | list) and len(each) == 3 for each in documents):
@@ -76,6 +77,7 @@ class Sandbox:
             for name, each in declarations.containers.items()
         }
         self._documents = documents
+        self._signature_clock = store_clock
         self._jitter = Random()  # noqa: S311 - seeded in reset
         adapters = Adapters(
             store=lambda container: self.stores[container.name],
@@ -85,6 +87,7 @@ class Sandbox:
             clock=self.clock,
             random=self._jitter.random,
             dependencies=dependencies or {},
+            settings_advice="Pass settings={name: value} to Harness or verify.",
             customize=lambda _, consumer: self._customize(consumer),
         )
         self._runtime = Runtime(declarations, settings or {}, adapters)
@@ -114,6 +117,7 @@ class Sandbox:
     async def invoke(self, envelope: Envelope, count: int, invocation: Invocation) -> None:
         """Run a function in the current task of `loop`, and record in `invocation` how it ended."""
         INVOCATION.set(invocation)
+        SIGNATURE_CLOCK.set(self._signature_clock)
         try:
             if envelope.target.trigger:
                 declared = self._runtime.consumers[envelope.target.name]

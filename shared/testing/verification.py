@@ -26,6 +26,7 @@ _MAX_SYSTEMATIC = 2_000
 _SHRINK_RUNS = 1_000
 """Spent on shortening a failure."""
 _UNUSABLE = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
+_REUSED_ID = (Reason.FINGERPRINT_MISMATCH, Reason.IDENTITY_MISMATCH)
 
 type _Plan = Mapping[str, Mapping[str, Envelope]]
 """For the label of each message, the labels and envelopes of its jobs."""
@@ -38,6 +39,8 @@ class Verification:
     schedules: int
     faults: Mapping[str, int]
     """How often each kind of fault was injected."""
+    outcomes: Mapping[str, int]
+    """Deliveries in all schedules, by outcome (`Processed`, `Duplicate`) or rejection reason (`Refused`)."""
 
 
 async def verify(
@@ -84,7 +87,7 @@ async def verify(
                 text = report(short.violation, {label: labelled[label] for label in short.plan}, short.steps, seed)
                 raise AssertionError(text) from short.violation.cause
             await asyncio.sleep(0)  # lets the caller's timeout fire
-    return Verification(search.runs, dict(search.faults))
+    return Verification(search.runs, dict(search.faults), dict(search.outcomes))
 
 
 def _input(given: object) -> Input:
@@ -131,6 +134,7 @@ class _Search:
     def __init__(self, sandbox: Sandbox, ignore: Collection[str], seed: int) -> None:
         self.runs = 0
         self.faults: Counter[str] = Counter()
+        self.outcomes: Counter[str] = Counter()
         self._sandbox = sandbox
         self._oracle = Oracle(sandbox, ignore)
         self._seed = seed
@@ -183,6 +187,7 @@ class _Search:
         try:
             for phase in _phases(plan):
                 execution.run(phase)
+            _check_published(execution.jobs)
             _check_usable(execution.jobs)
             self._oracle.check(execution, undisturbed=not choices.short)
         except Violation as violation:
@@ -190,6 +195,11 @@ class _Search:
         finally:
             self.runs += 1
             self.faults += execution.faults
+        self.outcomes.update(
+            each.reason.value if isinstance(each, Rejected) else type(each).__name__
+            for job in execution.jobs
+            for each in job.outcomes
+        )
         return None
 
 
@@ -207,6 +217,20 @@ def _phases(plan: _Plan) -> Iterator[list[Job]]:
     for phase in filter(None, phases):
         times += [job.envelope.sent_at for job in phase]
         yield [Job(job.label, replace(job.envelope, sent_at=max(times))) for job in phase]
+
+
+def _check_published(jobs: Sequence[Job]) -> None:
+    """A subscriber may refuse the app's own message for a business reason, but must be able to read and identify it."""
+    for job in jobs:
+        for each in job.outcomes if job.ancestors else ():
+            if isinstance(each, Rejected) and each.reason in _REUSED_ID + _UNUSABLE:
+                advice = (
+                    "Give each published message its own id: omit message_id=, and check the subscriber's identity=."
+                    if each.reason in _REUSED_ID
+                    else "Make the published message fit the subscriber's message type, partition and limits."
+                )
+                detail = f"{job.label} ends as {each.reason}: {each.description}"
+                raise Violation("The app rejects a message that it published.", [detail], advice)
 
 
 def _check_usable(jobs: Sequence[Job]) -> None:

@@ -4,7 +4,9 @@ Sources: GitHub Docs, "Validating webhook deliveries"; Stripe Docs, "Verify webh
 """
 
 import hmac
+import logging
 import re
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Protocol
@@ -12,6 +14,10 @@ from typing import Protocol
 import azure.functions as func
 
 from ..idempotency import Clock, SystemClock, TransientFailure
+
+SIGNATURE_CLOCK: ContextVar[Clock] = ContextVar("signature_clock")
+"""Set by the test kit. It also reaches a check that the app calls from its own `verify=` function."""
+_logger = logging.getLogger(__name__)
 
 
 class Secret(Protocol):
@@ -39,7 +45,8 @@ class StripeSignature:
     secret: Secret | str = field(repr=False)
     tolerance: timedelta = timedelta(minutes=5)
     """The default of Stripe's libraries. Each retry is signed anew."""
-    clock: Clock = field(default_factory=SystemClock)
+    clock: Clock | None = None
+    """By default the system clock, or virtual time in the test kit."""
 
     def __call__(self, request: func.HttpRequest) -> bool:
         items = [item.strip().partition("=") for item in request.headers.get("stripe-signature", "").split(",")]
@@ -47,8 +54,20 @@ class StripeSignature:
         if not re.fullmatch(r"[0-9]{1,12}", timestamp):
             return False
         expected = _signature(self.secret, f"{timestamp}.".encode() + request.get_body())
-        is_recent = abs(self.clock.now().timestamp() - int(timestamp)) <= self.tolerance.total_seconds()
-        return is_recent and any(_equal(expected, value) for name, _, value in items if name == "v1")
+        if not any(_equal(expected, value) for name, _, value in items if name == "v1"):
+            return False
+        clock = self.clock or SIGNATURE_CLOCK.get(SystemClock())
+        age, tolerance = clock.now().timestamp() - int(timestamp), self.tolerance.total_seconds()
+        if abs(age) > tolerance:
+            _logger.warning(
+                "The Stripe signature matches, but its timestamp %s: it is off by %d s, and the tolerance is %d s. "
+                "The request is a replay, or a clock is wrong. In a test, sign with harness.now.",
+                "has expired" if age > 0 else "is in the future",
+                abs(age),
+                tolerance,
+            )
+            return False
+        return True
 
 
 def _signature(secret: Secret | str, payload: bytes) -> str:

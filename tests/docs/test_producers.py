@@ -3,7 +3,6 @@
 import asyncio
 import hmac
 import json
-import time
 from itertools import product
 
 import pytest
@@ -58,7 +57,7 @@ def event_grid(harness, n, copy, amount=5):
 def stripe(harness, n, copy, amount=5, secret=b"secret"):
     data = {"object": {"customer": "a", "amount_paid": amount}}
     body = json.dumps({"id": f"evt_{n}", "type": "invoice.paid", "pending_webhooks": copy, "data": data}).encode()
-    now = int(time.time())
+    now = int(harness.now.timestamp())
     signature = hmac.digest(secret, b"%d.%b" % (now, body), "sha256").hex()
     return harness.request("POST", "events/stripe", body, headers={"Stripe-Signature": f"t={now},v1={signature}"})
 

@@ -12,8 +12,11 @@ _MAX_BYTES = 255
 
 def document_id(id: object) -> str:
     """A usable document id. `ValueError` says what is wrong, found before anything is sent."""
-    if not isinstance(id, str) or not id:
-        raise ValueError(f"A document's id is a non-empty string, not {str(id)[:40]!r}.")
+    if id is None or id == "":
+        raise ValueError('The document id is missing or empty. Every document needs a string in its "id" field.')
+    if not isinstance(id, str):
+        problem = f"A document id must be a string, not {type(id).__name__}. Convert it with str(...)."
+        raise ValueError(problem)
     if any(character in id for character in _FORBIDDEN):
         raise ValueError(f"Document id {id[:40]!r} contains one of {_FORBIDDEN}: use a digest or an encoding.")
     try:

@@ -1,0 +1,166 @@
+"""Common mistakes in an app are reported with their cause, and the test kit treats time as production does."""
+
+import hmac
+from dataclasses import dataclass
+from datetime import UTC, datetime, time, timedelta, timezone
+from decimal import Decimal
+from uuid import UUID
+
+import pytest
+from idempotent_consumers.app import DeclarationError, StripeSignature
+from idempotent_consumers.testing import Harness, Request, verify
+from pydantic import BaseModel, Field, create_model, model_validator
+
+from idempotent_consumers import BodyField, Duplicate, Include, Occurrence, OutboxMessage, Refused, UnitOfWork
+from shared.transports.timer import Every
+
+from .apps import add, bank, body, deposit, queue_app
+
+NOW = datetime(2026, 1, 1, 7, tzinfo=UTC)
+
+
+async def test_a_manual_timer_run_is_the_latest_scheduled_one():
+    app, home = bank()
+    every = Every(timedelta(days=1), offset=timedelta(hours=6))
+
+    @app.on_timer("0 0 6 * * *", name="daily", container=home["container"], every=every)
+    async def daily(occurrence: Occurrence, work):
+        return occurrence.due.hour
+
+    harness = Harness(app, now=NOW)
+    await harness.run_timer("daily", NOW.replace(hour=6))
+    assert [(type(each), each.result) for each in await harness.run_timer("daily")] == [(Duplicate, 6)]
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        *(NOW.replace(tzinfo=zone) for zone in (UTC, None, timezone(timedelta(hours=2)))),
+        NOW.replace(microsecond=5000),
+        NOW.date(),
+        time(9, tzinfo=UTC),
+        Decimal("1.50"),
+        UUID(int=1),
+    ],
+)
+async def test_models_dicts_and_find_use_one_form(value):
+    model = create_model("Visit", id=(str, ...), value=(type(value), ...))
+
+    async def handler(message: dict, work):
+        work.create({"id": "staged", "value": value})
+        return [each["id"] for each in await work.find({"value": value})]
+
+    harness = Harness(queue_app(handler))
+    await harness.seed("accounts", "a", model(id="model", value=value), {"id": "other", "value": "x"})
+    assert (await harness.send("in", body())).result == ["model", "staged"]
+
+
+async def test_verify_finds_a_reused_outgoing_id():
+    app, home = bank()
+    events = app.topic("events")
+    app.on_subscription(events, "totals", **home)(deposit)
+
+    @app.on_queue("in", **home, publishes=[events])
+    async def forward(message: dict, work):
+        work.publish(events.message(message, message_id=message["account"]))
+
+    with pytest.raises(AssertionError, match=r"that it published.\n.*FingerprintMismatch"):
+        await verify(app, [("in", body(5)), ("in", body(7))], schedules=0)
+
+
+async def test_verify_counts_outcomes():
+    async def handler(message: dict, work):
+        if await add(work, 1) > 1:
+            raise Refused("Sold out.")
+
+    result = await verify(queue_app(handler), [("in", body())] * 2, schedules=0)
+    assert result.outcomes.keys() == {"Processed", "Duplicate", "Refused"}
+    assert result.outcomes["Refused"] >= result.schedules >= result.outcomes["Processed"]
+
+
+@dataclass
+class Line:
+    sku: str
+
+
+class Order(BaseModel):
+    account: str
+    order_lines: list[Line] | None = Field(alias="lines")
+    details: dict
+
+
+class OpenOrder(Order, extra="allow"):
+    pass
+
+
+class WrappedOrder(Order):
+    @model_validator(mode="before")
+    @classmethod
+    def unwrap(cls, value):
+        return value["message"]
+
+
+def including(model, field, **options):
+    async def handler(message: model, work):
+        pass
+
+    return queue_app(handler, fingerprint=Include("account", field), **options)
+
+
+@pytest.mark.parametrize(
+    ("wrong", "right"), [("detail.x", "details.x"), ("order_lines", "lines"), ("lines.skew", "/lines/sku")]
+)
+def test_included_fields_are_checked_where_the_model_describes_the_body(wrong, right):
+    with pytest.raises(DeclarationError, match="no JSON field"):
+        including(Order, wrong)
+    including(Order, right)
+    including(Order, wrong, parse=lambda delivery: None)
+    for model in (dict, OpenOrder, WrappedOrder):
+        including(model, wrong)
+
+
+async def test_stripe_signatures_use_virtual_time_and_failures_name_their_cause(caplog):
+    app, home = bank()
+    check = StripeSignature(app.setting("Secret"), tolerance=timedelta(seconds=1))
+    app.on_webhook("stripe", **home, identity=BodyField("id"), verify=check)(deposit)
+    event, at = b'{"id": "e", "account": "a", "cents": 5}', int(NOW.timestamp())
+    headers = {"Stripe-Signature": f"t={at},v1={hmac.digest(b's', b'%d.%b' % (at, event), 'sha256').hex()}"}
+    options = {"settings": {"Secret": "s"}, "now": NOW}
+
+    async def status(harness):
+        return (await harness.request("POST", "stripe", event, headers=headers)).status_code
+
+    await verify(app, [Request("POST", "stripe", event, headers=headers)], schedules=20, **options)
+    harness = Harness(app, **options)
+    assert await status(harness) == 204
+    assert "expired" not in caplog.text
+    await harness.advance(timedelta(seconds=2))
+    assert await status(harness) == 401
+    assert "timestamp has expired" in caplog.text
+    assert await status(Harness(app)) == 503
+    assert "missing or empty. Pass settings=" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("mistake", "expected"),
+    [
+        (lambda work: work.upsert({}), "id is missing"),
+        (lambda work: work.upsert({"id": 1}), "must be a string, not int"),
+        (lambda work: work.publish(OutboxMessage(destination="other", body=b"")), "publishes="),
+    ],
+)
+async def test_a_staging_error_names_the_fix(mistake, expected):
+    async def handler(message: dict, work):
+        mistake(work)
+
+    with pytest.raises((ValueError, LookupError), match=expected):
+        await Harness(queue_app(handler)).send("in", body())
+
+
+def test_swapped_parameters():
+    async def annotated(unit: UnitOfWork, message: dict): ...
+    async def named(work, message: dict): ...
+
+    for handler in (annotated, named):
+        with pytest.raises(DeclarationError, match="swapped"):
+            queue_app(handler)
