@@ -179,8 +179,7 @@ class Container:
     partition_key_path: PartitionKeyPath
     """`/orderId`, `/hotel/code`, `/hotelId:number`, or `/tenantId,/userId` for a hierarchical key."""
     indexed_paths: tuple[IndexedPath, ...] = ()
-    """`/unsent/?`: what is asked for across partitions. Every write pays for each; ids and partition keys are indexed
-    anyway."""
+    """Index paths such as `/unsent/?`. Each adds to the cost of a write. Ids and partition keys are always indexed."""
 
     @property
     def partition_property(self) -> str:
@@ -207,7 +206,7 @@ class Topology:
     queues: ByName[QueueName, Annotated[Queue, covered(Queue.retention)]] = field(default_factory=dict)
     """By name."""
     topics: ByName[QueueName, Annotated[Topic, covered(Topic.retentions)]] = field(default_factory=dict)
-    """By name: other names than those of the queues."""
+    """Topics by name. A topic and a queue cannot share a name."""
     event_hubs: ByName[HubName, Annotated[EventHub, covered(EventHub.retention)]] = field(default_factory=dict)
     """By name."""
     database: DatabaseName = ""
@@ -224,21 +223,20 @@ class Topology:
     def __post_init__(self) -> None:
         queues = {name.casefold() for name in self.queues}
         if both := sorted(name for name in self.topics if name.casefold() in queues):
-            raise ValueError(f"Queues and topics share their names: {both} are both.")
+            raise ValueError(f"A queue and a topic cannot share a name: {both}. Rename one.")
         if both := sorted(self.tables.keys() & self.containers.keys()):
             raise ValueError(
                 f"{both[0]!r} is both a table and a container. Documents and markers do not move between them. "
                 "Rename one, or remove the old entry from topology.json."
             )
         if self.lease_container in self.containers:
-            raise ValueError(f"The lease container is one of its own, not {self.lease_container!r}.")
+            raise ValueError(
+                f"The lease container {self.lease_container!r} is also a data container. Choose another name."
+            )
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Read the file. Raises `ValueError`: pydantic's `ValidationError`, which names every fault by its place.
-
-        Whatever the broker or the database would refuse, or take for something else, is a fault.
-        """
+        """Read the file. Raises pydantic's `ValidationError`, which lists every setting that Azure would not accept."""
         content = path.read_bytes()
         try:
             return cls.from_json(read_json(content.decode(json.detect_encoding(content)).encode(), quote_names=True))
@@ -285,8 +283,7 @@ class Topology:
         return name not in self.tables and path in self.container(name).indexed_paths
 
     def destination(self, name: str, when_refused: WhenRefused = WhenRefused.PARK) -> Destination:
-        """Where a consumer may publish to: a queue, topic or event hub. Raises `LookupError`, also for a name that an
-        event hub shares with one of the others."""
+        """A queue, topic or event hub to publish to. Raises `LookupError` if the name is unknown or ambiguous."""
         kinds: dict[DestinationKind, Mapping[str, object]] = {
             DestinationKind.QUEUE: self.queues,
             DestinationKind.TOPIC: self.topics,

@@ -162,7 +162,7 @@ type PartitionKeyPath = Annotated[str, AfterValidator(_partition_key_path)]
 def _indexed_path(path: str) -> str:
     """One member with one value, at the document's top or one level below."""
     if not re.fullmatch(r"(/[A-Za-z][A-Za-z0-9_]{0,99}){1,2}/\?", path):
-        raise PydanticCustomError("path", "Input should be / and a member's name, once or twice, then /?")
+        raise PydanticCustomError("path", "Input should be an index path like /field/? or /field/nested/?")
     return path
 
 
@@ -186,7 +186,7 @@ def _in_place_of_the_brokers[M: Mapping[str, Any]](rules: M) -> M:
     """The broker makes a rule with every subscription, and keeps it beside others."""
     if rules and _DEFAULT not in rules:
         raise PydanticCustomError(
-            "rules", f"Input should have a rule named {_DEFAULT}: else the broker's own, which takes everything, stays"
+            "rules", f"Input should have a rule named {_DEFAULT}, to replace the default rule that accepts all messages"
         )
     return rules
 
@@ -202,7 +202,7 @@ def covered[T](retention: Callable[[T], object]) -> AfterValidator:
             retention(value)
         except (ValueError, OverflowError) as error:
             raise PydanticCustomError(
-                "retention", "Its durations make no retention window: {error}", {"error": str(error)}
+                "retention", "The durations give an invalid retention window: {error}", {"error": str(error)}
             ) from None
         return value
 

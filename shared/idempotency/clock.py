@@ -8,14 +8,14 @@ from typing import Any, Protocol
 
 
 class Clock(Protocol):
-    """What the library asks of time."""
+    """The library's source of time. Replace it in tests."""
 
     def now(self) -> datetime:
-        """The current moment, aware, in UTC."""
+        """The current time, timezone-aware, in UTC."""
         ...
 
     def monotonic(self) -> float:
-        """Seconds that only ever grow; the zero is arbitrary."""
+        """Monotonic seconds from an arbitrary start."""
         ...
 
     async def sleep(self, seconds: float) -> None:
@@ -24,7 +24,7 @@ class Clock(Protocol):
 
 
 class SystemClock:
-    """The machine's own time."""
+    """The system clock."""
 
     def now(self) -> datetime:
         return datetime.now(UTC)

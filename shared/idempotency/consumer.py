@@ -56,52 +56,48 @@ def nothing_else(delivery: Delivery) -> Sequence[Property]:  # noqa: ARG001 - th
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IdempotentConsumer[M]:
-    """One consumer: what it reads, where its documents live, what it does, and how its markers are kept.
+    """Processes deliveries with an effectively-once result. The decorators build one for each handler.
 
-    What `parse`, `partition`, `identity` and the placement find unusable is the message's fault and ends as `Rejected`,
-    whether they raise a `Rejection` or return nothing usable. Any other exception of theirs or of the handler is a
-    programming error, and is held as `holding` says.
+    A message is rejected if `parse`, `partition`, `identity` or the placement raises a `Rejection` or returns an
+    unusable value. Unexpected exceptions, also from the handler, are retried according to `holding`.
     """
 
     name: str
-    """Part of every key: renaming a consumer makes it process everything anew."""
+    """Part of every key. After a rename, copies of old messages are processed again."""
     parse: Callable[[Delivery], M]
-    """Turns a delivery into the handler's message. Raises a `Rejection` for what it cannot read."""
+    """Converts a delivery to the handler's message. Raises a `Rejection` if it is invalid."""
     partition: Callable[[Delivery], object]
-    """The partition, from what identifies the message, so that every copy meets its marker. A non-empty text, or the
-    message is rejected."""
+    """Returns the partition key value, which must be non-empty and the same for every copy."""
     handler: Handler[M]
-    """The business."""
+    """The business logic."""
     store: Store
     """Where documents and markers are committed together."""
     placement: Placement
     """Where the marker lives: `InboxMarker` or `EntityAsMarker`."""
     identity: Callable[[Delivery], object] = message_id
-    """What the producer repeats on every copy: one part or a tuple of them. Any part missing is no key."""
+    """Returns the id that the producer repeats on every copy, or a tuple of parts. All parts are required."""
     meaning: Callable[[Delivery], Sequence[Property]] = nothing_else
-    """What the message says beside its body and is compared with it, such as its subject or a property."""
+    """Returns values to fingerprint in addition to the body, such as the subject."""
     fingerprint: Callable[[Delivery], bytes] | None = None
     """The part of the body in which copies must agree: `Ignore(...)`, `Include(...)` or a function. None is all."""
     legacy_markers: bool = True
     """Whether to spend a read on a message that an earlier release gave another key. Turn off once those expired."""
     publishes: Sequence[Destination] = ()
-    """Where its handler may publish messages to."""
+    """The destinations that the handler may publish to."""
     effects: Sequence[Effect] = ()
-    """What its messages cause outside the database. Only with an `InboxMarker`; its deliveries share no commits."""
+    """The handler's external calls. They need an `InboxMarker`, and each delivery commits separately."""
     claims: Claims = _CLAIMS
-    """How messages with effects are claimed."""
+    """Lease settings for messages with effects."""
     versions: Versions | None = None
-    """How newer messages are told from older ones, which are `Stale`; None where a message says nothing of it."""
+    """If set, a message older than the last applied version is `Stale`."""
     line: Line | None = None
-    """What becomes of those behind a message that was refused; None where none builds on another. For consumers whose
-    broker delivers one message of a partition at a time, as with sessions."""
+    """For sessions: what happens to later messages after a rejection."""
     traceparent: Callable[[Delivery], str | None] = producers_trace
-    """The trace that the handler runs in, for what it publishes (W3C, "Trace Context"): the producer's, unless somebody
-    knows of a span of our own."""
+    """Returns the W3C trace context for outgoing messages. Defaults to the producer's."""
     max_body_bytes: int = _MAX_BODY_BYTES
-    """Larger bodies are rejected unread."""
+    """Larger bodies are rejected before parsing."""
     holding: Holding = field(default_factory=Holding)
-    """How programming errors are held."""
+    """The retry policy for unexpected exceptions."""
     transient: ExceptionTypes = ()
     """Exception types of the handler that mean "retry later", like `TransientFailure`."""
     dispatch: Callable[[Sequence[Unsent]], None] | None = None
@@ -111,9 +107,9 @@ class IdempotentConsumer[M]:
     duplicate_rate: DuplicateRate = field(default_factory=DuplicateRate, repr=False, compare=False)
     """Makes the consumer read the marker first during a run of duplicates."""
     clock: Clock = field(default_factory=SystemClock)
-    """Time and waiting."""
+    """The source of time."""
     hook: Hook = silent
-    """Told what happens."""
+    """Receives telemetry events."""
     random: Callable[[], float] = random.random
     """Uniform in [0, 1): jitter."""
     _failures: Failures = field(init=False, repr=False, compare=False)
@@ -121,13 +117,11 @@ class IdempotentConsumer[M]:
 
     def __post_init__(self) -> None:
         if not self.name:
-            raise ValueError("A consumer has a name: it is part of every key.")
+            raise ValueError("A consumer needs a name, which is part of every key.")
         if self.effects and not isinstance(self.placement, InboxMarker):
-            raise ValueError(
-                f"{self.name} has effects: its markers are claimed before there is an entity to carry them."
-            )
+            raise ValueError(f"{self.name} has effects, which need a marker before the entity exists. Use InboxMarker.")
         if len({effect.name for effect in self.effects}) < len(self.effects):
-            raise ValueError(f"{self.name} declares two effects of one name.")
+            raise ValueError(f"{self.name} declares two effects with the same name. Rename one.")
         check_transient(self.transient)
         object.__setattr__(self, "_sessions", Sessions(self, self.line) if self.line else None)
         object.__setattr__(self, "_failures", Failures(self.clock))
@@ -135,20 +129,19 @@ class IdempotentConsumer[M]:
     async def consume(self, delivery: Delivery, *, patience: float = _PATIENCE) -> Outcome:
         """Process a delivery with an effectively-once result.
 
-        `patience`: seconds for which a transient failure may be waited out, or a programming error tried again, inside
-        this call; the caller keeps the message locked that long. Raises `TransientFailure` when that was not enough,
-        and the programming error: both mean "deliver again". Every other end is an `Outcome`, also `Rejected`: the
-        caller must not acknowledge that one as if it were done.
+        `patience` is the retry budget in seconds; keep the message locked for that long. When it runs out, the
+        `TransientFailure` or unexpected exception is raised, and the message must be redelivered. `Rejected` and `Busy`
+        are returned, not raised: do not acknowledge them as processed.
         """
         course = Course(delivery)
         await self._see_through((course,), patience)
         return course.result()
 
     async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float = _PATIENCE) -> list[Outcome]:
-        """Process many deliveries; the outcomes are in their order, and are what `consume` would give one by one.
+        """Process a batch, and return the outcomes that `consume` would give one by one.
 
-        Deliveries of one partition share commits and keep their order; partitions run side by side. Raises as `consume`
-        does, when all deliveries have come to an end: what is done by then is done, and is a duplicate next time.
+        Deliveries of one partition share commits and keep their order. Partitions run concurrently. Raises like
+        `consume`, after all partitions have finished; committed deliveries are duplicates on the retry.
         """
         courses = [Course(delivery) for delivery in deliveries]
         await self._see_through(courses, patience)

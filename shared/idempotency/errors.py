@@ -10,7 +10,7 @@ from enum import StrEnum
 
 
 class Reason(StrEnum):
-    """Why a message was rejected. A closed list: alerts and resubmission tools are written against it."""
+    """Why a message was rejected. Alerts and tools match on these stable codes."""
 
     NO_STABLE_KEY = "NoStableKey"
     MALFORMED = "Malformed"
@@ -26,19 +26,19 @@ class Reason(StrEnum):
 
 
 class SendRefusal(StrEnum):
-    """Why a message that was published cannot be sent. A closed list, as `Reason` is."""
+    """Why an outgoing message cannot be sent. The codes are stable."""
 
     TOO_LARGE = "TooLarge"
     UNSENDABLE = "Unsendable"
-    """It cannot be put into the broker's form, or the broker says that it is none."""
+    """The message cannot be encoded, or the broker reports it as invalid."""
     NO_SUCH_DESTINATION = "NoSuchDestination"
     NOT_ALLOWED = "NotAllowed"
     REFUSED = "Refused"
-    """Refused again and again, for a reason that looked as if it would pass."""
+    """An apparently transient error persisted."""
 
 
 class Rejection(Exception):
-    """The message can never succeed. `description` is for a person to act on and never quotes the body."""
+    """A permanent failure: the message is not retried. Operators read `description`; keep the body out of it."""
 
     reason: Reason
 
@@ -48,25 +48,25 @@ class Rejection(Exception):
 
 
 class NoStableKey(Rejection):
-    """The message names nothing usable that would be the same on its next delivery: no id, partition or entity."""
+    """The message has no usable id, partition key value or entity id."""
 
     reason = Reason.NO_STABLE_KEY
 
 
 class Malformed(Rejection):
-    """The body is not what the consumer reads; the description lists the places, not the values."""
+    """The body is invalid. The description names fields, not values."""
 
     reason = Reason.MALFORMED
 
 
 class IdentityMismatch(Rejection):
-    """What the message is called and what it says it is about are two different things."""
+    """The message's id and its content refer to different entities."""
 
     reason = Reason.IDENTITY_MISMATCH
 
 
 class FingerprintMismatch(Rejection):
-    """A known key came with other content: somebody reused an id. Alert."""
+    """A known id arrived with different content."""
 
     reason = Reason.FINGERPRINT_MISMATCH
 
@@ -78,25 +78,25 @@ class AlreadyExists(Rejection):
 
 
 class TooLarge(Rejection):
-    """The body, or the writes it causes, are beyond a limit that no retry will lift."""
+    """The body or the staged writes exceed a size limit."""
 
     reason = Reason.TOO_LARGE
 
 
 class Refused(Rejection):
-    """A handler raises this when its business rules say no for good."""
+    """Raise this in a handler to reject a message for a business reason."""
 
     reason = Reason.REFUSED
 
 
 class Failed(Rejection):
-    """The code that processes others keeps failing on this message: a programming error that it alone brings about."""
+    """Processing kept failing until the limits in `Holding` were reached."""
 
     reason = Reason.FAILED
 
 
 class Uncertain(Rejection):
-    """An effect was begun, and nobody can say whether it happened: it is not repeated, and a person has to find out."""
+    """An external call is in doubt. It is not repeated until an operator resolves it."""
 
     reason = Reason.UNCERTAIN
 
@@ -108,7 +108,7 @@ class Unaccounted(Rejection):
 
 
 class Blocked(Rejection):
-    """A message before it in its line was refused. It waits where it is put until that one has been sent again."""
+    """An earlier message of the session was rejected. Resubmit that one first."""
 
     reason = Reason.BLOCKED
 
@@ -119,14 +119,14 @@ def rejection_of(reason: Reason, description: str) -> Rejection:
 
 
 class Superseded(Exception):
-    """A handler raises this when a later message has overtaken this one: nothing is written, outcome `Stale`."""
+    """Raise this in a handler to drop an outdated message. Nothing is written, and the outcome is `Stale`."""
 
 
 class TransientFailure(Exception):
-    """Try again later: throttling, an outage, contention. Never a duplicate, never a rejection."""
+    """A temporary failure, such as throttling or an outage. The message is retried."""
 
     def __init__(self, message: str, *, retry_after: float | None = None) -> None:
-        """`retry_after`: seconds the other side asked us to wait; None when it did not say."""
+        """`retry_after` is the delay in seconds that the service requested, if any."""
         super().__init__(message)
         self.retry_after = retry_after
 
@@ -137,26 +137,26 @@ class TransientFailure(Exception):
 
 
 class Doubtful(TransientFailure):
-    """A commit was sent and its answer was lost: it may have happened. Read the marker before deciding."""
+    """A commit's response was lost. The marker shows whether it succeeded."""
 
 
 class Contended(TransientFailure):
-    """Another worker has claimed the message and may be at work on it. Look again later."""
+    """Another worker holds the message's claim. Retry later."""
 
 
 class CommitConflict(Exception):
-    """A commit was refused as a whole because one of its operations met another state. Nothing was written."""
+    """An operation's condition failed, so the commit wrote nothing."""
 
     def __init__(self, message: str, *, index: int, bookmark: str | None = None) -> None:
-        """`index`: the operation that failed. `bookmark`: pass it to `Store.read` to see at least what refused us."""
+        """`index` is the failed operation. Pass `bookmark` to `Store.read` to see the conflicting write."""
         super().__init__(message)
         self.index = index
         self.bookmark = bookmark
 
 
 class Conflict(CommitConflict):
-    """A create met a document that is there already."""
+    """The document to create already exists."""
 
 
 class PreconditionFailed(CommitConflict):
-    """A replace or delete met another etag, or nothing."""
+    """The document to replace or delete is missing or has another ETag."""

@@ -11,7 +11,7 @@ from .outcome import Outcome
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeliveryEnded:
-    """A delivery ended in an outcome, or in an exception that the broker will answer with another delivery."""
+    """Hook event: a delivery ended with an outcome or an exception."""
 
     consumer: str
     """The consumer's name."""
@@ -20,7 +20,7 @@ class DeliveryEnded:
     key: str | None
     """Digest of the key; None when the message had no stable one."""
     attempt_id: str | None = None
-    """What the marker names if this delivery did the work; None when nothing could be decided about it."""
+    """The id stored in the marker if this delivery committed; None if processing never started."""
     outcome: Outcome | None
     """None when an exception was raised."""
     error: BaseException | None
@@ -31,43 +31,43 @@ class DeliveryEnded:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retrying:
-    """Something went wrong, transient or a programming error, and the delivery is held until the next try."""
+    """Hook event: an attempt failed and will be retried within the invocation."""
 
     consumer: str
     """The consumer's name."""
     delivery: Delivery
-    """What came; of deliveries that share a commit, the first."""
+    """The delivery, or the first of those that share a commit."""
     key: str | None
-    """Digest of its key; None when that is what could not be told."""
+    """Digest of the key; None if it could not be computed."""
     cause: Exception
     """What went wrong."""
     delay: float
-    """Seconds until the next try."""
+    """Seconds until the next attempt."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreCall:
-    """One round trip to a store."""
+    """Hook event: one round trip to a store."""
 
     operation: str
-    """`read`, `read_many`, `commit`, `unsent` or `claimedUntil`."""
+    """The operation, such as `read`, `read_many` or `commit`."""
     container: str
-    """The store's name for where."""
+    """The container or table."""
     status: int
-    """The store's status code; 0 when there was no answer."""
+    """The status code; 0 if there was no response."""
     request_charge: float
     """Request units, as the store reported them; 0.0 where it has none."""
     started_at: datetime
     """When it was sent."""
     seconds: float
-    """Until the answer, or until we stopped waiting."""
+    """Seconds until the response or timeout."""
     system: str = "azure.cosmosdb"
     """The `db.system.name` of OpenTelemetry."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SettlementFailed:
-    """The work is done but the broker could not be told: it will deliver again, and the marker will absorb it."""
+    """Hook event: a message could not be settled, so the broker will redeliver it."""
 
     consumer: str
     """The consumer's name."""
@@ -83,7 +83,7 @@ class SettlementFailed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parked:
-    """A rejected delivery is in the parking lot, where people find it: its broker has no dead-letter queue."""
+    """Hook event: a rejected event was parked, because its source has no dead-letter queue."""
 
     consumer: str
     """The consumer's name."""
@@ -95,43 +95,43 @@ class Parked:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Held:
-    """A programming error ended all tries of a call; the message is given back and must come again."""
+    """Hook event: an unexpected exception outlasted the retry budget. The message must be redelivered."""
 
     consumer: str
     """The consumer's name."""
     delivery: Delivery
     """What came."""
     key: str | None
-    """Digest of its key; None when that is what could not be told."""
+    """Digest of the key; None if it could not be computed."""
     error: Exception
     """The programming error."""
     calls: int
-    """In how many calls this message has failed in this process, this one included."""
+    """The invocations in which this message has failed in this process, including this one."""
     seconds: float
-    """Since it failed first in this process."""
+    """Seconds since its first failure in this process."""
     others_got_through: bool
     """Whether another message has succeeded in this process since this one first failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LineBroken:
-    """A message that others build on was refused."""
+    """Hook event: a message of an ordered session was rejected."""
 
     consumer: str
     """The consumer's name."""
     delivery: Delivery
-    """What was refused."""
+    """The rejected delivery."""
     key: str | None
     """Digest of its key; None when it has no stable key."""
     reason: Reason
     """Why."""
     stopped: bool
-    """Whether those behind it wait for it; if not, they go on without it."""
+    """Whether later messages are blocked."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EffectDone:
-    """An effect of a message is known to have happened, outside the database."""
+    """Hook event: an external call is known to have completed."""
 
     consumer: str
     """The consumer's name."""
@@ -140,14 +140,14 @@ class EffectDone:
     effect: str
     """The effect's name."""
     how: str
-    """`performed`, or `found` where the other side said that an earlier call had done it."""
+    """`performed`, or `found` if a look-up confirmed an earlier call."""
     seconds: float
-    """For the claim and the call."""
+    """Duration of the claim and the call."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClaimLeft:
-    """A claim has ended without a confirmation, and its message has not come back to see to it."""
+    """Hook event: a claim's lease expired without a commit, and its message has not been redelivered."""
 
     consumer: str
     """The consumer's name."""
@@ -158,68 +158,68 @@ class ClaimLeft:
     key: str
     """Digest of its key."""
     seconds: float
-    """Since the claim ended."""
+    """Seconds since the lease expired."""
     needs_a_person: bool
-    """Whether nobody can say what became of one of its effects."""
+    """Whether an operator must resolve the claim."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxStaged:
-    """A message that was published is committed with what caused it: from now on it will be sent."""
+    """Hook event: an outgoing message was committed."""
 
     consumer: str
     """The name of the consumer that published it."""
     key: str
     """Digest of the key of the message that caused it."""
     destination: str
-    """Where it goes."""
+    """The queue, topic or event hub."""
     message_id: str
     """Its own id."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxSent:
-    """A destination has taken a message."""
+    """Hook event: a destination accepted a message."""
 
     container: str
-    """Where it was staged."""
+    """The container that holds the outbox."""
     key: str
     """Digest of the key of the message that caused it."""
     destination: str
-    """Where it went."""
+    """The queue, topic or event hub."""
     message_id: str
     """Its own id."""
     by: str
     """`feed`, `sweep`, or `consumer` for a send right after the commit."""
     again: bool
-    """Whether it is known that somebody else has sent it, too."""
+    """Whether another sender is known to have sent it too."""
     seconds: float
-    """From the handler that published it to the destination's word."""
+    """Seconds from the handler's start to the broker's acknowledgement."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxParked:
-    """A destination refuses a message for good. It is kept, and people have to look."""
+    """Hook event: a destination permanently refused a message. It is kept for an operator."""
 
     container: str
-    """Where it was staged."""
+    """The container that holds the outbox."""
     key: str
     """Digest of the key of the message that caused it."""
     destination: str
-    """Where it should have gone."""
+    """The queue, topic or event hub."""
     document: str
     """Id of its document."""
     reason: SendRefusal
     """Why."""
     description: str
-    """What a person needs to act; never the body."""
+    """The cause, for an operator. Never contains the body."""
     key_waits: bool
-    """Whether those behind it wait for it."""
+    """Whether later messages of its partition wait for it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxWaiting:
-    """A sweep has looked for messages that should have been sent by now."""
+    """Hook event: a sweep checked for overdue messages."""
 
     container: str
     """Where."""
@@ -229,18 +229,18 @@ class OutboxWaiting:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RelayRetrying:
-    """Messages could not be sent, or what was sent not be marked; they are tried again."""
+    """Hook event: sending messages or marking them as sent failed, and will be retried."""
 
     container: str
-    """Where they were staged."""
+    """The container that holds the outbox."""
     destination: str | None
-    """Where they should go; None when it is the store that fails."""
+    """The queue, topic or event hub; None if the store failed."""
     waiting: int
-    """How many of them."""
+    """The number of messages."""
     cause: Exception
     """What went wrong."""
     refusal: SendRefusal | None
-    """Why the destination refuses them, where time may mend that; None when it is something else that went wrong."""
+    """The destination's reason for a possibly temporary refusal; None for other failures."""
 
 
 type Event = (
@@ -263,4 +263,4 @@ type Hook = Callable[[Event], None]
 
 
 def silent(event: Event) -> None:
-    """The hook of those who do not listen."""
+    """The default hook, which ignores all events."""

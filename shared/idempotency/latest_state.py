@@ -36,16 +36,16 @@ _REMEMBERED = 10_000
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """What an event says of one thing."""
+    """An entity's complete state and its version."""
 
     document: Body
-    """All of it, with its `id`; the library adds `version`."""
+    """The whole document, with its `id`. The library adds `version`."""
     version: int | datetime
-    """Grows with every change: a number, or an aware time of the one place where the thing is changed."""
+    """Increases with every change: an integer, or a timezone-aware time from a single clock."""
 
     @property
     def order(self) -> int:
-        """As it is stored: a time in microseconds since 1970, UTC, which a double holds exactly until 2255."""
+        """The stored version. A time becomes microseconds since 1970, which a double holds exactly until 2255."""
         if isinstance(self.version, datetime):
             return round(self.version.astimezone(UTC).timestamp() * 1_000_000)
         if (number := version_number(self.version)) is None:
@@ -77,27 +77,29 @@ class _Known:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LatestStateConsumer[M]:
-    """Keeps the newest state of each thing that events tell of. Outcomes: `Processed` for what was written, `Stale` for
-    what is not newer, `Rejected`."""
+    """Keeps each entity's newest state, without markers.
+
+    The outcome is `Processed` if the state was written, `Stale` if it was not newer, or `Rejected`.
+    """
 
     name: str
-    """For people, and for telemetry."""
+    """The name in telemetry and operator commands."""
     parse: Callable[[Delivery], M]
-    """Turns a delivery into a message. Raises a `Rejection` for what it cannot read."""
+    """Converts a delivery to a message. Raises a `Rejection` if it is invalid."""
     partition: Callable[[Delivery], object]
-    """Where the document lives. A non-empty text, or the event is rejected."""
+    """Returns the partition key value. An empty one rejects the event."""
     state: Callable[[M], State]
-    """What the message says of which thing."""
+    """Extracts the state from a message."""
     store: Store
     """Where the documents are."""
     max_body_bytes: int = 64 * 1024
-    """Larger bodies are rejected unread."""
+    """Larger bodies are rejected before parsing."""
     holding: Holding = field(default_factory=Holding)
-    """How programming errors are held."""
+    """The retry policy for unexpected exceptions."""
     clock: Clock = field(default_factory=SystemClock)
-    """Time and waiting."""
+    """The source of time."""
     hook: Hook = silent
-    """Told what happens."""
+    """Receives telemetry events."""
     random: Callable[[], float] = random.random
     """Uniform in [0, 1): jitter."""
     _failures: Failures = field(init=False, repr=False, compare=False)
@@ -107,10 +109,7 @@ class LatestStateConsumer[M]:
         object.__setattr__(self, "_failures", Failures(self.clock))
 
     async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float = 30.0) -> list[Outcome]:
-        """Process events, in whatever order they come. Of those about one thing only the newest is written.
-
-        Raises as `IdempotentConsumer.consume_all` does.
-        """
+        """Write each entity's newest state, whatever the order. Raises like `IdempotentConsumer.consume_all`."""
         courses = [Course(delivery) for delivery in deliveries]
         started = self.clock.monotonic()
         try:
@@ -159,7 +158,9 @@ class LatestStateConsumer[M]:
             if delivery.rejection:
                 raise delivery.rejection
             if len(delivery.body) > self.max_body_bytes:
-                raise TooLarge(f"The body has {len(delivery.body)} bytes; {self.name} reads {self.max_body_bytes}.")
+                raise TooLarge(
+                    f"The body has {len(delivery.body)} bytes; {self.name} accepts at most {self.max_body_bytes}."
+                )
             partition = named_partition(self.partition(delivery), self.store)
             state = self.state(self.parse(delivery))
             state = State(to_json(state.document), state.order)
@@ -207,7 +208,9 @@ class LatestStateConsumer[M]:
         stored = document.body.get(VERSION)
         order = stored if isinstance(stored, float) else version_number(stored)
         if order is None:
-            raise IdentityMismatch(f"Document {place[1]} is there and has no version: no event of this kind wrote it.")
+            raise IdentityMismatch(
+                f"Document {place[1]} exists but has no version. Add one, or use another document id."
+            )
         self._remember(place, _Known(order, document.etag))
         return self._known[place]
 

@@ -32,29 +32,28 @@ class Duplicate:
 
 @dataclass(frozen=True, slots=True)
 class Stale:
-    """A later message has overtaken this one, the handler says. Nothing was written."""
+    """A newer message superseded this one. Nothing was written."""
 
     description: str
-    """Why, in the handler's words."""
+    """Why the message is stale."""
 
 
 @dataclass(frozen=True, slots=True)
 class Busy:
-    """Another worker has claimed the message, and may be at work on it; this delivery has waited as long as it could.
-    Nothing was written; the message is given back, and comes again."""
+    """Another worker held the claim for the whole retry budget. The message must be redelivered."""
 
     description: str
-    """Who waits for what."""
+    """Names the claimed message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """The message can never succeed. Nothing was written; it belongs in the dead-letter queue."""
+    """The message failed permanently and its writes were discarded. Dead-letter or park it."""
 
     reason: Reason
-    """From the closed list."""
+    """The stable reason code."""
     description: str
-    """What a person needs to act; never the body."""
+    """The cause, for an operator. Never contains the body."""
 
 
 type Outcome = Processed | Duplicate | Stale | Busy | Rejected

@@ -28,7 +28,7 @@ class Document:
     id: str
     """Unique within its partition."""
     body: Body
-    """The members that were written, without the store's own."""
+    """The document's fields, without the store's system fields."""
     etag: str
     """Changes with every write of the document."""
     ttl: int | None = field(default=None, compare=False)
@@ -42,17 +42,17 @@ class Document:
 
 @dataclass(frozen=True, slots=True)
 class Create:
-    """Write a document that must not be there yet."""
+    """Create a document. Fails if it exists."""
 
     id: str
     body: Body
     ttl: int | None = None
-    """Seconds after which the document is gone; None keeps it for ever."""
+    """Seconds until the document expires; None for never."""
 
 
 @dataclass(frozen=True, slots=True)
 class Upsert:
-    """Write a document whether or not it is there."""
+    """Create or overwrite a document."""
 
     id: str
     body: Body
@@ -66,7 +66,7 @@ class Replace:
     body: Body
     etag: str
     ttl: int | None = None
-    """As of `Create`."""
+    """Seconds until the document expires; None for never."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,17 +75,17 @@ class Delete:
 
     id: str
     etag: str | None
-    """The version that was read; None for what the same commit has created."""
+    """The ETag that was read; None if the same commit creates the document."""
 
 
 type Operation = Create | Upsert | Replace | Delete
 
 
 class Store(Protocol):
-    """A database with atomic writes inside one partition.
+    """A database with atomic writes within one partition.
 
-    Reads never go backwards within a process: what one read or commit of it has met, a later read sees too. A refusal
-    stands on that, for it reads the marker after the handler has read what made it refuse.
+    Reads must be monotonic within a process: they see everything that earlier reads and commits saw. Otherwise a
+    duplicate could see its own documents, miss its marker and be rejected.
     """
 
     @property
@@ -94,31 +94,27 @@ class Store(Protocol):
         ...
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
-        """The document, or None when it is absent or has expired, whatever the database's clean-up is up to.
+        """The document, or None if it is absent or expired, even if not yet purged.
 
-        `bookmark` comes from a failed commit: the read sees at least what that commit met.
-        Raises `TransientFailure`.
+        With the `bookmark` of a failed commit, the read sees the conflicting write. Raises `TransientFailure`.
         """
         ...
 
     async def read_many(
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
-        """Those of the documents that are there, by id, in one request; otherwise as `read`. At most 100 ids."""
+        """Like `read`, for up to 100 ids in one request. Absent documents are omitted."""
         ...
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        """Documents of several partitions, those that are there, in as few requests as pay off; otherwise as `read`. At
-        most 100 places."""
+        """Like `read_many`, for up to 100 documents in several partitions."""
         ...
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
-        """Apply all operations in order, or none. Answers the new etag of each document, in that order; an empty text
-        for one that was removed.
+        """Apply all operations in order, or none. Returns their new ETags, with an empty string for a deletion.
 
-        Raises `Conflict` or `PreconditionFailed` with the index of the operation that failed, `TooLarge` or `Malformed`
-        before anything is sent, `Doubtful` when the answer was lost, `TransientFailure` for the rest that time may
-        heal.
+        Raises `Conflict` or `PreconditionFailed` with the failed operation's index, `TooLarge` or `Malformed` before
+        sending, `Doubtful` if the response was lost, and `TransientFailure` for other temporary errors.
         """
         ...
 
@@ -142,35 +138,36 @@ class FilteringStore(Store, Protocol):
 
 
 class OutboxStore(Store, Protocol):
-    """A store that finds what was published and has not been sent, in whatever partition."""
+    """A store that finds unsent outbox messages across partitions."""
 
     async def unsent(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """The first 100 documents of type `outbox` whose member `unsent` (seconds since 1970, UTC) lies between, each
-        with its partition, from the oldest on. Raises `TransientFailure`."""
+        """The oldest 100 outbox documents whose `unsent` (Unix time) is in the range, with their partitions.
+
+        Raises `TransientFailure`.
+        """
         ...
 
 
 class ClaimStore(Store, Protocol):
-    """A store that finds claims that nobody has confirmed, in whatever partition."""
+    """A store that finds open claims across partitions."""
 
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """As `OutboxStore.unsent`, of documents of type `marker` by their member `claimedUntil`."""
+        """Like `OutboxStore.unsent`, for markers by `claimedUntil`."""
         ...
 
 
 class IndexedStore(Store, Protocol):
-    """A store that finds documents by a member that is indexed, in whatever partition.
+    """A store that queries an indexed string field across partitions, in documents without a TTL.
 
-    For members that are texts, of documents without a time to live. Values compare as texts do. Every call raises
-    `TransientFailure`.
+    Any method can raise `TransientFailure`.
     """
 
     async def lowest(self, member: str, *, above: str, below: str) -> str | None:
-        """The lowest value between two others, which are not meant themselves; None where there is none."""
+        """The lowest value between two exclusive bounds, or None."""
         ...
 
     async def highest(self, member: str) -> str | None:
-        """The highest value; None where no document has the member."""
+        """The highest value, or None if no document has the field."""
         ...
 
     def having(self, member: str, value: str) -> AsyncIterator[Document]:

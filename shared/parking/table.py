@@ -62,7 +62,9 @@ class TableParkingLot:
         except TransientFailure:
             raise
         except Exception as error:
-            raise TransientFailure(f"The parking lot could not be opened: {type(error).__name__}.") from error
+            raise TransientFailure(
+                f"Storage for parked events could not be opened: {type(error).__name__}. Check its connection."
+            ) from error
 
     async def _write_blob(self, clients: Clients, name: str, content: bytes) -> None:
         async with self._deadline("blob"):

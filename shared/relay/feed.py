@@ -31,9 +31,10 @@ async def relay(outbox: OutboxRelay, documents: Sequence[func.Document], context
         await outbox.relay(entries, repeated=context.retry_context.retry_count > 0)
     if context.retry_context.max_retry_count != _WITHOUT_END:
         raise PagesAreLost(
-            f"This page is sent, but the outbox of {outbox.container} would wait for a sweep after one that fails: its "
-            'trigger has no endless retry policy. Put @app.retry(strategy="exponential_backoff", max_retry_count="-1", '
-            'minimum_interval="00:00:01", maximum_interval="00:01:00") between the trigger and the function.'
+            f"The change feed trigger of {outbox.container} has no unlimited retry policy, so a failed page would "
+            'wait for a sweep. This page was sent. Put @app.retry(strategy="exponential_backoff", '
+            'max_retry_count="-1", minimum_interval="00:00:01", maximum_interval="00:01:00") between the trigger '
+            "and the function."
         )
 
 

@@ -121,7 +121,7 @@ class _Nowhere:
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:  # noqa: ARG002 - the port's signature
         raise SendingRefused(
             SendRefusal.NO_SUCH_DESTINATION,
-            "The app declares no such destination: was it removed while messages were under way?",
+            "The app does not declare this destination. Declare it again, or discard the message.",
             heals_within=_UNDECLARED_HEALS_WITHIN,
         )
 

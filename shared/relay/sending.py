@@ -72,7 +72,7 @@ async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *,
         raise SendingRefused(SendRefusal.UNSENDABLE, "The outbox document's `message` field cannot be decoded.")
     acknowledged = {each.message_id for each in await outlet.sender.send([message for _, message in candidates])}
     if not acknowledged:
-        raise AssertionError(f"The sender to {outlet.destination.name} sent nothing and did not say why.")
+        raise AssertionError(f"The sender to {outlet.destination.name} sent nothing and reported no error.")
     return [entry for entry, message in candidates if message.message_id in acknowledged]
 
 

@@ -35,7 +35,7 @@ class RegisterCustomer(Customer):
         """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when message id and body name two customers."""
         customer = cls.read(delivery.body)
         if customer.customer_id != customer_id_of(delivery):
-            raise IdentityMismatch("The body's customerId is not the customer that the message id names.")
+            raise IdentityMismatch("The body's customerId does not match the message id.")
         return customer
 
 

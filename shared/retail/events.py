@@ -38,7 +38,7 @@ class OrderPlaced(Message):
         """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when property and body name two orders."""
         placed = cls.read(delivery.body)
         if placed.order_id != order_of(delivery):
-            raise IdentityMismatch("The body's orderId is not that of the application property.")
+            raise IdentityMismatch("The body's orderId does not match the application property.")
         return placed
 
 

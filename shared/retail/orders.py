@@ -64,7 +64,7 @@ class PlaceOrder(OrderForm):
         """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when message id and body name two orders."""
         order = cls.read(delivery.body)
         if order.order_id != order_id_of(delivery):
-            raise IdentityMismatch("The body's orderId is not the order that the message id names.")
+            raise IdentityMismatch("The body's orderId does not match the message id.")
         return order
 
     @property

@@ -32,7 +32,7 @@ class PriceChanged(Message):
         """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when the body names another article."""
         changed = cls.read(delivery.body)
         if changed.sku != sku_of(delivery):
-            raise IdentityMismatch("The body's sku is not the article that the partition key names.")
+            raise IdentityMismatch("The body's sku does not match the partition key.")
         return changed
 
 

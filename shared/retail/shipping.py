@@ -25,7 +25,7 @@ class ParcelShipped(Message):
         """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when event id and body name two parcels."""
         shipped = cls.read(delivery.body)
         if delivery.message_id != f"{shipped.order_id}/{shipped.parcel_id}":
-            raise IdentityMismatch("The body's orderId and parcelId are not those that the event's id names.")
+            raise IdentityMismatch("The body's orderId and parcelId do not match the event's id.")
         return shipped
 
 

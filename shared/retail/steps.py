@@ -29,7 +29,7 @@ class AdvanceOrder(Message):
         message id two steps."""
         advance = cls.read(delivery.body)
         if advance.order_id != order_in_session(delivery):
-            raise IdentityMismatch("The body's orderId is not the order that the session names.")
+            raise IdentityMismatch("The body's orderId does not match the session id.")
         if delivery.message_id != f"{advance.order_id}/{advance.step}":
             raise IdentityMismatch("The message id is not '<order id>/<step>' of the body.")
         return advance
@@ -42,7 +42,7 @@ def order_in_session(delivery: Delivery) -> str:
     session, `IdentityMismatch` for one that cannot be an order's id.
     """
     if not delivery.session_id:
-        raise NoStableKey("The message has no session, which would name its order.")
+        raise NoStableKey("The message has no session id. Set it to the order id.")
     if not ID.match(delivery.session_id):
         raise IdentityMismatch("The session is not a usable order id.")
     return delivery.session_id
@@ -60,7 +60,7 @@ async def advance_order(advance: AdvanceOrder, work: UnitOfWork) -> dict[str, An
     """Write down the step in the order's document; a step that is not the next is refused."""
     order = await work.get(advance.order_id)
     if order is None:
-        raise TransientFailure("The order is not there yet: it comes through another queue.")
+        raise TransientFailure("The order has not been placed yet.")
     done = order.get("steps", [])
     if advance.step not in STEPS[len(done) : len(done) + 1]:
         raise Refused(f"Step {advance.step} does not follow {done[-1]['step'] if done else 'placed'}.")

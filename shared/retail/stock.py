@@ -49,9 +49,9 @@ class StockMovement(Message):
         """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when the body names another movement or sku."""
         movement = cls.read(delivery.body)
         if movement.movement_id != delivery.message_id:
-            raise IdentityMismatch("The body's movementId is not the movement that the message id names.")
+            raise IdentityMismatch("The body's movementId does not match the message id.")
         if movement.sku != sku_of(delivery):
-            raise IdentityMismatch("The body's sku is not the article that the partition key names.")
+            raise IdentityMismatch("The body's sku does not match the partition key.")
         return movement
 
 
@@ -63,7 +63,7 @@ def sku_of(delivery: Delivery) -> str:
     Raises `NoStableKey` without a partition key, `IdentityMismatch` for one that cannot be an article's number.
     """
     if not delivery.partition_key:
-        raise NoStableKey("The event has no partition key, which would name its article.")
+        raise NoStableKey("The event has no partition key. Set it to the sku.")
     if not ID.match(delivery.partition_key):
         raise IdentityMismatch("The partition key is not a usable article number.")
     return delivery.partition_key

@@ -54,7 +54,9 @@ class Account:
             if not parts.get(name):
                 raise ValueError(f"The Cosmos DB connection string lacks {name}.")
         if len(pairs) > len(parts) or parts.keys() > {"AccountEndpoint", "AccountKey"}:
-            raise ValueError("The Cosmos DB connection string has more than AccountEndpoint and AccountKey, once each.")
+            raise ValueError(
+                "The Cosmos DB connection string must contain only AccountEndpoint and AccountKey, once each."
+            )
         return cls(parts["AccountEndpoint"], parts["AccountKey"])
 
 
@@ -184,12 +186,12 @@ def faults_of(properties: Mapping[str, Any], account: DatabaseAccount, partition
     if len(account.WritableLocations) > 1:
         regions = ", ".join(location["name"] for location in account.WritableLocations)
         faults.append(
-            f"Its account writes in several regions ({regions}), where two copies of a message can both come first."
-            " Run `az cosmosdb update --enable-multiple-write-locations false`."
+            f"Its account writes in several regions ({regions}), so two copies of a message could both commit. Run"
+            " `az cosmosdb update --enable-multiple-write-locations false`."
         )
     if (level := (account.ConsistencyPolicy or {}).get("defaultConsistencyLevel")) in _GO_BACKWARDS:
         faults.append(
-            f"Its account reads with {level} consistency, where a message can miss what it has done itself. Run `az"
-            " cosmosdb update --default-consistency-level Session`."
+            f"Its account uses {level} consistency, so a read could miss a marker. Run `az cosmosdb update "
+            "--default-consistency-level Session`."
         )
     return faults

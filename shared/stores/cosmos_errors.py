@@ -94,10 +94,12 @@ def _operation_failure(error: CosmosBatchOperationError) -> CommitConflict | Too
     match status_of(error):
         case 409:
             bookmark = error.headers.get(SESSION_TOKEN)
-            return Conflict(f"Operation {index} met a document that is there.", index=index, bookmark=bookmark)
+            return Conflict(f"Operation {index} failed: the document already exists.", index=index, bookmark=bookmark)
         case 412 | 404:
             bookmark = error.headers.get(SESSION_TOKEN)
-            return PreconditionFailed(f"Operation {index} met another version.", index=index, bookmark=bookmark)
+            return PreconditionFailed(
+                f"Operation {index} failed: the document was changed or deleted.", index=index, bookmark=bookmark
+            )
         case 413:
             return TooLarge(f"Operation {index} exceeds the 2 MB limit of Cosmos DB. Write a smaller document.")
         case status if _is_final(status):

@@ -69,7 +69,7 @@ class Intake:
         """
         check_partition(partition)
         if not operations:
-            raise ValueError("A commit has at least one operation.")
+            raise ValueError("A commit needs at least one operation.")
         if len(operations) > self.limits.operations:
             raise TooLarge(f"The commit has {len(operations)} operations; the limit is {self.limits.operations}.")
         bodies = [self._body(partition, operation) for operation in operations]
@@ -95,7 +95,7 @@ class Intake:
             ttl = own_ttl
         if ttl is not None:
             if type(ttl) is not int or not 1 <= ttl <= _MAX_TTL:
-                raise ValueError(f"A time to live is 1 to {_MAX_TTL} whole seconds, not {ttl!r}.")
+                raise ValueError(f"A time to live must be 1 to {_MAX_TTL} whole seconds, not {ttl!r}.")
             body[TTL] = ttl
         return body
 
@@ -133,7 +133,7 @@ def has_expired(item: Mapping[str, Any], written_at: int, now: float) -> bool:
 def check_partition(partition: str) -> None:
     """Raises `TooLarge` for a partition key that the database does not take, `ValueError` for none at all."""
     if not partition:
-        raise ValueError("A partition is a non-empty string: everything without one would share one partition.")
+        raise ValueError("A partition key value must be a non-empty string.")
     if (size := len(partition.encode())) > _MAX_PARTITION_BYTES:
         raise TooLarge(f"The partition key measures {size} bytes; the limit is {_MAX_PARTITION_BYTES}.")
 
@@ -141,7 +141,7 @@ def check_partition(partition: str) -> None:
 def check_id(id: str) -> None:
     """Raises `ValueError` for an id that could be written but not read back, or not even written."""
     if not id:
-        raise ValueError("A document's id is a non-empty string.")
+        raise ValueError("A document's id must be a non-empty string.")
     if any(character in id for character in _FORBIDDEN_IN_IDS):
         raise ValueError(f"Document id {id!r} contains one of {_FORBIDDEN_IN_IDS}: use a digest or an encoding.")
     if (size := len(id.encode())) > _MAX_ID_BYTES:

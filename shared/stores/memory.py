@@ -180,7 +180,7 @@ class MemoryStore:
             case Create():
                 if current:
                     self._report("commit", _CONFLICT)
-                    raise Conflict(f"{operation.id} is there already.", index=index, bookmark=str(self._revision))
+                    raise Conflict(f"{operation.id} already exists.", index=index, bookmark=str(self._revision))
             case Replace(etag=etag) | Delete(etag=etag):
                 if current is None or etag not in (None, current.etag):
                     self._report("commit", _PRECONDITION_FAILED if current else _NOT_FOUND)

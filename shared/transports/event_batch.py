@@ -59,7 +59,7 @@ def arrivals_in(
     for event in events:
         number = event.sequence_number
         if number is None or number not in said:
-            raise MetadataMismatch(f"The host says nothing of the event with sequence number {number}.")
+            raise MetadataMismatch(f"The host sent no metadata for the event with sequence number {number}.")
         carrier = _delivery(event, said[number], hub=hub, attempt=attempt)
         position = Position(hub=hub, partition=partition, sequence_number=number)
         arrivals += arrivals_of(carrier, position, keyless=keyless, max_body_bytes=max_body_bytes)
@@ -108,14 +108,14 @@ def _partition_in(metadata: Mapping[str, Any]) -> str:
     match metadata.get("PartitionContext"):
         case {"PartitionId": str(partition)} if partition:
             return partition
-    raise MetadataMismatch("The host does not say which partition the events come from.")
+    raise MetadataMismatch("The host sent no partition id for the batch.")
 
 
 def _said_in(metadata: Mapping[str, Any]) -> Mapping[int, _Said]:
     """What the host says of each event, by sequence number."""
     system, properties = metadata.get("SystemPropertiesArray"), metadata.get("PropertiesArray")
     if not isinstance(system, list) or not isinstance(properties, list) or len(system) != len(properties):
-        raise MetadataMismatch("The host's arrays of system properties and of properties are not of one length.")
+        raise MetadataMismatch("The host's SystemPropertiesArray and PropertiesArray differ in length.")
     said = {
         one["SequenceNumber"]: _Said(one, its or {})
         for one, its in zip(system, properties, strict=True)

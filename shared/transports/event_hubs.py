@@ -71,9 +71,9 @@ async def consume[C: Consumes](
     await _consume(subscribed, events, context)
     if context.retry_context.max_retry_count != _WITHOUT_END:
         raise EventsAreLost(
-            f"This batch is done, but {subscribed.consumer.name} would lose one that fails: its trigger has no endless "
-            'retry policy. Put @app.retry(strategy="exponential_backoff", max_retry_count="-1", '
-            'minimum_interval="00:00:01", maximum_interval="00:01:00") between the trigger and the function.'
+            f"The trigger of {subscribed.consumer.name} has no unlimited retry policy, so a failed batch would be "
+            'lost. This batch was processed. Put @app.retry(strategy="exponential_backoff", max_retry_count="-1",'
+            ' minimum_interval="00:00:01", maximum_interval="00:01:00") between the trigger and the function.'
         )
 
 

@@ -87,9 +87,9 @@ class Answer:
     status: int
     """2xx."""
     body: Json
-    """Sent as JSON with its members in alphabetical order. Amounts are text: a database may spell numbers anew."""
+    """Sent as JSON with sorted fields. Use strings for amounts, because the database may reformat numbers."""
     headers: Mapping[str, str] = field(default_factory=dict)
-    """Beside the content type."""
+    """Headers in addition to `Content-Type`."""
 
 
 type Respond = Callable[[Json], Answer]
@@ -97,8 +97,10 @@ type Respond = Callable[[Json], Answer]
 
 
 def created(location: str) -> Respond:
-    """201 with the result as body. `location`: of what was created, relative to the request's own address, with members
-    of the result in braces, such as `orders/{orderId}`."""
+    """Respond with 201 and the result as the body.
+
+    `location` is relative to the request URL, with result fields in braces, such as `orders/{orderId}`.
+    """
 
     def respond(result: Json) -> Answer:
         members = result if isinstance(result, dict) else {}

@@ -84,12 +84,12 @@ async def _get(resource: HttpResource, name: str) -> func.HttpResponse:
 
 async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpResponse:
     if resource.read is None:
-        raise LookupError(f"Clients only look at {resource.route}: it declares nothing that reads what they write.")
+        raise LookupError(f"The resource {resource.route} is read-only: it declares no parser for PUT bodies.")
     name, body = request.route_params["id"], body_of(request)
     if not _is_name(resource, name):
         return refused(Problem.NOT_FOUND)
     if len(body) > resource.max_body_bytes:
-        raise TooLarge(f"The body has {len(body)} bytes; at most {resource.max_body_bytes} are read.")
+        raise TooLarge(f"The body has {len(body)} bytes; the limit is {resource.max_body_bytes}.")
     members = resource.read(name, body)
     shown = resource.show(members)
     bookmark: str | None = None

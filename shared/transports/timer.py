@@ -50,7 +50,7 @@ class Every:
     period: timedelta
     """The interval."""
     offset: timedelta = timedelta()
-    """From midnight, UTC; for steps of weeks, from Thursday's."""
+    """The offset from midnight UTC; for weekly intervals, from the start of Thursday."""
 
     def latest(self, now: datetime) -> datetime:
         """The latest scheduled time at or before `now`."""

@@ -67,7 +67,7 @@ def _contention(races: list[LostRace]) -> TransientFailure:
     although it could see that it is there."""
     last = races[-1]
     if all(race.create and race.document == last.document for race in races):
-        raise AlreadyExists(f"Document {last.document} is there already, and another message wrote it.") from last
-    failure = TransientFailure(f"Lost {len(races)} races, the last for document {last.document}.")
+        raise AlreadyExists(f"Document {last.document} already exists; another message created it.") from last
+    failure = TransientFailure(f"The commit conflicted {len(races)} times, last on document {last.document}.")
     failure.__cause__ = last.__cause__
     return failure

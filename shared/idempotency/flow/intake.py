@@ -63,7 +63,7 @@ class Intake:
         if verdict is Verdict.RUN:
             return None
         if marker is None:
-            raise TransientFailure(f"A conflict promised marker {self.marker_id}, and a read does not show it.")
+            raise TransientFailure(f"Marker {self.marker_id} caused a conflict but is not yet readable.")
         match verdict:
             case Verdict.PROCESSED:
                 return Processed(marker.result)
@@ -81,9 +81,10 @@ class Intake:
                 )
             case Verdict.HOLD:
                 raise TransientFailure(
-                    f"{self.key} was processed, and its content {marker.fingerprint} cannot be compared here."
+                    f"{self.key} was processed, but its fingerprint {marker.fingerprint} cannot be compared by this "
+                    "version of the app. Deploy the version that wrote it."
                 )
-        raise IdentityMismatch(f"Document {self.marker_id} is there and was not written by {self.key}.")
+        raise IdentityMismatch(f"Document {self.marker_id} already exists and was not written by {self.key}.")
 
     def is_recorded_by(self, marker: Marker) -> bool:
         """Whether an earlier release wrote this marker for this key and content."""

@@ -136,7 +136,7 @@ class Group[M]:
         ids = list(dict.fromkeys(member.intake.marker_id for member in front))
         found = await read_many(self._parts.store, self._partition, ids, bookmark=attempts.bookmark)
         if not found and attempts.told is Told.CONFLICT:
-            raise TransientFailure("A conflict promised a marker, and a read shows none.")
+            raise TransientFailure("A marker caused a conflict but is not yet readable.")
         for member in front:
             try:
                 marker = marker_in(found.get(member.intake.marker_id))

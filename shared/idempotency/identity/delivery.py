@@ -16,27 +16,26 @@ def _no_properties() -> Mapping[str, Property]:
 
 @dataclass(frozen=True, slots=True, weakref_slot=True, kw_only=True)
 class Delivery:
-    """One arrival of a message. The next arrival of the same message differs in `attempt` alone, never in identity."""
+    """One delivery of a message, independent of the transport. Handlers find it at `work.delivery`."""
 
     source: str
     """Where ids are unique: the queue's or hub's name, a hub's partition, or a CloudEvent's `source`."""
     message_id: str | None
-    """The producer's id, as it came; None when there was none. `DeduplicationKey` decides whether it is usable."""
+    """The producer's id, not yet validated; None if absent."""
     body: bytes = field(repr=False)
     """The payload, byte for byte. Empty is valid here; the consumer's parser decides."""
     attempt: int = 1
-    """1 on the first delivery; above 1 the broker knows that it delivered this message before."""
+    """The broker's delivery count, starting at 1."""
     properties: Mapping[str, Property] = field(default_factory=_no_properties, repr=False)
     """Application properties set by the producer."""
     content_type: str | None = None
     """Media type of the body as the producer declared it."""
     meaning: tuple[str, ...] = ()
-    """What the message says beside its body, as its envelope tells it (a CloudEvent's type and subject): a part of its
-    fingerprint."""
+    """Envelope values that count in the fingerprint, such as a CloudEvent's type and subject."""
     subject: str | None = None
-    """What the producer says the message is about (label, CloudEvents `type`)."""
+    """The Service Bus subject (label), or the CloudEvent's `type`."""
     partition_key: str | None = None
-    """What the producer made the broker keep together and in order."""
+    """The broker's partition key."""
     session_id: str | None = None
     """Session the message belongs to, where the entity has sessions."""
     correlation_id: str | None = None

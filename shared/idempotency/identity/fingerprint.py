@@ -30,18 +30,18 @@ class Form(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Fingerprint:
-    """The print of one message. Equal JSON values have equal prints; other values have others."""
+    """A hash of a message's content. Equal JSON values have equal fingerprints."""
 
     form: Form
     """Whether the canonical JSON form or the raw bytes were hashed."""
     hash: str
     """SHA-256 in hexadecimal."""
     version: int = OF_BODY
-    """Version of what is hashed; prints of different versions are never equal."""
+    """The format version. Fingerprints of different versions are never equal."""
 
     @classmethod
     def of(cls, body: bytes, meaning: Sequence[Property] = ()) -> "Fingerprint":
-        """The fingerprint of a body of any kind and of what the message says beside it; raises nothing."""
+        """Fingerprint any body, with optional envelope values. Never raises."""
         try:
             form, content = Form.JSON, canonical(body)
         except (ValueError, RecursionError):  # not JSON, or JSON without one exact form; both are hashed as they are
@@ -54,7 +54,7 @@ class Fingerprint:
 
     @classmethod
     async def of_any_size(cls, body: bytes, meaning: Sequence[Property] = ()) -> "Fingerprint":
-        """As `of`, and the event loop is never held for long: a large body is read in a thread."""
+        """Like `of`, but hashes a large body in a thread."""
         if len(body) <= INLINE_BYTES:
             return cls.of(body, meaning)
         return await asyncio.to_thread(cls.of, body, meaning)

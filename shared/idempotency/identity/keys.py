@@ -14,7 +14,7 @@ from ..errors import NoStableKey
 from .placeholders import MISSING, is_placeholder
 
 type KeyPart = str | int | bytes | UUID
-"""One part of an identity. Types are kept apart: the number 7 and the text "7" are two identities."""
+"""One part of an identity. The number 7 and the string "7" are different."""
 
 _VERSION = b"1"
 _LONGEST_PRINTED_BITS = 512
@@ -46,14 +46,14 @@ class DeduplicationKey:
     def of(
         cls, consumer: str, source: str, identity: object | Sequence[object], *, legacy: bool = False
     ) -> "DeduplicationKey":
-        """Build a key from one part or several.
+        """Build a key from one or more parts.
 
-        Raises `NoStableKey` when any part is missing or is a value that JSON knows and that is no id, `TypeError` for a
-        value that no message can have brought. `legacy`: accept the placeholders that earlier releases accepted.
+        Raises `NoStableKey` if a part is missing or is an unusable JSON value, and `TypeError` for other types.
+        `legacy` accepts the placeholders that earlier releases accepted.
         """
         parts = identity if isinstance(identity, (tuple, list)) else (identity,)
         if all(part in (None, "", b"") for part in parts):
-            raise NoStableKey("The message has no id.")
+            raise NoStableKey("The message has no id. Set one in the producer, or declare identity=.")
         try:
             return cls(consumer, source, tuple(_part(part, position, legacy) for position, part in enumerate(parts, 1)))
         except UnicodeEncodeError:
@@ -64,7 +64,7 @@ class DeduplicationKey:
 
     @property
     def text(self) -> str:
-        """The raw identity for people: logs, marker fields, dead-letter descriptions. Shortened where it is long."""
+        """The readable identity for logs, markers and dead-letter descriptions, truncated if long."""
         text = " ".join(map(_shown, self.identity))
         return text if len(text) <= _LONGEST_TEXT else text[: _LONGEST_TEXT - 1] + "…"
 
@@ -85,7 +85,7 @@ def _part(value: object, position: int, legacy: bool) -> KeyPart:
         case int() | bytes() | UUID():
             return value
         case _:  # nothing that a message carries: the consumer's own mistake
-            raise TypeError(f"An identity is made of str, int, bytes and UUID, not of {type(value).__name__}.")
+            raise TypeError(f"An identity must consist of str, int, bytes or UUID, not {type(value).__name__}.")
 
 
 def _shown(part: KeyPart) -> str:

@@ -21,10 +21,10 @@ def named(value: object, what: str) -> str:
                 raise NoStableKey(f"The message's {what} is not valid Unicode.") from None
             return value
         case None | "":
-            raise NoStableKey(f"The message names no {what}.")
+            raise NoStableKey(f"The message has no {what}.")
         case bool() | int() | float() | list() | dict():
-            raise NoStableKey(f"The message's {what} is a {type(value).__name__}, not a text.")
-    raise TypeError(f"A {what} is a str, not a {type(value).__name__}.")
+            raise NoStableKey(f"The message's {what} must be a string, not {type(value).__name__}.")
+    raise TypeError(f"The {what} must be a str, not {type(value).__name__}.")
 
 
 def named_partition(value: object, store: object = None) -> str:
@@ -37,5 +37,5 @@ def named_partition(value: object, store: object = None) -> str:
             raise NoStableKey(f"The message has no usable partition. {error}") from None
     partition = named(value, "partition")
     if (size := len(partition.encode())) > _MAX_PARTITION_BYTES:
-        raise TooLarge(f"The message's partition measures {size} bytes; {_MAX_PARTITION_BYTES} are taken.")
+        raise TooLarge(f"The message's partition key has {size} bytes; the limit is {_MAX_PARTITION_BYTES}.")
     return partition

@@ -10,24 +10,24 @@ from .delivery import Delivery
 
 @dataclass(frozen=True, slots=True)
 class Occurrence:
-    """One time at which a schedule was due: the same for every run of it, whenever and wherever that is."""
+    """One scheduled time of a timer. Repeated runs for that time have the same occurrence."""
 
     schedule: str
-    """The schedule's name. Where ids are unique: renaming it makes everything due once more."""
+    """The schedule's name, which is part of the key. After a rename, occurrences can run again."""
     due: datetime
-    """When it was due, never when it runs. Kept in UTC and in whole seconds, as schedules are written."""
+    """The scheduled time, in UTC and whole seconds."""
     step: str = ""
-    """Which part of what is due then, where work is done in steps; empty for all of it."""
+    """Names one step, if the work is split into several commits."""
 
     def __post_init__(self) -> None:
         if not self.schedule:
-            raise ValueError("A schedule has a name: it is part of every key.")
+            raise ValueError("A schedule needs a name, which is part of every key.")
         if self.due.utcoffset() is None:
-            raise ValueError("The time at which something is due has a zone.")
+            raise ValueError("The due time needs a time zone.")
         object.__setattr__(self, "due", self.due.astimezone(UTC).replace(microsecond=0))
 
     def delivery(self, *, attempt: int = 1) -> Delivery:
-        """The message that it is to a consumer: all it says is its identity. `attempt`: above 1 if it may have run."""
+        """The occurrence as a delivery. Pass an `attempt` above 1 if it may have run before."""
         moment = self.due.isoformat()
         return Delivery(
             source=self.schedule,
@@ -38,9 +38,9 @@ class Occurrence:
 
     @classmethod
     def of(cls, delivery: Delivery) -> Self:
-        """What `delivery` made a message of. Raises `NoStableKey` for any other message."""
+        """The inverse of `delivery`. Raises `NoStableKey` for any other message."""
         moment, _, step = (delivery.message_id or "").partition("/")
         try:
             return cls(delivery.source, datetime.fromisoformat(moment), step)
         except ValueError as error:
-            raise NoStableKey("The message id is not the time at which a schedule was due.") from error
+            raise NoStableKey("The message id is not a scheduled time.") from error

@@ -13,12 +13,12 @@ _MARKER_BYTES = 1_000
 
 
 class CompletedMarkers:
-    """The most recently used completed markers, bounded in number and in bytes. Only what is final is kept here."""
+    """An LRU cache of completed markers, bounded by count and size."""
 
     def __init__(self, capacity: int, retention: timedelta, *, max_bytes: int = _MAX_BYTES) -> None:
-        """`retention`: how long after its commit a marker counts, as in the store. `max_bytes`: of memory, roughly."""
+        """`retention` must match the store's. `max_bytes` is an approximate memory limit."""
         if capacity < 1:
-            raise ValueError("A cache of completed markers holds at least one.")
+            raise ValueError("The marker cache must hold at least one entry.")
         self._capacity = capacity
         self._retention = retention
         self._max_bytes = max_bytes

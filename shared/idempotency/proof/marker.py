@@ -25,28 +25,28 @@ _SCHEMA_OF_COMPLETED = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Marker:
-    """Proof that one key was processed, by which attempt, with which content and what result; or that it is begun."""
+    """The stored record that a message was processed, or is claimed."""
 
     key: str
     """Digest of the `DeduplicationKey`."""
     consumer: str
-    """The consumer's name, for people and queries."""
+    """The consumer's name."""
     source: str
-    """Where the identity is unique, for people and queries."""
+    """The scope in which the id is unique."""
     message_id: str
-    """The raw identity, for people and queries."""
+    """The readable message id."""
     fingerprint: Fingerprint
-    """What the message said; compared on every path."""
+    """The content hash that every copy is compared with."""
     selected_fingerprint: Fingerprint | None = None
     """Of the fields that the consumer compares. A copy matches either print, so the selection can change."""
     identity_version: int = IDENTITY_VERSION
     """The rules by which the message was read."""
     attempt_id: str
-    """Made anew for every delivery taken in: tells our own commit from somebody else's when an answer was lost."""
+    """Unique to a delivery, so that a worker recognises its own commit after a lost response."""
     delivery_attempt: int
     """The broker's delivery count when the work was done."""
     processed_at: datetime
-    """When the work was done, UTC; of a claim, when it was written."""
+    """When the message was processed or the claim was written, in UTC."""
     result: Json
     """What the handler returned."""
     effects: Mapping[str, EffectRecord] = field(default_factory=dict)
@@ -55,7 +55,7 @@ class Marker:
     """None once the work is done."""
 
     def to_json(self) -> dict[str, Any]:
-        """As stored. A version that knows no claims finds no end in one, and holds the message."""
+        """The stored form. A release without claims retries a claimed message."""
         end = (
             {"schema": SCHEMA, "claim": self.claim.to_json(), "claimedAt": self.processed_at.isoformat()}
             if self.claim
@@ -82,9 +82,9 @@ class Marker:
 
     @classmethod
     def from_json(cls, stored: Mapping[str, Any]) -> "Marker":
-        """Read what `to_json` wrote, in this version or an earlier one; of a newer one, what this version knows of it.
+        """Read a stored marker of any version, ignoring unknown fields.
 
-        Raises `KeyError`, `TypeError` or `ValueError` for anything else.
+        Raises `KeyError`, `TypeError` or `ValueError` if it is invalid.
         """
         claim = Claim.from_json(stored["claim"]) if "claim" in stored else None
         selected = stored.get("selectedFingerprint")

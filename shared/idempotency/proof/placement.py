@@ -76,10 +76,10 @@ class EntityAsMarker:
         try:
             return document_id(entity_id)
         except ValueError as error:
-            raise NoStableKey(f"The entity that the message names cannot be stored: {error}") from error
+            raise NoStableKey(f"The message's entity id is invalid: {error}") from error
 
     def with_marker(self, marker_id: str, marker: Marker, staged: Sequence[Operation]) -> list[Operation]:
-        """As the port: the handler must create the entity, and nobody may remove it in the same commit."""
+        """Add the marker to the entity. The handler must create it, and the commit must not delete it."""
         writes = [position for position, operation in enumerate(staged) if operation.id == marker_id]
         if len(writes) == 1 and isinstance(create := staged[writes[0]], Create | Recreate):
             retention = {RETENTION: self.retention.seconds} if self.retention else {}

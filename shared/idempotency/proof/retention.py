@@ -10,14 +10,14 @@ _MAX_SECONDS = 2**31 - 1
 
 @dataclass(frozen=True, slots=True)
 class RetentionWindow:
-    """The time a marker outlives its commit. Within it the effectively-once promise holds; after it, it does not."""
+    """How long a marker is kept after its commit. Later copies are processed again."""
 
     seconds: int
-    """Whole seconds, as time-to-live fields want them; 1 to 2,147,483,647."""
+    """Whole seconds, from 1 to 2,147,483,647."""
 
     def __post_init__(self) -> None:
         if type(self.seconds) is not int or not 1 <= self.seconds <= _MAX_SECONDS:
-            raise ValueError(f"A retention window is 1 to {_MAX_SECONDS} whole seconds, not {self.seconds!r}.")
+            raise ValueError(f"A retention window must be 1 to {_MAX_SECONDS} whole seconds, not {self.seconds!r}.")
 
     @classmethod
     def covering(
@@ -29,22 +29,17 @@ class RetentionWindow:
         duplicate_detection_window: timedelta,
         resubmission_allowance: timedelta,
     ) -> "RetentionWindow":
-        """The window that outlives every copy of a message.
+        """The retention for a queue: a message's lifetime, `resubmission_allowance`, and a second lifetime.
 
-        A copy lives at most as long as the longest of: all its locks one after the other, its time to live, the
-        broker's duplicate-detection window. A dead-lettered copy may be resubmitted for `resubmission_allowance`, and
-        what is resubmitted is a new copy with a whole life before it.
+        A lifetime is the longest of the lock duration times the maximum delivery count, the time to live, and the
+        duplicate detection window.
         """
         life = max(lock_duration * max_deliveries, message_ttl, duplicate_detection_window)
         return cls._covering_two_lives(life, resubmission_allowance)
 
     @classmethod
     def covering_stream(cls, *, event_retention: timedelta, resubmission_allowance: timedelta) -> "RetentionWindow":
-        """The window that outlives every reading of an event.
-
-        An event can be read again for as long as the stream keeps it. One that was parked may be sent again for
-        `resubmission_allowance`, and is then a new event with a whole life before it.
-        """
+        """The retention for a stream: its event retention twice, plus `resubmission_allowance`."""
         return cls._covering_two_lives(event_retention, resubmission_allowance)
 
     @classmethod

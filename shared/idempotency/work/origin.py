@@ -22,11 +22,11 @@ class Origin:
     """The message that a handler works on."""
 
     key: DeduplicationKey
-    """What it is: the same for every delivery of it."""
+    """The deduplication key, the same for every delivery."""
     partition: str
-    """Where it has its marker. Messages of one key in two partitions are two messages."""
+    """The marker's partition. The same key in another partition is another message."""
     delivery: Delivery
-    """How it came this time."""
+    """The current delivery."""
     traceparent: str | None
     """The trace that its handler runs in (W3C, "Trace Context"); None where there is none."""
     at: datetime
@@ -34,7 +34,7 @@ class Origin:
 
     @property
     def correlation_id(self) -> str | None:
-        """The conversation that it belongs to, or begins, as text that can be sent."""
+        """The correlation id for outgoing messages and calls."""
         text = self.delivery.correlation_id or self.delivery.message_id or ""
         return text.encode(errors="backslashreplace").decode()[:_LONGEST_CORRELATION_ID] or None
 
@@ -50,11 +50,10 @@ def producers_trace(delivery: Delivery) -> str | None:
 
 
 def downstream_headers(cause: Origin | Delivery | DeduplicationKey) -> Mapping[str, str]:
-    """HTTP headers for a call that a message causes, the same for each of its deliveries but for the trace.
+    """HTTP headers for an outgoing call: a stable, quoted `Idempotency-Key`, and tracing headers.
 
-    `Idempotency-Key` (a quoted string, as the IETF draft "The Idempotency-Key HTTP Header Field" has it) lets the other
-    side recognise a repetition. A handler passes `work.origin`. For a bare delivery the key is made of its source and
-    message id alone: two consumers of one message would share it. Raises `NoStableKey` for one without a usable id.
+    Pass `work.origin`. With a `Delivery`, the key covers only source and message id, so two consumers would share it.
+    Raises `NoStableKey` if the delivery has no usable id.
     """
     match cause:
         case DeduplicationKey():

@@ -28,7 +28,7 @@ _LARGEST_INTEGER = 2**63
 
 
 class DestinationKind(StrEnum):
-    """What a destination is."""
+    """The type of a destination."""
 
     QUEUE = "queue"
     TOPIC = "topic"
@@ -51,9 +51,9 @@ class Destination:
     name: str
     """The queue, topic or event hub."""
     kind: DestinationKind
-    """Which of them it is."""
+    """The entity type."""
     requires_session: bool = False
-    """Whether it takes only messages with a session."""
+    """Whether messages need a session id."""
     when_refused: WhenRefused = WhenRefused.PARK
     """What happens to later messages when it permanently refuses one."""
     send_immediately: bool = False
@@ -79,19 +79,19 @@ class OutboxMessage:
     body: bytes = field(repr=False)
     """The payload, byte for byte."""
     name: str | None = None
-    """Tells it from the others that the same message causes; None for its place among them. Part of its id."""
+    """Distinguishes the messages of one handler run in their default ids. Defaults to the position."""
     subject: str | None = None
-    """What it is (label; an event hub's `subject`)."""
+    """The subject (label)."""
     content_type: str | None = None
     """Media type of the body."""
     properties: Mapping[str, Property] = field(default_factory=_no_properties, repr=False)
-    """Application properties: text, whole numbers, fractions, true and false, bytes."""
+    """Application properties: `str`, `int`, `float`, `bool` or `bytes`."""
     session_id: str | None = None
     """The session it belongs to. Not for an event hub."""
     partition_key: str | None = None
-    """What the broker keeps together and in order."""
+    """The broker's partition key."""
     delay: timedelta | None = None
-    """Delivered no earlier than so long after the handler ran. Not for an event hub."""
+    """Delays delivery, counted from the handler's start. Service Bus only."""
     message_id: str | None = None
     """Replaces the generated id; at most 128 characters. Derive it from the incoming message, and keep it unique."""
     reply_to: str | None = None
@@ -103,15 +103,17 @@ class OutboxMessage:
         """Validate it for a destination. Raises `ValueError` or `TypeError` for a programming error, and `Malformed`
         for a string that is not valid Unicode, which only the incoming message can have brought."""
         if not isinstance(self.body, bytes):
-            raise TypeError(f"The body of a message to {destination.name!r} is bytes, not {type(self.body).__name__}.")
+            raise TypeError(
+                f"The body of a message to {destination.name!r} must be bytes, not {type(self.body).__name__}."
+            )
         if destination.kind is DestinationKind.EVENT_HUB and (self.session_id or self.delay or self.time_to_live):
             raise ValueError(f"Event hub {destination.name!r} supports neither sessions nor delays nor a time to live.")
         if destination.requires_session and not self.session_id:
-            raise ValueError(f"{destination.name!r} takes only messages with a session id.")
+            raise ValueError(f"{destination.name!r} requires a session id. Pass session_id=.")
         if self.session_id and self.partition_key not in (None, self.session_id):
-            raise ValueError("Where a message has a session, its partition key is the session id, or none.")
+            raise ValueError("With a session id, the partition key must be omitted or equal to it.")
         if self.delay and self.delay < timedelta():
-            raise ValueError("A delay is not negative.")
+            raise ValueError("A delay must not be negative.")
         if (id := self.message_id) is not None and not (isinstance(id, str) and id.strip() and len(id) <= _LONGEST_ID):
             raise ValueError(f"message_id must be a non-blank string of at most {_LONGEST_ID} characters.")
         ttl, (shortest, longest) = self.time_to_live, _TIMES_TO_LIVE
@@ -148,4 +150,4 @@ def _check_text(text: str | None) -> None:
     try:
         (text or "").encode()
     except UnicodeEncodeError:
-        raise Malformed("A message that this one causes would hold text that is not valid Unicode.") from None
+        raise Malformed("An outgoing message contains a string that is not valid Unicode.") from None

@@ -39,10 +39,10 @@ _BYTES = "base64"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outgoing:
-    """A message as its destination gets it."""
+    """An outbox message as it is sent to the broker."""
 
     message_id: str
-    """The same at each sending."""
+    """The same on every send."""
     body: bytes = field(repr=False)
     """The payload."""
     subject: str | None
@@ -50,15 +50,15 @@ class Outgoing:
     content_type: str | None
     """As published."""
     properties: Mapping[str, Property] = field(repr=False)
-    """As published, with what the outbox adds: cause and trace."""
+    """The published properties, plus causation id and trace context."""
     session_id: str | None
     """As published."""
     partition_key: str | None
     """As published."""
     correlation_id: str | None
-    """Of the conversation."""
+    """The incoming message's correlation id."""
     due: datetime | None
-    """Not to be delivered earlier; None for at once."""
+    """The scheduled enqueue time, if any."""
     reply_to: str | None = None
     """As published."""
     time_to_live: timedelta | None = None
@@ -67,34 +67,34 @@ class Outgoing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unsent:
-    """A staged message as it was read, and what is stored of it next."""
+    """An outbox document that has not been sent."""
 
     id: str
-    """Of its document."""
+    """The document id."""
     partition: str
-    """Where it is."""
+    """The partition key value."""
     etag: str
-    """Of the version that was read."""
+    """The ETag that was read."""
     destination: str
-    """Where it goes."""
+    """The queue, topic or event hub."""
     sequence: int
-    """Its place among those that share its commit."""
+    """The position within its commit."""
     key: str
     """Digest of the key of the message that caused it."""
     staged_at: datetime
     """When it was staged, UTC."""
     message: Outgoing | None
-    """What to send; None where that cannot be read."""
+    """The message; None if it cannot be decoded."""
     refused: bool
-    """Whether it was refused for good before, and the others of its key wait for it."""
+    """Whether it was permanently refused and blocks later messages of its partition."""
     _text: object = field(repr=False)
     _aliased: tuple[str, ...] = field(default=(), repr=False)
 
     @classmethod
     def read(cls, body: Mapping[str, Any], *, partition: str, etag: str) -> "Unsent | None":
-        """A staged message that waits to be sent; None for whatever else there is in a container.
+        """Parse an unsent outbox document; return None for any other document.
 
-        `partition`: where it was found; what the message itself says goes before.
+        `partition` is used only if the document does not record one.
         """
         id, since, text = body.get("id"), body.get(UNSENT), body.get("message")
         if body.get("type") != _TYPE or not isinstance(id, str) or not id.startswith(OUTBOX_PREFIX):
@@ -122,15 +122,15 @@ class Unsent:
         )
 
     def sent(self, at: datetime) -> dict[str, Any]:
-        """What is kept of it once it is sent, for whoever asks what became of it."""
+        """The record to store after sending, without the body."""
         return {**self._known(), "sentAt": at.isoformat()}
 
     def parked(self, at: datetime, reason: SendRefusal, why: str) -> dict[str, Any]:
-        """What is kept when it cannot be sent: all of it. Given `unsent` again, it is a message to be sent."""
+        """The record to store after a permanent refusal. Restoring `unsent` sends it again."""
         return {**self._known(), "message": self._text, "parked": _judgement(at, reason, why)}
 
     def first_in_line(self, at: datetime, reason: SendRefusal, why: str) -> dict[str, Any]:
-        """The same, when the others of its key wait for it: still unsent."""
+        """Like `parked`, but the message stays unsent and blocks later ones."""
         unsent = {UNSENT: self.staged_at.timestamp(), "message": self._text}
         return {**self._known(), **unsent, "refused": _judgement(at, reason, why)}
 

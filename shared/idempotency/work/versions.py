@@ -22,15 +22,14 @@ def _whole_partition(delivery: Delivery) -> str:  # noqa: ARG001 - the signature
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """How a consumer tells newer messages from older ones."""
+    """Declares where a message's version is, so that older messages are dropped."""
 
     of: Callable[[Delivery], object]
     """The message's version: an increasing whole number of up to 64 bits, or its digits as a string."""
     entity: Callable[[Delivery], str] = _whole_partition
-    """What is versioned, where a partition holds several such things."""
+    """Names the versioned entity, if a partition holds several."""
     strict: bool = False
-    """Whether none may be missing: a message waits for the one before it, and the first is version 1. Otherwise the
-    newest wins, whatever was skipped."""
+    """If true, versions start at 1 and each message waits for its predecessor. Otherwise gaps are allowed."""
 
 
 async def advance(
@@ -48,14 +47,14 @@ async def advance(
     id = _id(consumer, entity)
     last = await work.get(id)
     if last and version < int(last["version"]):
-        raise Superseded(f"Version {version} comes after version {last['version']}.")
+        raise Superseded(f"Version {version} is older than the stored version {last['version']}.")
     if last and version == int(last["version"]):
         if last["fingerprint"] != str(fingerprint):
             raise FingerprintMismatch(f"Version {version} was processed with different content. Check the producer.")
-        raise Superseded(f"Version {version} is there already.")
+        raise Superseded(f"Version {version} was already applied.")
     awaited = int(last["version"]) + 1 if last else 1
     if versions.strict and version > awaited:
-        gap = TransientFailure(f"Version {awaited} has not come yet, and this one is {version}.")
+        gap = TransientFailure(f"Version {awaited} has not arrived; version {version} is waiting for it.")
         gap.waits_for = f"version {awaited} of {entity or 'the entity'} in partition {work.origin.partition}"
         raise gap
     document = {"id": id, "type": "version", "consumer": consumer, "entity": entity}
