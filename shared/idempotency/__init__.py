@@ -1,7 +1,7 @@
 """Idempotent consumers: at-least-once delivery, effectively-once result, within the retention window.
 
-This module is the front door; `__all__` is the API. Standard library only. READ `flow/one.py` FIRST: it is the flow.
-Rooms answer one question each: `identity` (what is it?), `proof` (was it done, or begun?), `work` (what does it do,
+`__all__` is the API. Standard library only.
+Subpackages answer one question each: `identity` (what is it?), `proof` (was it done, or begun?), `work` (what does it do,
 inside the database and outside?), `flow` (how does it end?).
 """
 

@@ -299,13 +299,13 @@ def test_a_rule_says_what_it_takes_by_label(rule: object) -> None:
 def test_a_topic_does_not_have_the_name_of_a_queue(name: str) -> None:
     """They share the namespace, whatever the case."""
     [message] = faults_of(renamed("topics", name)).values()
-    assert "Queues and topics share their names" in message
+    assert "A queue and a topic cannot share a name" in message
 
 
 def test_the_lease_container_is_one_of_its_own() -> None:
     """Leases among documents would come back through the feed that they are for."""
     [message] = faults_of(changed(("leaseContainer",), "orders")).values()
-    assert "The lease container is one of its own" in message
+    assert "is also a data container" in message
     assert list(faults_of(changed(("leaseContainer",), "a/b"))) == ["leaseContainer"]
 
 

@@ -196,7 +196,7 @@ async def test_a_marker_that_only_our_clock_calls_expired(database: Database, co
     await consumer(cosmos).consume(delivery())
     database.clock.ahead += DAY.seconds
     try:
-        with pytest.raises(TransientFailure, match="a read does not show it"):
+        with pytest.raises(TransientFailure, match="not yet readable"):
             await consumer(cosmos).consume(delivery(attempt=2), patience=0)
     finally:
         database.clock.ahead -= DAY.seconds

@@ -81,7 +81,7 @@ async def test_a_step_that_is_not_the_next_is_refused(warehouse: Warehouse, name
 async def test_a_step_waits_for_its_order() -> None:
     """It comes through another queue."""
     warehouse = Warehouse()
-    with pytest.raises(TransientFailure, match="not there yet"):
+    with pytest.raises(TransientFailure, match="not been placed yet"):
         await warehouse.tell(step("picked"))
     await warehouse.place()
     assert isinstance(await warehouse.tell(step("picked")), Processed)

@@ -1,4 +1,4 @@
-"""READ THIS FIRST: one run of a plan under a schedule.
+"""One run of a plan under a schedule.
 
 Everything runs until it waits: for a store call, a sleep or a settlement. Then the schedule picks what happens next:
 one of these goes on, a copy is delivered, a commit that was on its way lands, or something goes wrong. Option 0 is

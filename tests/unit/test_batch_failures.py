@@ -43,7 +43,7 @@ async def test_markers_promised_and_never_found_are_transient(bench):
         return {}
 
     bench.store.read_many = read_many
-    with pytest.raises(TransientFailure, match="promised"):
+    with pytest.raises(TransientFailure, match="not yet readable"):
         await bench.consumer().consume_all(many(3), patience=5)
 
 

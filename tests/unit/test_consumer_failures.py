@@ -138,7 +138,7 @@ async def test_a_marker_promised_and_never_found_is_transient(bench):
         return await bench.memory.read(partition, id) if id == "account" else None
 
     bench.store.read = read
-    with pytest.raises(TransientFailure, match="promised"):
+    with pytest.raises(TransientFailure, match="not yet readable"):
         await consumer.consume(delivery(), patience=5)
 
 

@@ -182,7 +182,7 @@ async def test_an_undeclared_destination_waits_for_the_version_that_declares_it(
     """While one version of the app makes room for another, the other may know it; after ten minutes nobody does."""
     entries = await bench.publish("a")
     relay = bench.relay(outlets={})
-    with pytest.raises(SendingRefused, match="declares no such destination"):
+    with pytest.raises(SendingRefused, match="does not declare this destination"):
         await relay.relay(entries)
     assert await bench.waiting() == ["a"]
     bench.clock.advance(600)

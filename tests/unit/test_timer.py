@@ -89,7 +89,7 @@ def test_an_occurrence_is_the_same_in_every_zone_and_fraction() -> None:
 @pytest.mark.parametrize("parts", [("", NOON), ("hourly", NOON.replace(tzinfo=None))])
 def test_what_does_not_say_when_or_of_what_is_no_occurrence(parts: tuple[str, datetime]) -> None:
     """A program's mistake, found where it is made."""
-    with pytest.raises(ValueError, match=r"A schedule has a name|has a zone"):
+    with pytest.raises(ValueError, match=r"A schedule needs a name|needs a time zone"):
         Occurrence(*parts)
 
 

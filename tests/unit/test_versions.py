@@ -71,7 +71,7 @@ async def test_a_strict_consumer_waits_for_what_is_missing() -> None:
     """As long as it has time; then it says which one."""
     bench = Bench()
     strict = setting(bench, strict=True)
-    with pytest.raises(TransientFailure, match="Version 1 has not come yet"):
+    with pytest.raises(TransientFailure, match="Version 1 has not arrived"):
         await strict.consume(said(2), patience=5)
     assert isinstance(await strict.consume(said(1)), Processed)
     assert isinstance(await strict.consume(said(2, attempt=2)), Processed)

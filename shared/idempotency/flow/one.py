@@ -1,4 +1,4 @@
-"""READ THIS FIRST: the flow that makes a second delivery harmless.
+"""The flow that makes a second delivery harmless.
 
 A delivery has a key. Its first delivery is processed without looking: the handler stages its writes, and they are
 committed together with a marker in one atomic step. A marker that is there already makes that commit fail as a whole;
