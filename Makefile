@@ -10,6 +10,7 @@ JOBS := 4
 BIN := .venv/bin
 PYTHON_READY := .venv/.ready
 BENCH_READY := bench/.venv/.ready
+DOCS_READY := build/docs-venv/.ready
 AZURITE_READY := local/azurite/node_modules/.ready
 KUSTO_READY := tests/kusto/node_modules/.ready
 TESTS_COMPILED := .venv/.tests-compiled
@@ -30,7 +31,7 @@ export PYTHONDONTWRITEBYTECODE :=
 $(foreach name,orders duplicates crashes events seed jobs verbose free_ports again,$(if $(filter command%,$(origin $(name))), \
 	$(error $(name)=$($(name)): write the parameter name in uppercase)))
 
-.PHONY: help run lint types check test test-oldest bench up services func send console clean prerequisites
+.PHONY: help run lint types check test test-oldest bench docs up services func send console clean prerequisites
 
 help:
 	@echo 'make run          Run the sample with duplicates and crashes; verify the results'
@@ -40,6 +41,7 @@ help:
 	@echo 'make test         Lint, type check and run all tests [JOBS=$(JOBS) processes]'
 	@echo 'make test-oldest  Test on Python 3.12 with the oldest supported dependencies'
 	@echo 'make bench        Run the benchmarks (minutes; use an idle machine)'
+	@echo 'make docs         Build the documentation site; fails on a broken link'
 	@echo 'make up           Run the local services and the app until Ctrl-C'
 	@echo '                  [FREE_PORTS=1 if the default ports are in use]'
 	@echo 'make services     Run only the local services, for use with `func start`'
@@ -76,6 +78,12 @@ test-oldest: $(AZURITE_READY)
 bench: $(BENCH_READY) $(AZURITE_READY)
 	@bench/.venv/bin/python -m bench
 
+docs: $(PYTHON_READY) $(DOCS_READY)
+	@rm -rf build/docs
+	@$(BIN)/python -m docs.site.stage build/docs
+	@cd build/docs && ../docs-venv/bin/zensical build --strict
+	@echo 'To read it: python3 -m http.server --bind 127.0.0.1 --directory build/docs/site'
+
 up: $(PYTHON_READY) $(AZURITE_READY)
 	@$(BIN)/python -m local.stack $(if $(FREE_PORTS),--free-ports)
 
@@ -94,6 +102,7 @@ console: $(PYTHON_READY)
 
 clean:
 	rm -rf .venv bench/.venv local/azurite/node_modules tests/kusto/node_modules local/.run .mypy_cache .ruff_cache .import_linter_cache .hypothesis
+	rm -rf build/docs build/docs-venv docs/site/node_modules
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # What is missing is said before anything is installed.
@@ -109,6 +118,9 @@ $(TESTS_COMPILED): $(PYTHON_READY)
 
 $(BENCH_READY): bench/requirements-peers.txt requirements.txt requirements-ops.txt requirements-dev.txt constraints.txt | prerequisites
 	@PYTHON='$(PYTHON)' sh local/prepare.sh bench $@
+
+$(DOCS_READY): docs/site/requirements.txt docs/site/package-lock.json constraints.txt | $(PYTHON_READY)
+	@PYTHON='$(PYTHON)' sh local/prepare.sh docs $@
 
 $(AZURITE_READY): local/azurite/package.json local/azurite/package-lock.json | prerequisites
 	@sh local/prepare.sh azurite $@

@@ -1,8 +1,8 @@
 """Idempotent consumers: at-least-once delivery, effectively-once result, within the retention window.
 
 `__all__` is the API. Standard library only.
-Subpackages answer one question each: `identity` (what is it?), `proof` (was it done, or begun?), `work` (what does it do,
-inside the database and outside?), `flow` (how does it end?).
+Subpackages answer one question each: `identity` (what is it?), `proof` (was it done, or begun?), `work` (what does it
+do, inside the database and outside?), `flow` (how does it end?).
 """
 
 from . import _moved

@@ -176,7 +176,7 @@ async def test_contention_is_bounded_and_then_waits_like_an_outage(inbox):
         runs += 1
         return await add(message, work)
 
-    with pytest.raises(TransientFailure, match="Lost 6 races") as raised:
+    with pytest.raises(TransientFailure, match="conflicted 6 times") as raised:
         await inbox.consumer(handler=counting).consume(delivery(), patience=0)
     assert isinstance(raised.value.__cause__, PreconditionFailed)
     assert runs == 6
@@ -207,7 +207,7 @@ async def test_a_document_that_another_message_created_is_rejected(inbox):
 async def test_a_create_that_loses_among_other_races_is_contention(inbox, lost):
     """Only a handler that loses the very same create every time can never succeed."""
     inbox.store.on_commit = [lost, *[Conflict("there", index=1)] * 5]
-    with pytest.raises(TransientFailure, match="Lost 6 races"):
+    with pytest.raises(TransientFailure, match="conflicted 6 times"):
         await inbox.consumer().consume(delivery(), patience=0)
 
 
