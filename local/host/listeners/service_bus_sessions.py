@@ -21,11 +21,8 @@ from .service_bus_messages import Messages
 from .service_bus_source import SOCKET_POLL, Source
 
 ONE = 1
-# Attempts to accept a session. .NET's SDK makes two for each processor; Python's sleeps for half a second in each, so
-# that it takes more of them to keep all places busy. Those that wait for a session cost a little time, too.
-ACCEPTS_AT_ONCE = 8
-# With more places, half of them accept at once, up to this limit.
-MOST_ACCEPTS = 24
+# Attempts to accept a session. .NET's SDK makes two for each processor. Each one that waits polls its socket.
+ACCEPTS_AT_ONCE = 4
 # Seconds that one attempt to accept waits for a session before the next one.
 ACCEPT_WAIT = 30.0
 # Seconds that one receive waits at the most: how soon a session notices that its idle time is over by the host's clock.
@@ -76,9 +73,7 @@ class SessionListener:
         self._source = source
         self._options = messages.options
         self._stopping = asyncio.Event()
-        self._accepting = asyncio.Semaphore(
-            min(max(ACCEPTS_AT_ONCE, self._options.max_concurrent_sessions // 2), MOST_ACCEPTS)
-        )
+        self._accepting = asyncio.Semaphore(ACCEPTS_AT_ONCE)
         self._slots: list[asyncio.Task[None]] = []
         self._working: set[asyncio.Task[None]] = set()
         self._closing: set[asyncio.Task[None]] = set()
@@ -162,7 +157,7 @@ class SessionListener:
             closing.add_done_callback(self._closing.discard)
 
     async def _close(self, session: Session) -> None:
-        """Gives the session back at once. The SDK then sleeps for up to a second, which is no reason to wait."""
+        """Gives the session back at once."""
         try:
             await session.receiver.close()
         except Exception as error:  # noqa: BLE001  whatever it was: the broker has the session back when its lock ends
