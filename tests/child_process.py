@@ -15,7 +15,7 @@ _SECONDS = 60
 
 async def report_of(module: str, *arguments: str, settings: Mapping[str, str] | None = None) -> Any:
     """The JSON that `python -m module` prints. It knows no app setting but those given."""
-    environment = {name: os.environ[name] for name in ("PATH", "HOME") if name in os.environ}
+    environment = {name: os.environ[name] for name in ("PATH", "HOME", "SSL_CERT_FILE") if name in os.environ}
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", module, *arguments),
         cwd=_ROOT,

@@ -28,6 +28,8 @@ _OF_THE_DESK = ("Query", "QueryPlan")
 _DEADLINE_SECONDS = 90
 """Far longer than anything takes here; a test that waits so long has failed."""
 _POLL_SECONDS = 0.02
+_LONGEST_POLL_SECONDS = 0.2
+"""A poll is several SDK requests. Without backing off, a long wait keeps a core busy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,9 +81,11 @@ class Desk:
 
     async def until(self, condition: Callable[[], Awaitable[Any]]) -> Any:
         """Wait until a condition holds; answer what it answered."""
+        pause = _POLL_SECONDS
         async with asyncio.timeout(_DEADLINE_SECONDS):
-            while not (answer := await condition()):  # noqa: ASYNC110 - what it waits for is in other processes
-                await asyncio.sleep(_POLL_SECONDS)
+            while not (answer := await condition()):
+                await asyncio.sleep(pause)
+                pause = min(pause + _POLL_SECONDS, _LONGEST_POLL_SECONDS)
             return answer
 
     async def hold_commits(self, partition: str, **fault: Unpack[Fault]) -> None:

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+import pytest_asyncio
 
 from local.stack import Stack
 from tests.examples import place_order_body
@@ -13,16 +14,18 @@ from .desk import Desk
 from .movements import level, movement, movements, of
 from .stream import Stream
 
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
 APP = Path(__file__).parent / "stumbling_app"
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.fixture
-async def desk(tmp_path) -> AsyncIterator[Desk]:
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def desk(tmp_path_factory) -> AsyncIterator[Desk]:
     """A stack of its own, whose app has a bug."""
     settings = {"PYTHONPATH": str(ROOT)}
     async with (
-        Stack.running(app_dir=APP, settings=settings, azurite=True, logs=tmp_path) as stack,
+        Stack.running(app_dir=APP, settings=settings, azurite=True, logs=tmp_path_factory.mktemp("logs")) as stack,
         Desk.at(stack) as desk,
     ):
         yield desk

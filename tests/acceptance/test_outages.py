@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
 import pytest
+import pytest_asyncio
 
 from local.host.host import FunctionsHost
 from local.stack import Stack
@@ -15,6 +16,8 @@ from .cable import Cable, cabled
 from .desk import Desk
 from .movements import level, movements, of
 from .stream import Stream
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,10 +40,11 @@ class Site:
         await self.desk.until(done)
 
 
-@pytest.fixture
-async def site(tmp_path) -> AsyncIterator[Site]:
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def shared_site(tmp_path_factory) -> AsyncIterator[Site]:
     """The whole stack with the host in this process, everything cabled."""
-    async with AsyncExitStack() as cables, Stack.running(host=False, azurite=True, logs=tmp_path) as stack:
+    logs = tmp_path_factory.mktemp("logs")
+    async with AsyncExitStack() as cables, Stack.running(host=False, azurite=True, logs=logs) as stack:
         settings = stack.services.settings()
         settings["AzureWebJobsStorage"], storage = await cabled(cables, settings["AzureWebJobsStorage"])
         settings["CosmosConnection"], (database,) = await cabled(cables, settings["CosmosConnection"])
@@ -50,6 +54,14 @@ async def site(tmp_path) -> AsyncIterator[Site]:
             Stream.at(desk, "stock-movements") as stream,
         ):
             yield Site(desk, stream, storage, database)
+
+
+@pytest.fixture
+def site(shared_site: Site) -> Site:
+    """With every cable plugged in, even if the previous test failed."""
+    for cable in (*shared_site.storage, shared_site.database):
+        cable.plug()
+    return shared_site
 
 
 async def test_storage_is_gone_while_an_event_has_to_be_parked(site):

@@ -226,7 +226,7 @@ async def test_a_slip_is_found_before_any_message_is_taken(
     tmp_path: Path, file: str, right: str, mistyped: str, told: str
 ) -> None:
     """The host indexes nothing and listens to nothing: messages wait, those of other queues too."""
-    shutil.copytree(ROOT / "shared", tmp_path / "shared", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(ROOT / "shared", tmp_path / "shared")
     shutil.copy(ROOT / "function_app.py", tmp_path)
     shutil.copy(ROOT / "topology.json", tmp_path)
     text = (tmp_path / file).read_text()

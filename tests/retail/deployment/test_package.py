@@ -77,7 +77,7 @@ def package(request, tmp_path_factory) -> Path:
     for name in kept(TOOLS[request.param]):
         if Path(name).parts[0] != ".python_packages":
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, folder / name)
+            shutil.copy2(ROOT / name, folder / name)  # with its time, so that its compiled file stays valid
     link_libraries(folder / LIBRARIES, installed_for(requirements()))
     return folder
 

@@ -80,13 +80,17 @@ def link_libraries(into: Path, names: set[str]) -> None:
     into.mkdir(parents=True, exist_ok=True)
     for name in names:
         for file in distribution(name).files or []:
-            source = Path(str(distribution(name).locate_file(file)))
+            source = Path(file.locate())
             if file.parts[0] in ("..", "__pycache__") or source.suffix == ".pyc" or not source.exists():
                 continue
             target = into / file
             target.parent.mkdir(parents=True, exist_ok=True)  # namespaces such as azure are shared by distributions
             if not target.exists():
                 target.symlink_to(source)
+            # Python ignores a cached file whose source is absent, so this adds no module. It saves compiling them all.
+            cached, link = source.with_name("__pycache__"), target.with_name("__pycache__")
+            if cached.is_dir() and not link.exists():
+                link.symlink_to(cached)
 
 
 LOAD = """
