@@ -64,6 +64,9 @@ async def command(
     replay = Replay(declared.consumer, readers.__getitem__, progress, dry_run, past_retention)
     size = sum(file.size for file in files)
     out.note(f"Files: {len(files):,} ({size:,} bytes)")
+    for file in files:
+        if not file.size and not file.name.lower().endswith(".avro"):  # Capture writes empty files
+            out.note(f"{file.name} is empty. Check the export that wrote it.")
     if expired := replay.expired(files):
         out.note(
             f"Files older than the marker retention ({retention_of(replay.consumer)}): {len(expired):,}. Their messages"

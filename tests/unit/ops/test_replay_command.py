@@ -60,6 +60,10 @@ async def test_skipped_files_are_named_and_no_files_is_an_error(hotel, write):
         assert (ran.code, ran.json["processed"], "Skipped in/a.csv" in ran.err) == (0, 2, True)
 
 
+async def test_an_empty_export_is_named(hotel, write):
+    assert "a.json is empty" in (await hotel.cli("replay", "bookings", write("a.json", ""))).err
+
+
 async def test_failures_have_file_line_id_and_cause(hotel, write):
     quoted = json.dumps({"messageId": "quoted\x1b", "body": '{"room": "1"}'})
     write("a.jsonl", "\n".join([entry("m"), "", *["{oops"] * 25, quoted, entry("m", nights=2)]))
