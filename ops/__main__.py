@@ -5,4 +5,4 @@ import sys
 from shared.cli.main import main
 
 if __name__ == "__main__":
-    sys.exit(main(program="python -m ops"))
+    sys.exit(main(program="python -m ops", abbreviations=True))

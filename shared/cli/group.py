@@ -75,7 +75,19 @@ def group() -> None:
     """
 
 
-def run(arguments: Sequence[str], program: str) -> int:
+def _expand(arguments: Sequence[str], error: click.ClickException) -> list[str]:
+    """Replace the unknown option that `error` names, if exactly one option starts with it."""
+    if not isinstance(error, click.NoSuchOption) or error.ctx is None:
+        return list(arguments)
+    short = error.option_name
+    full = [name for each in error.ctx.command.get_params(error.ctx) for name in each.opts if name.startswith(short)]
+    return [
+        full[0] + word.removeprefix(short) if len(full) == 1 and word.partition("=")[0] == short else word
+        for word in arguments
+    ]
+
+
+def run(arguments: Sequence[str], program: str, *, abbreviations: bool = False) -> int:
     """Run a command line and return its exit code."""
     # Known before parsing, because usage errors are JSON too.
     invocation = Invocation(program, Output(as_json="--json" in arguments))
@@ -85,6 +97,8 @@ def run(arguments: Sequence[str], program: str) -> int:
         error.show()
         return ExitCode.INVALID
     except click.ClickException as error:
+        if abbreviations and (expanded := _expand(arguments, error)) != list(arguments):
+            return run(expanded, program, abbreviations=True)
         context = getattr(error, "ctx", None)
         hint = f" See `{context.command_path} --help`." if context else ""
         code, message = ExitCode.INVALID, " ".join(error.format_message().split()) + hint

@@ -5,14 +5,19 @@ from collections.abc import Sequence
 from io import TextIOWrapper
 
 
-def main(arguments: Sequence[str] | None = None, *, program: str = "idempotent-consumers") -> int:
-    """Run a command and return its exit code. `program` starts usage lines and suggested commands."""
+def main(
+    arguments: Sequence[str] | None = None, *, program: str = "idempotent-consumers", abbreviations: bool = False
+) -> int:
+    """Run a command and return its exit code. `program` starts usage lines and suggested commands.
+
+    `abbreviations` accepts a unique prefix of an option, as the commands of version 0.1 did.
+    """
     if isinstance(sys.stdout, TextIOWrapper):  # a pipe on Windows cannot encode every message id
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
         from .group import run
 
-        return run(sys.argv[1:] if arguments is None else arguments, program)
+        return run(sys.argv[1:] if arguments is None else arguments, program, abbreviations=abbreviations)
     except ModuleNotFoundError as error:
         sys.stderr.write(f"Error: {error}. Install the package with its cli extra: idempotent-consumers[cli].\n")
         return 2

@@ -11,6 +11,7 @@ import pytest
 from click.shell_completion import BashComplete
 
 from shared.cli.group import COMMANDS, group
+from shared.cli.main import main
 from shared.operations.text import shell_words
 from tests.hotel import booking
 from tests.terminal import run
@@ -33,6 +34,11 @@ def test_every_command_has_json_and_help():
 def test_help_imports_no_sdk():
     program = "import sys; from shared.cli.main import main; main(['--help']); sys.exit('azure.core' in sys.modules)"
     assert b"dead-letters" in subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stdout  # noqa: S603
+
+
+@pytest.mark.parametrize(("option", "code"), [("--reas=Malformed", 0), ("--re=Malformed", 2)])
+def test_the_released_commands_accept_unique_abbreviations(option, code):
+    assert main(["parked", "resubmit", "--dry", option, "--help"], abbreviations=True) == code
 
 
 def test_completion():
