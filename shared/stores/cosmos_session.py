@@ -7,12 +7,15 @@ _READ_SESSION_NOT_AVAILABLE = (404, "1002")
 _MAX_RANGES = 200
 """The most recently used partition key ranges are kept: their tokens fit into a header of about 4 KB."""
 
+type _Tokens = dict[str, tuple[list[int], str]]
+"""Progress and token, by range."""
+
 
 class Session:
     """The newest token seen for each partition key range of one container."""
 
     def __init__(self) -> None:
-        self._tokens: dict[str, str] = {}
+        self._tokens: _Tokens = {}
 
     def observe(self, status: int, headers: Mapping[str, str]) -> None:
         """Learn from a response."""
@@ -25,13 +28,14 @@ class Session:
         """The token for a read that must see everything observed so far, and the bookmark."""
         tokens = dict(self._tokens)
         _merge(tokens, bookmark)
-        return ",".join(tokens.values()) or None
+        return ",".join([token for _, token in tokens.values()]) or None
 
 
-def _merge(tokens: dict[str, str], compound: str | None) -> None:
+def _merge(tokens: _Tokens, compound: str | None) -> None:
     for token in compound.split(",") if compound else ():
         range_id = token.partition(":")[0]
-        tokens[range_id] = max(token, tokens.pop(range_id, token), key=_progress)
+        progress, known = _progress(token), tokens.pop(range_id, None)
+        tokens[range_id] = known if known and known[0] > progress else (progress, token)
         if len(tokens) > _MAX_RANGES:
             del tokens[next(iter(tokens))]
 
