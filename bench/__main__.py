@@ -3,29 +3,40 @@
 Each runs in a process of its own, as if it had been called by hand, and prints its tables. See `README.md`.
 """
 
+import argparse
+import os
 import subprocess
 import sys
 import time
 
 MEASUREMENTS = {
-    "messages": "--rounds 5",
+    "messages": "--messages 32 --rounds 15 --at-once 1 16 --new-only --profile",
     "peers": "--rounds 5",
-    "event_batches": "--rounds 3",
-    "fingerprint": "--rounds 5",
-    "memory": "--messages 10000",
-    "growth": "--markers 1000 10000 --rounds 3",
-    "relay": "--messages 300 --rounds 2",
+    "deployed": "--messages 50 --batches 5 --rounds 5",
     "relay_latency": "--messages 60",
-    "start": "--rounds 3",
-    "deployed": "--messages 100 --rounds 1",
+    "event_batches": "--events 100 --batches 100 --rounds 3",
+    "fingerprint": "--rounds 3",
+    "memory": "--messages 20000",
+    "growth": "--markers 1000 10000 --messages 50 --rounds 3",
+    "relay": "--messages 200 --rounds 2",
+    "start": "--rounds 2",
 }
 """The files of this folder that answer a question, and what each is given to be done in a minute or so."""
 
 
 def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", choices=list(MEASUREMENTS), help="default: all")
+    parser.add_argument("--keep", action="store_true", help="write the peer comparison to the READMEs and pictures")
+    given = parser.parse_args()
+    names = given.names or list(MEASUREMENTS)
     failed = []
-    for number, (name, size) in enumerate(MEASUREMENTS.items(), 1):
-        print(f"\n── {number} of {len(MEASUREMENTS)}: python -m bench.{name} {size}\n", flush=True)
+    for number, name in enumerate(names, 1):
+        size = MEASUREMENTS[name] + (" --keep" if given.keep and name == "peers" else "")
+        print(
+            f"\n── {number} of {len(names)}: python -m bench.{name} {size} (load {os.getloadavg()[0]:.1f})\n",
+            flush=True,
+        )
         started = time.monotonic()
         command = [sys.executable, "-m", f"bench.{name}", *size.split()]
         if subprocess.run(command, check=False).returncode:  # noqa: S603 - one of ours

@@ -2,7 +2,6 @@
 
 import json
 import re
-import statistics
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -36,7 +35,7 @@ def of(ways: Sequence[Way], results: Results) -> Costs:
     def cost(name: str, phase: Phase) -> Cost:
         seen = results[1, phase]
         each, count = seen[name], len(seen[name].seconds)
-        ratio = statistics.median(each.cpu) / statistics.median(seen[floors[name]].cpu)
+        ratio = each.times(seen[floors[name]])
         return Cost(round(each.requests / count, 2), round(each.charge / count, 1), round(ratio, 2))
 
     return {name: {phase: cost(name, phase) for phase in Phase} for name in floors if name != floors[name]}
@@ -61,7 +60,7 @@ def read() -> Costs:
 def tables(costs: Costs) -> Iterator[tuple[Path, str]]:
     """Each file with a table, and the table."""
     yield ROOT / "README.md", _table(costs, (Phase.NEW, Phase.REDELIVERED))
-    yield ROOT / "bench/README.md", _table(costs, tuple(Phase))
+    yield ROOT / "bench/README.md", _table(costs, (Phase.HOT, Phase.COLD))
 
 
 def _table(costs: Costs, phases: Sequence[Phase]) -> str:
@@ -71,5 +70,5 @@ def _table(costs: Costs, phases: Sequence[Phase]) -> str:
 
 
 def _told(cost: Cost) -> str:
-    requests = "1 request" if cost.requests == 1 else f"{cost.requests:.0f} requests"
+    requests = "1 request" if cost.requests == 1 else f"{cost.requests:g} requests"
     return f"{requests}, {cost.request_units:.0f} RU, {cost.times_floor:.2f} ×"

@@ -40,7 +40,7 @@ ARTICLES = TOGETHER = 10
 """The movements of each hundred are ten of each of ten articles."""
 SETTLED_SECONDS = 1.0
 """After the last message: what is told of it is sent by then."""
-LOOK_SECONDS = 0.25
+LOOK_SECONDS = 0.5
 PATIENCE_SECONDS = 120.0
 AS_DEPLOYED = {
     "OTEL_TRACES_SAMPLER": "microsoft.rate_limited",

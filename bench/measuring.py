@@ -19,6 +19,8 @@ from local.stack import Cosmos
 from shared.idempotency import Delivery
 
 MILLISECONDS = 1000
+_WARM_UP = 20
+"""Messages of a first round that is not counted."""
 
 
 class Phase(StrEnum):
@@ -67,6 +69,10 @@ class Seen:
     charge: float = 0.0
     """Request units, by the local database's formula."""
 
+    def times(self, floor: "Seen") -> float:
+        """CPU time over the floor's. The median of each round's ratio, since the machine's load varies."""
+        return statistics.median(own / base for own, base in zip(self.cpu, floor.cpu, strict=True))
+
     def percentile(self, hundredth: int) -> float:
         """Seconds within which so many of a hundred messages end."""
         return statistics.quantiles(self.seconds, n=100)[hundredth - 1]
@@ -83,11 +89,12 @@ async def measure(
     *,
     count: int,
     rounds: int,
-    concurrencies: Sequence[int] = (1, 32),
+    concurrencies: Sequence[int] = (1,),
+    phases: Sequence[Phase] = tuple(Phase),
 ) -> Results:
     """Take all ways through all phases. `messages` makes so many that nobody has seen before."""
-    results: Results = {(at_once, phase): {} for at_once in concurrencies for phase in Phase}
-    await _round(cosmos, ways, messages, count, concurrencies, {key: {} for key in results})  # warms up
+    results: Results = {(at_once, phase): {} for at_once in concurrencies for phase in phases}
+    await _round(cosmos, ways, messages, _WARM_UP, (1,), {(1, phase): {} for phase in Phase})
     for number in range(rounds):
         await _round(cosmos, ways if number % 2 else ways[::-1], messages, count, concurrencies, results)
         print(".", end="", flush=True, file=sys.stderr)
@@ -105,7 +112,7 @@ async def _round(
 ) -> None:
     for at_once in concurrencies:
         sent = {way.name: messages(count) for way in ways}
-        for phase in Phase:
+        for phase in (each for each in Phase if (at_once, each) in results):
             for way in ways:
                 if phase in (Phase.REDELIVERED, Phase.COLD):
                     way.forget()
@@ -163,7 +170,7 @@ def print_tables(ways: Sequence[Way], results: Results) -> None:
             each = seen[way.name]
             count = len(each.seconds)
             print(
-                f"| {way.name} | {cpu[way.name] * MILLISECONDS:.3f} | {cpu[way.name] / cpu[floors[way.name]]:.2f}"
+                f"| {way.name} | {cpu[way.name] * MILLISECONDS:.3f} | {each.times(seen[floors[way.name]]):.2f}"
                 f" | {each.requests / count:.2f} | {each.charge / count:.1f}"
                 f" | {each.percentile(50) * MILLISECONDS:.2f} | {each.percentile(99) * MILLISECONDS:.2f} |"
             )

@@ -1,6 +1,6 @@
 """What one message costs beside the bare SDK: a transactional batch of the same marker and document.
 
-    python -m bench.messages [--messages 100] [--rounds 15]
+    python -m bench.messages [--messages 100] [--rounds 15] [--at-once 1 32] [--new-only] [--profile]
 
 The database is the local one, in a process of its own, and Microsoft's SDK talks to it. The floor parses the message,
 builds its document, and sends both documents with the SDK, with nothing that makes a second delivery harmless; where a
@@ -51,7 +51,8 @@ from shared.stores.late import LateStore, SearchedStore
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
 
-from .measuring import Way, measure, print_tables
+from .measuring import Phase, Way, measure, print_tables
+from .profiling import print_profile
 
 DAY = RetentionWindow(86_400)
 TRACES_PER_SECOND = 5
@@ -234,7 +235,7 @@ def ways(container: ContainerProxy, as_it_comes: ContainerProxy, marker: dict[st
     ]
 
 
-async def run(count: int, rounds: int) -> None:
+async def run(count: int, rounds: int, at_once: Sequence[int], phases: Sequence[Phase], *, profile: bool) -> None:
     marker = await example_marker()
     with tempfile.TemporaryDirectory() as logs:
         async with (
@@ -245,15 +246,24 @@ async def run(count: int, rounds: int) -> None:
             container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
             as_it_comes = another.get_database_client("retail").get_container_client("orders")
             all_ways = ways(container, as_it_comes, marker)
-            print_tables(all_ways, await measure(stack.cosmos, all_ways, placed_orders, count=count, rounds=rounds))
+            results = await measure(
+                stack.cosmos, all_ways, placed_orders, count=count, rounds=rounds, concurrencies=at_once, phases=phases
+            )
+            print_tables(all_ways, results)
+            if profile:
+                await print_profile(all_ways[1], placed_orders(count * rounds))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=100, help="messages in each measurement (default 100)")
     parser.add_argument("--rounds", type=int, default=15, help="how often everything is measured (default 15)")
+    parser.add_argument("--at-once", type=int, nargs="+", default=[1, 32], help="concurrent messages (default 1 32)")
+    parser.add_argument("--new-only", action="store_true", help="measure no duplicates")
+    parser.add_argument("--profile", action="store_true", help="profile a new message with the deployed defaults")
     given = parser.parse_args()
-    asyncio.run(run(given.messages, given.rounds))
+    phases = [Phase.NEW] if given.new_only else list(Phase)
+    asyncio.run(run(given.messages, given.rounds, given.at_once, phases, profile=given.profile))
 
 
 if __name__ == "__main__":

@@ -1,0 +1,55 @@
+"""Splits a message's CPU time by component.
+
+It samples the stack: a tracing profiler would overstate code that is made of many small calls.
+"""
+
+import signal
+from collections import Counter
+from collections.abc import Sequence
+from types import FrameType
+
+from shared.idempotency import Delivery
+
+from .measuring import Way
+
+_INTERVAL = 0.001
+"""CPU seconds between samples; the kernel rounds it up to its tick."""
+_FLOOR = "Cosmos DB SDK, HTTP, event loop"
+_COMPONENTS = {
+    "azure.cosmos": _FLOOR,
+    "shared.retail": "parsing and handler",
+    "shared.app.json_reader": "parsing and handler",
+    "shared.telemetry.metrics": "metrics",
+    "shared.telemetry": "spans and logs",
+    "shared.idempotency.identity": "key and fingerprint",
+    "shared.idempotency": "flow, unit of work, marker, cache",
+    "shared.stores": "store: validation, deadline, session",
+    "shared": "trigger and decorator",
+}
+"""By module prefix. The innermost frame that matches decides, so OpenTelemetry counts for its caller."""
+
+
+async def print_profile(way: Way, deliveries: Sequence[Delivery]) -> None:
+    """Process the deliveries one at a time and print each component's share."""
+    messages = [way.takes(delivery) for delivery in deliveries]
+    samples: Counter[str] = Counter()
+    signal.signal(signal.SIGPROF, lambda _, frame: samples.update([_component(frame)]))
+    signal.setitimer(signal.ITIMER_PROF, _INTERVAL, _INTERVAL)
+    try:
+        with way.during():
+            for message in messages:
+                await way.handle(message)
+    finally:
+        signal.setitimer(signal.ITIMER_PROF, 0)
+    print(f"\n{way.name}: {samples.total()} samples\n\n| component | share of CPU |\n|---|---|")
+    for component, count in samples.most_common():
+        print(f"| {component} | {count / samples.total():.0%} |")
+
+
+def _component(frame: FrameType | None) -> str:
+    while frame:
+        for prefix, component in _COMPONENTS.items():
+            if frame.f_globals.get("__name__", "").startswith(prefix):
+                return component
+        frame = frame.f_back
+    return _FLOOR
