@@ -14,7 +14,7 @@ extra_javascript: [mermaid.tiny.js]
 validation: {invalid_links: true, invalid_link_anchors: true}
 markdown_extensions:
   - tables
-  - toc: {permalink: true, toc_depth: 4}
+  - toc: {permalink: true, toc_depth: 3}
   - pymdownx.highlight
   - pymdownx.superfences:
       custom_fences:
@@ -30,7 +30,6 @@ plugins:
           options:
             heading_level: 3
             filters: ["!^_"]
-            inherited_members: true
             merge_init_into_class: true
             separate_signature: true
             show_if_no_docstring: true

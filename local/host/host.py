@@ -1,4 +1,4 @@
-"""The host of one app: settings, worker, settlement service, listeners and web server, put together. READ THIS FIRST.
+"""The host of one app: settings, worker, settlement service, listeners and web server, put together.
 
 async with FunctionsHost.running(app_dir, settings={"ServiceBusConnection": "…"}) as host:
     host.kill_worker()

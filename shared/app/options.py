@@ -1,8 +1,7 @@
-"""The keyword arguments of the decorators.
+"""The keyword arguments of the decorators."""
 
-An option named like a field of the consumer class or of the transport's class is passed to that field, so exposing a
-new field takes one line here. `consumers.py` translates the others.
-"""
+# An option named like a field of the consumer class or of the transport's class is passed to that field, so exposing a
+# new field takes one line here. `consumers.py` translates the others.
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from datetime import datetime, timedelta

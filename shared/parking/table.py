@@ -94,7 +94,7 @@ class TableParkingLot:
             status = error.status_code if isinstance(error, HttpResponseError) else None
             if status in _REFUSED and not isinstance(error, ClientAuthenticationError):
                 raise
-            told = f"status {status}" if status else f"no answer ({type(error).__name__})"
+            told = f"status {status}" if status else f"no response ({type(error).__name__})"
             raise TransientFailure(f"The {what} of a parked event was not written: {told}.") from error
 
 

@@ -76,9 +76,9 @@ def failure(destination: str, condition: str | None) -> SendingRefused | Transie
     if condition in _REFUSALS:
         reason = _REFUSALS[condition]
         heals_within = 0.0 if reason in _FOR_GOOD else _MAY_HEAL_WITHIN
-        return SendingRefused(reason, f"{destination} answers {condition}.", heals_within=heals_within)
+        return SendingRefused(reason, f"{destination} returned {condition}.", heals_within=heals_within)
     retry_after = _BUSY_SECONDS if condition in _BUSY else None
-    return TransientFailure(f"Sending to {destination}: {condition or 'no answer'}.", retry_after=retry_after)
+    return TransientFailure(f"Sending to {destination}: {condition or 'no response'}.", retry_after=retry_after)
 
 
 def token_refused(destination: str) -> SendingRefused:

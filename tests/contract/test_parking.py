@@ -178,7 +178,7 @@ async def test_storage_that_is_down_is_transient(storage: str) -> None:
     nowhere = leading(leading(storage, "TableEndpoint", NOBODY), "BlobEndpoint", NOBODY)
     async with opened(nowhere) as yard:
         for body in (b"{}", b"x" * 70_000):
-            with pytest.raises(TransientFailure, match="no answer"):
+            with pytest.raises(TransientFailure, match="no response"):
                 await yard.park(body=body)
 
 

@@ -193,7 +193,7 @@ async def test_poison_waits_for_storage_that_is_down_and_good_events_do_not(cosm
     """The batch comes again until storage is back; the good events in it are done."""
     async with started(settings(cosmos)) as app:
         subscribed = app.stream_consumer("record_movement")
-        with pytest.raises(TransientFailure, match="parked event was not written: no answer"):
+        with pytest.raises(TransientFailure, match="parked event was not written: no response"):
             await event_hubs.consume(subscribed, batch(Sent(key="sku-1"), movement()), context())
         assert await subscribed.consumer.store.read("sku-1", "level")
 
@@ -244,7 +244,7 @@ async def test_settings_are_read_once(cosmos: Cosmos) -> None:
     async with started(environment) as app:
         assert await app.ailment() is None
         environment.clear()
-        with pytest.raises(TransientFailure, match="no answer"):
+        with pytest.raises(TransientFailure, match="no response"):
             await event_hubs.consume(app.stream_consumer("record_movement"), batch(Sent(key="sku-1")), context())
 
 

@@ -27,7 +27,7 @@ from .exceptions import ExceptionTypes, classify
 from .intake import Intake
 
 type Handler[M] = Callable[[M, UnitOfWork], Awaitable[Json]]
-"""Business only: reads and stages through the unit of work, returns what duplicates get back. May run several times."""
+"""Reads and stages changes through the unit of work. May run several times. Duplicates get its result."""
 
 
 class Watched(Protocol):

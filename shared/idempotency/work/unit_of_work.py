@@ -33,9 +33,7 @@ class UnitOfWork(Documents):
         effects: Effects | None = None,
         origin: Origin | None = None,
     ) -> None:
-        """`bookmark`: from the commit that failed before this one, so that reads see what it met. `publishes`: where
-        messages may be published to. `effects`: what performs calls that cannot join the commit. `origin`: the message
-        that a handler works on first, see `begin`."""
+        """The consumer creates it. `bookmark` comes from a failed commit, so that reads see the conflicting write."""
         super().__init__(store, partition, bookmark)
         self._publishes = {destination.name: destination for destination in publishes}
         self._effects = effects
@@ -46,9 +44,9 @@ class UnitOfWork(Documents):
 
     @property
     def origin(self) -> Origin:
-        """The message at work. Raises `LookupError` where nobody said."""
+        """The message being processed. Raises `LookupError` if none was set."""
         if self._origin is None:
-            raise LookupError("This unit of work belongs to no message: give it an origin.")
+            raise LookupError("This unit of work has no message. Pass origin=.")
         return self._origin
 
     @property
@@ -57,14 +55,14 @@ class UnitOfWork(Documents):
         return self.origin.delivery
 
     def begin(self, origin: Origin) -> None:
-        """From now on a handler works on this message."""
+        """Set the message being processed. Called by the consumer."""
         self._origin, self.published = origin, []
 
     def publish(self, message: OutboxMessage) -> str:
-        """Stage a message: it is sent if this is committed, and not otherwise. Returns its id.
+        """Stage a message, to be sent only if the commit succeeds. Returns its id.
 
-        Raises `LookupError` for a destination that the consumer does not declare, `ValueError` for a name that another
-        message of this one has, and what `OutboxMessage.check` raises.
+        Raises `LookupError` for an undeclared destination and `ValueError` for a repeated name. See also
+        `OutboxMessage.check`.
         """
         destination = self._publishes.get(message.destination)
         if destination is None:
