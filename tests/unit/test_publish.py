@@ -233,7 +233,7 @@ async def test_two_messages_of_one_name_are_a_programming_error(inbox: Bench) ->
 
 def test_a_unit_of_work_without_a_message_publishes_nothing(inbox: Bench) -> None:
     """An id needs a cause."""
-    with pytest.raises(LookupError, match="give it an origin"):
+    with pytest.raises(LookupError, match="Pass origin="):
         UnitOfWork(inbox.memory, "1", publishes=(EVENTS,)).publish(message())
 
 
