@@ -33,7 +33,12 @@ def main() -> int:
         print("\n".join(faults), file=sys.stderr)
         return 2
     print(f"Running the retail sample with {parameters.orders} orders and {parameters.events} events …", flush=True)
-    from .run import run  # not before: the SDKs take a second or more to load, and a person wants to see a line
+    # Imported late: the SDKs take a second or more to load, and the first line should appear at once.
+    from local.host.listeners import sdk_tuning
+
+    from .run import run
+
+    sdk_tuning.apply()
 
     code = run_until_signal(run(parameters, LOGS, verbose=verbose))
     if code >= SIGNAL_EXIT_BASE:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Self
 
 from azure.core.exceptions import ResourceNotFoundError
+from azure.eventhub import parse_connection_string
 from azure.storage.blob.aio import ContainerClient
 
 from local.stack import ControlFailed, HubStatistics, Stack
@@ -94,8 +95,10 @@ class Reader:
     async def _read_checkpoints(self) -> dict[str, int]:
         """By partition; none before the first is written, for then there is no container."""
         numbers: dict[str, int] = {}
+        namespace = parse_connection_string(self.stack.event_hubs.connection_string).fully_qualified_namespace
+        prefix = f"{namespace}/{self.hub}/{CONSUMER_GROUP}/checkpoint/".lower()
         try:
-            async for blob in self.blobs.list_blobs(include=["metadata"]):
+            async for blob in self.blobs.list_blobs(prefix, include=["metadata"]):
                 if (partition := partition_of(blob.name, self.hub)) is not None:
                     numbers[partition] = int(blob.metadata["sequencenumber"])
         except ResourceNotFoundError:

@@ -1,5 +1,6 @@
 """One run from its beginning to its verdict: start everything, tell the stories, gather evidence, draw the balance."""
 
+import asyncio
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -38,6 +39,7 @@ TELEMETRY = "telemetry.txt"
 """Beside it: all that the app told."""
 
 SETTINGS = {
+    "OTEL_METRIC_EXPORT_INTERVAL": str(telemetry.EXPORT_SECONDS * 1000),
     f"AzureWebJobs.{days.story.FUNCTION}.Disabled": "true",
     # Hundreds of sessions of three messages each: with host.json's values, the host would mostly wait in empty ones.
     "AzureFunctionsJobHost__extensions__serviceBus__sessionIdleTimeout": "00:00:00.25",
@@ -77,7 +79,7 @@ async def run(parameters: Parameters, directory: Path, *, verbose: bool = False)
         async with Stack.running(
             azurite=True,
             monitor=True,
-            settings=SETTINGS,
+            settings=SETTINGS | {"IDEMPOTENCY_LOG_EVERY_EVENT": str(verbose).lower()},
             logs=directory,
             told=lambda part: progress.go_on(f" {part}"),
         ) as stack:
@@ -118,6 +120,7 @@ async def _told_and_read(stories: Sequence[Story], stack: Stack, progress: Progr
             found.balances = [await story.balance(stage) for story in stories]
 
         async def read_telemetry() -> None:
+            await asyncio.sleep(telemetry.EXPORT_SECONDS)
             found.told = await telemetry.gather(stack.monitor)
 
         await together(read_balances(), read_telemetry(), stage.bus.close())
@@ -146,7 +149,7 @@ def _details(stories: Sequence[Story], found: Found, progress: Progress) -> None
         if story.outlook:
             progress.say(f"\n{story.name}\n{table(balance.source, balance.rows)}")
     progress.say(f"\n{telemetry.table(found.told)}\n{telemetry.footnote(found.kills)}\n")
-    progress.say(f"Left for an operator (python -m ops status)\n{found.left}")
+    progress.say(f"Output of `python -m ops status` before shutdown (try it with `make up`)\n{found.left}")
 
 
 def _report(stories: Sequence[Story], found: Found, directory: Path, progress: Progress, began: float) -> int:
@@ -155,6 +158,8 @@ def _report(stories: Sequence[Story], found: Found, directory: Path, progress: P
     ran = {story.name: balance for story, balance in zip(stories, found.balances, strict=True)}
     progress.say(f"\n{summary({story.name: ran[story.name].counts for story in stories if story.outlook})}\n")
     wrong = [f"{name}: {fault}" for name, each in ran.items() for fault in (*differences(each.rows), *each.faults)]
+    if found.standstills:
+        progress.say("The run stalled. Planned messages that were not sent or processed count as lost.")
     code = verdict([*found.standstills, *wrong], progress)
     shown = directory.relative_to(Path.cwd()) if directory.is_relative_to(Path.cwd()) else directory
     progress.say(f"Finished in {monotonic() - began:.0f} s, with {counted(found.kills, 'worker')} killed (SIGKILL).")

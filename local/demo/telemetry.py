@@ -5,7 +5,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from local.stack import Metric, Monitor
-from local.stack.monitor import EXPORT_MILLISECONDS
 
 PREFIX = "idempotency."
 """Of the app's own metrics; the runtime tells of processor and memory, too."""
@@ -19,8 +18,11 @@ CHARGE = PREFIX + "store.request_charge"
 OUTCOMES = ("processed", "duplicate", "stale", "rejected", "failed")
 """Columns of the table; others are in the file."""
 
-PAUSE_SECONDS = 3 * EXPORT_MILLISECONDS / 1000
-"""When for so long nothing new has come, a living app has told all."""
+EXPORT_SECONDS = 2
+"""Between two exports of metrics. The stack's usual half second costs the worker a noticeable share of its CPU time."""
+
+PAUSE_SECONDS = 0.5
+"""For an export that is under way."""
 
 LONGEST_SECONDS = 20.0
 """Something new comes as long as somebody works; at the end of a run nobody does."""

@@ -10,6 +10,7 @@ from ..orders.story import place
 from ..parameters import Parameters
 from ..report import read_seconds
 from ..stage import Balance, Stage
+from ..standstill import until
 from ..summary import Counts
 from .ledger import Evidence, reckon, rows
 from .plan import Plan, draw, outlook, with_orders_over_http
@@ -48,7 +49,14 @@ class PaymentStory:
         await stage.kills.finished.wait()
         await stage.stack.payments.fault(order_id=self._plan.placed[-1].order_id, when="after", hold=True)
         await place(stage, *self._plan.placed)
-        await until_held(stage.stack.payments)
+
+        async def look() -> dict[str, int]:
+            """The charge queues behind the orders of all kills, so any progress with those extends the wait."""
+            completed = sum(each.completed for each in (await stage.stack.service_bus.statistics()).values())
+            held = len(await stage.stack.payments.holds())
+            return {"charges held": held} if held else {"messages completed": completed}
+
+        await until(look, lambda now: "charges held" in now)
         stage.progress.say("The payment provider charged an order and withholds its response.")
         stage.charge_held.set()
         await stage.bus.recovered.wait()

@@ -84,6 +84,8 @@ class _Telling:
 
     async def tell(self) -> None:
         for batch in self._plan.batches:
+            if self._stage.kills.count >= self._plan.crashes:
+                await self._stage.charge_held.wait()  # the remaining events keep the worker busy during the outage
             if batch.crash is None:
                 await self._send(batch)
             else:
