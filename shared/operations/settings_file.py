@@ -26,7 +26,7 @@ def read_object(path: Path) -> Mapping[str, Any]:
     if len(raw) > _MAX_BYTES:
         raise InvalidRequest(f"{path} is larger than the limit of {_MAX_BYTES // 1024} KiB.")
     try:
-        content = json5.loads(raw.decode(json.detect_encoding(raw), errors="replace"), parse_float=str)
+        content = _parse(raw.decode(json.detect_encoding(raw), errors="replace"))
     except (ValueError, RecursionError) as error:
         raise InvalidRequest(f"Invalid JSON in {path}: {str(error).replace('<string>:', 'line ')}.") from None
     if not isinstance(content, dict):
@@ -42,6 +42,14 @@ def read_settings(path: Path) -> dict[str, str]:
     if not isinstance(values := content.get("values"), dict):
         raise InvalidRequest(f'{path} has no "Values" object. Use the format of local.settings.json.')
     return {name: _string(path, name, value) for name, value in values.items() if name and value is not None}
+
+
+def _parse(text: str) -> object:
+    """Most files are plain JSON, for which the standard library is far faster."""
+    try:
+        return json.loads(text, parse_float=str)
+    except ValueError:
+        return json5.loads(text, parse_float=str)
 
 
 def _string(path: Path, name: str, value: object) -> str:
