@@ -32,7 +32,6 @@ def pytest_collection_modifyitems(config, items):
 
 
 def pytest_collection_finish():
-    gc.collect()
     gc.freeze()  # modules and test items live until the end; later collections skip them
 
     # A host in this process would apply it anyway. Applied here, it does not depend on the order of the tests.

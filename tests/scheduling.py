@@ -7,6 +7,7 @@ from xdist.scheduler import LoadFileScheduling
 GROUPS = (
     "acceptance/test_(crashes|http|orders|outbox.py|payments|prices|sessions|stock|stream)",
     "distribution/",
+    "acceptance/test_runbook",
     "simulation/test_schedules_together",
     "acceptance/test_(bulk|console|operators)",
     "local/host/",

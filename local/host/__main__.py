@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import gc
 import logging
 import signal
 import sys
@@ -26,6 +27,7 @@ def main() -> int:
     parser.add_argument("--no-settings-file", action="store_true", help="ignore local.settings.json")
     parser.add_argument("--interactive", action="store_true", help="print the app's output only, and stop quickly")
     arguments = parser.parse_args()
+    gc.freeze()  # the SDKs stay loaded: later collections, and those at exit, skip them
     try:
         return asyncio.run(_run(arguments))
     except HostError as error:

@@ -130,11 +130,16 @@ class Stack:
             session = await exits.enter_async_context(aiohttp.ClientSession())
             launcher = Launcher(exits, session, logs, told)
             services = await _start_services(launcher, ports, topology, azurite=azurite, monitor=monitor)
+            exits.push_async_callback(_stop_together, tuple(launcher.parts))  # after the host, which still uses them
             functions = None
             if host:
                 app_settings = isolated(own_settings or {}, {**services.settings(), **(settings or {})})
                 functions = await start_host(launcher, ports.host, app_dir, app_settings)
             yield cls(services, functions, tuple(launcher.parts))
+
+
+async def _stop_together(parts: Sequence[Part]) -> None:
+    await asyncio.gather(*(part.stop() for part in parts))
 
 
 async def _start_services(
