@@ -81,7 +81,7 @@ def rows(plan: Plan, ledger: Ledger) -> list[Row]:
     return [
         Row("responses with an order", ledger.created, len(plan.orders) + copies),
         Row("of those, replayed", ledger.replayed, copies if plan.dies_at is None else None),
-        Row("rejected: key reused with other content", ledger.refused, 1),
+        Row("rejected for a key with other content", ledger.refused, 1),
         Row("conflicting responses to one key", ledger.contradictions, 0),
         Row("documents order", ledger.orders, len(plan.orders)),
         Row("lost", ledger.lost, 0),

@@ -64,10 +64,10 @@ def a_reused_key_that_is_granted(answers: dict[str, list[Answer]], documents: li
 @pytest.mark.parametrize(
     ("change", "told"),
     [
-        (another_answer, {"answers to one key that differ"}),
+        (another_answer, {"conflicting responses to one key"}),
         (a_second_order, {"documents order", "doubled"}),
         (no_order, {"documents order", "lost"}),
-        (a_reused_key_that_is_granted, {"answered with an order", "refused for a key with other content"}),
+        (a_reused_key_that_is_granted, {"responses with an order", "rejected for a key with other content"}),
     ],
 )
 def test_whatever_goes_wrong_has_its_row(change: Callable[..., None], told: set[str]) -> None:
