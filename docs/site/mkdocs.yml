@@ -7,6 +7,7 @@ theme:
   font: false # with the local copy of Mermaid, the site loads nothing from other hosts
   features: [navigation.sections, navigation.footer, content.code.copy, search.highlight]
   palette:
+    - {media: "(prefers-color-scheme)"} # follow the system, as the pictures do
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
 extra_css: [site.css]
@@ -33,7 +34,6 @@ plugins:
             merge_init_into_class: true
             separate_signature: true
             show_if_no_docstring: true
-            show_labels: false
             show_root_toc_entry: false
             show_signature_annotations: true
             show_source: false
