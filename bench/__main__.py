@@ -11,9 +11,9 @@ import time
 
 MEASUREMENTS = {
     "messages": "--messages 32 --rounds 15 --at-once 1 16 --new-only --profile",
-    "peers": "--rounds 5",
-    "deployed": "--messages 50 --batches 5 --rounds 5",
-    "relay_latency": "--messages 60",
+    "peers": "--messages 60 --rounds 5",
+    "deployed": "--messages 50 --batches 5 --rounds 3",
+    "relay_latency": "--messages 40",
     "event_batches": "--events 100 --batches 100 --rounds 3",
     "fingerprint": "--rounds 3",
     "memory": "--messages 20000",

@@ -114,7 +114,7 @@ async def _round(
         sent = {way.name: messages(count) for way in ways}
         for phase in (each for each in Phase if (at_once, each) in results):
             for way in ways:
-                if phase in (Phase.REDELIVERED, Phase.COLD):
+                if phase is not Phase.HOT:
                     way.forget()
                 attempt = 2 if phase is Phase.REDELIVERED else 1
                 taken = [way.takes(replace(delivery, attempt=attempt)) for delivery in sent[way.name]]
