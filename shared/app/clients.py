@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
@@ -53,17 +53,17 @@ class AzureClients:
 
     def check_settings(self) -> None:
         """Validate every setting that the app uses. Raises one `SettingsError` that lists all faults."""
-        used = self._declarations.services
-        readers: list[Callable[[], object]] = [
-            partial(self._read, kind) for kind in _CONNECTIONS if kind.service in used
-        ]
-        read_all(*readers, *(partial(each.read, self._environment) for each in self._declarations.settings.values()))
-        self._unchecked = False
+        self._check_connections(
+            *(partial(each.read, self._environment) for each in self._declarations.settings.values())
+        )
 
     def settings[S: ConnectionSettings](self, kind: type[S]) -> S:
         """Return the settings of one connection. Valid settings are read only once."""
         try:
             if self._unchecked:
+                with suppress(SettingsError):
+                    self._check_connections()
+            if self._unchecked:  # a connection is invalid: report the faults of the app's own settings with it
                 self.check_settings()
             return self._read(kind)
         except SettingsError as error:
@@ -110,6 +110,11 @@ class AzureClients:
     async def close(self) -> None:
         """Close the shared clients."""
         await self._opened.aclose()
+
+    def _check_connections(self, *other_checks: Callable[[], object]) -> None:
+        used = self._declarations.services
+        read_all(*(partial(self._read, kind) for kind in _CONNECTIONS if kind.service in used), *other_checks)
+        self._unchecked = False
 
     def _read[S: ConnectionSettings](self, kind: type[S]) -> S:
         if kind not in self._settings:

@@ -64,7 +64,8 @@ class Runtime:
     ) -> None:
         """`app` is anything that `declarations_of` accepts.
 
-        With `check_all`, the first connection validates every setting, so a worker reports a bad deployment at once.
+        With `check_all`, the first message validates every setting, so a worker reports a bad deployment at once.
+        Relays and maintenance timers need only the connections.
         """
         self.declarations = declarations = declarations_of(app)
         self.topology = declarations.topology
@@ -80,9 +81,12 @@ class Runtime:
         self._stores = {
             name: (adapters.store or self._azure_store)(each) for name, each in declarations.containers.items()
         }
+        stores = self.stores
+        if check_all and declarations.settings and adapters.store is None:
+            stores = {name: self._requiring_settings(store) for name, store in stores.items()}
         self._factory = ConsumerFactory(
             topology=self.topology,
-            scope=Scope(self.stores, environment, self.on_close, adapters.settings_advice, dict(adapters.dependencies)),
+            scope=Scope(stores, environment, self.on_close, adapters.settings_advice, dict(adapters.dependencies)),
             parking=self.parking,
             telemetry=self._telemetry,
             hook=self._hook,
@@ -176,6 +180,18 @@ class Runtime:
         await self.stores[container.name].read(partition, "health")
 
     aclose = close  # for `contextlib.aclosing`
+
+    def _requiring_settings(self, store: SearchedStore) -> SearchedStore:
+        """For consumers: a setting that is found missing inside an effect would leave the call in doubt."""
+
+        async def checked() -> SearchedStore:
+            try:
+                self.clients.check_settings()
+            except SettingsError as error:
+                raise TransientFailure(str(error)) from error
+            return store
+
+        return LateStore(checked, store.partition_property)
 
     def _azure_store(self, container: Container) -> SearchedStore:
         return LateStore(partial(self._open_store, container), container.partition_property)

@@ -12,7 +12,8 @@ import pytest
 from pydantic import BaseModel
 
 from local.cosmos import Cosmos
-from shared import Delivery, Duplicate, Processed, Reason, Stale, State, TransientFailure
+from local.service_bus import ServiceBus
+from shared import Delivery, Duplicate, Effect, Processed, Reason, Stale, State, TransientFailure
 from shared.app import Adapters, Connections, IdempotentApp, Runtime, openapi_document
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
@@ -43,6 +44,22 @@ async def test_a_new_message_costs_one_request_and_only_used_settings_are_requir
         cosmos.requests.clear()
         assert await runtime.consumers["q"].consumer.consume(delivery(account_id="b")) == Processed(None)
         assert [entry.operation for entry in cosmos.requests.entries()] == ["Batch"]
+
+
+async def test_a_missing_app_setting_stops_consumers_but_not_maintenance(app, home, tmp_path):
+    app.setting("Url")
+    app.on_queue("q", **home, publishes=[app.topic("events")], effects=[Effect(name="charge")])(deposit)
+    (file := tmp_path / "topology.json").write_text(json.dumps(app.declarations.topology.to_json()))
+    async with Cosmos.serving(topology=file) as cosmos, ServiceBus.serving(file) as bus:
+        settings = {"CosmosConnection": cosmos.connection_string, "ServiceBusConnection": bus.connection_string}
+        async with aclosing(Runtime(app, settings, check_all=True)) as runtime:
+            await runtime.sweep()
+            await runtime.reconcile()
+            consumer = runtime.consumers["q"].consumer
+            with pytest.raises(TransientFailure, match="Url: Expected"):
+                await consumer.store.read("a", "balance")
+            settings["Url"] = "set"
+            assert isinstance(await consumer.consume(delivery()), Processed)
 
 
 @pytest.mark.parametrize("batch", [1, 5])
