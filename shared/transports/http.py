@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 import azure.functions as func
 
 from ..idempotency import Busy, Delivery, Duplicate, IdempotentConsumer, Outcome, Processed, Rejected, Stale
-from .http_answers import OF_REASON, Problem, ProblemError, Respond, answered, granted, refused
+from .http_answers import Problem, ProblemError, Respond, answered, granted, refused, rejected
 from .http_requests import body_of, declared_headers, headers_of, properties_of, query_of
 from .observation import Observe, unobserved
 
@@ -83,7 +83,7 @@ def response_to(outcome: Outcome, respond: Respond) -> func.HttpResponse:
         case Busy(description=description):
             return refused(Problem.BUSY, description)
         case Rejected(reason=reason, description=description):
-            return refused(OF_REASON[reason], description)
+            return rejected(reason, description)
         case _:
             assert_never(outcome)
 

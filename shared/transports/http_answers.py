@@ -130,6 +130,13 @@ def refused(problem: Problem, detail: str | None = None, *, retry_after: float |
     )
 
 
+def rejected(reason: Reason, description: str) -> func.HttpResponse:
+    """The response to a rejected request. The description of a reused key is for operators, so it is not sent."""
+    if reason is Reason.FINGERPRINT_MISMATCH:
+        description = "Use a new key for a new request. To retry, send the original request unchanged."
+    return refused(OF_REASON[reason], description)
+
+
 async def answered(answering: Coroutine[Any, Any, func.HttpResponse]) -> func.HttpResponse:
     """A response in any case, and in time. What is raised becomes the problem that it is."""
     deadline = asyncio.timeout(ANSWER_SECONDS)
@@ -139,7 +146,7 @@ async def answered(answering: Coroutine[Any, Any, func.HttpResponse]) -> func.Ht
     except ProblemError as error:
         return refused(error.problem, error.detail)
     except Rejection as rejection:
-        return refused(OF_REASON[rejection.reason], rejection.description)
+        return rejected(rejection.reason, rejection.description)
     except TransientFailure as failure:
         return refused(Problem.UNAVAILABLE, retry_after=failure.retry_after)
     except Exception:

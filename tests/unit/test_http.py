@@ -77,7 +77,11 @@ async def test_a_key_is_for_one_request(other: func.HttpRequest) -> None:
     """Another body, path or method under a known key is refused, and not answered with what it did not ask for."""
     shop = Shop()
     await shop.post(request())
-    assert problem_in(await shop.post(other)) == (422, "key-reused")
+    response = await shop.post(other)
+    assert problem_in(response) == (422, "key-reused")
+    assert json.loads(response.get_body())["detail"] == (
+        "Use a new key for a new request. To retry, send the original request unchanged."
+    )
 
 
 async def test_two_callers_with_one_key_never_meet() -> None:
