@@ -102,7 +102,7 @@ class _Server:
         if ignored := excluded(own, ()):
             show(f"Ignoring Azure connections in your settings: {', '.join(ignored)}")
         if missing := [name for name in plan.required_settings if name not in settings]:
-            show(f"Missing app settings: {', '.join(missing)}. Add them to Values in {settings_file.NAME}.")
+            show(missing_settings_advice(missing, options.app / settings_file.NAME))
         console = await Part.start(Command("console", options.console, r"http://\S+\n", options.app, {}), options.state)
         self._version.push_async_callback(console.stop)
         await (self._start_host(settings) if options.host else self._prepare_core_tools(provided))
@@ -148,6 +148,13 @@ class _Server:
         if file.name == settings_file.NAME:
             return self._options.host  # otherwise the file is generated, or Core Tools has read it already
         return file.suffix == ".py" or file.name in ("host.json", "topology.json")
+
+
+def missing_settings_advice(names: list[str], file: Path) -> str:
+    """Name the missing settings, and show the JSON that supplies them."""
+    action = f"Merge this into {file.name}" if file.exists() else f"Create {file.name} beside function_app.py"
+    example = json.dumps({"IsEncrypted": False, "Values": dict.fromkeys(names, "VALUE")})
+    return f"Missing app settings: {', '.join(names)}. {action}, with your values:\n  {example}"
 
 
 def _forget_bytecode(source: str) -> None:

@@ -83,7 +83,8 @@ class _Registry(ConsumerApi):
         _check_complete(declarations)
         if declarations.topology_file and declarations.drift:
             _logger.warning(
-                "topology.json lacks %s. Default settings are assumed. Add them to the file and provision again.",
+                "topology.json lacks %s. Default settings are assumed."
+                " Run `idempotent-consumers topology` to add them, and provision again.",
                 ", ".join(declarations.drift),
             )
         functions = functions_for(self.runtime, qualify_timers=qualify_timers)
@@ -117,7 +118,8 @@ class IdempotentApp(_Registry, func.FunctionApp):
         """Return the ordinary and the generated functions. The worker calls this after importing the app."""
         if self._strict_topology and (drift := self.declarations.drift):
             raise DeclarationError(
-                f"topology.json has no {', no '.join(drift)}. Correct the name, or add it to the file."
+                f"topology.json has no {', no '.join(drift)}. "
+                "Correct the name, or add it with `idempotent-consumers topology`."
             )
         if not self._indexed:
             self._function_builders.extend(self._generate())

@@ -1,19 +1,22 @@
 """Every Cosmos DB query that operations run. Each one uses an index, or stays within one partition, and has a limit."""
 
 import json
-from collections.abc import Callable, Collection, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing, suppress
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from azure.cosmos.aio import ContainerProxy
+from azure.cosmos.exceptions import CosmosResourceNotFoundError
+from azure.cosmos.http_constants import SubStatusCodes
 
 from ..app import Runtime
-from ..idempotency import Marker
+from ..idempotency import Marker, TransientFailure
 from ..idempotency.partition_key import PartitionKey
 from ..idempotency.proof.document_ids import OUTBOX_PREFIX
 from ..stores.cosmos_paging import Query
+from .errors import InvalidRequest
 
 MAX_RESULTS = 10_000
 MESSAGE_ID_PATH = "/marker/messageId/?"
@@ -150,7 +153,7 @@ class CosmosQueries:
         if "ORDER BY" in where:  # the SDK reads a sorted query whole
             text += f" OFFSET 0 LIMIT {limit}"
         rows = []
-        async with self._calling():
+        async with self._calling(), self._reporting_missing(container):
             query = Query(await self._container(container), text, values, page_size=min(limit, _PAGE), **scope)
             async with aclosing(query.items()) as items:
                 async for row in items:
@@ -158,6 +161,20 @@ class CosmosQueries:
                     if len(rows) == limit:
                         break
         return rows
+
+    @asynccontextmanager
+    async def _reporting_missing(self, container: str) -> AsyncIterator[None]:
+        try:
+            yield
+        except TransientFailure as error:
+            cause, lagging_replica = error.__cause__, SubStatusCodes.READ_SESSION_NOTAVAILABLE
+            if not isinstance(cause, CosmosResourceNotFoundError) or cause.sub_status == lagging_replica:
+                raise
+            raise InvalidRequest(
+                f"Cosmos DB container {container!r} or its database {self._runtime.topology.database!r} does not exist."
+                " Correct the name in the app, or create it: run `idempotent-consumers topology` and `azd provision`,"
+                " or locally `idempotent-consumers dev`."
+            ) from error
 
     async def _container(self, name: str) -> ContainerProxy:
         client = await self._runtime.clients.cosmos()

@@ -1,5 +1,6 @@
 """Finds the markers of a message or a partition, and those of the messages that they published."""
 
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
@@ -20,6 +21,8 @@ _MAX_UNINDEXED = 1_000
 _MAX_DEPTH = 4
 """A message, the messages that it published, those that they published, and so on."""
 _SHOWN_DOCUMENTS = 20
+_INTERNAL_ID = re.compile(rf"{MARKER_PREFIX}|{OUTBOX_PREFIX}|(line|version)-[0-9a-f]{{40}}$")
+"""The last two prefixes are not reserved: `line-1` is a business document."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +120,7 @@ class MarkerSearch:
         return [each for each in newest[:_MAX_DOCUMENTS] if each.marker]
 
     def _list_documents(self, newest: Sequence[Stored]) -> None:
-        business = [each for each in newest if not each.id.startswith((MARKER_PREFIX, OUTBOX_PREFIX))]
+        business = [each for each in newest if not _INTERNAL_ID.match(each.id)]
         if names := [f"{each.body.get('type', '')} {each.id}".strip() for each in business[:_SHOWN_DOCUMENTS]]:
             more = ", ..." if len(newest) > _SHOWN_DOCUMENTS else ""
             self.documents.append(f"{newest[0].container} {newest[0].partition}: {', '.join(names)}{more}")

@@ -58,6 +58,8 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
         options = list(_key_options(declared, opened.delivery, message.reason))
         if not options:
             return Step("Its id cannot be edited. Ask the producer to send it again.", discard)
+    if "--body" in options:
+        advice += f" To get a file to edit, run `{source.command} show NAME --save-body FILE`."
     if declared.consumer.name != message.consumer:
         options += ["--to", declared.consumer.name]
     alike = ("--consumer", message.consumer, "--reason", message.reason)

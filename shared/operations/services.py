@@ -159,9 +159,13 @@ class Services:
             if isinstance(cause, _MISCONFIGURED) or status == HTTPStatus.NOT_FOUND:
                 return InvalidRequest(f"{name} refused the request: {first_line(cause)}. {check}.")
         name = _NAMES[service]  # an outage is reported once, not for each queue
+        advice = (
+            "Check the output of `idempotent-consumers dev`" if self.target.is_dev else f"{check}, and network access"
+        )
         if isinstance(error, TimeoutError):
-            return ServiceUnavailable(f"{name} did not respond in time. {check}.")
-        return ServiceUnavailable(f"{name} is unavailable: {first_line(error)}. {check}.")
+            return ServiceUnavailable(f"{name} did not respond in time. {advice}.")
+        failure = first_line(error).partition(". Check ")[0]  # a store's own advice does not know the target
+        return ServiceUnavailable(f"{name} is unavailable: {failure}. {advice}.")
 
 
 def causes(error: BaseException | None) -> Iterator[BaseException]:

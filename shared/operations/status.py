@@ -90,7 +90,12 @@ async def _step(services: Services, command: str, item: Pending, failed: _Failed
                 advice = "It was refused again. If it arrived out of order, unblock, then resubmit in business order."
                 return replace(item.next_step, advice=advice)
             return await next_step(services, source, message)
-    return Step("Its message could not be looked up.", ("doctor",)) if gaps.errors else item.next_step
+    if gaps.errors:
+        return Step("Its message could not be looked up.", ("doctor",))
+    if command == "sessions":
+        absent = "The awaited message was not found in the dead-letter queue."
+        return replace(item.next_step, advice=f"{absent} {item.next_step.advice}")
+    return item.next_step
 
 
 async def _is_out_of_order(source: FailedMessages, message: FailedMessage) -> bool:

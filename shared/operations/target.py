@@ -12,6 +12,7 @@ from .settings_file import read_object, read_settings
 
 DEV_SETTINGS = Path(".idempotent-consumers/settings.json")
 """Written into the app folder by a running `dev`: the format of local.settings.json, plus "Pid"."""
+_DEV = "local dev"
 _CONNECTIONS = ("CosmosConnection", "ServiceBusConnection", "EventHubConnection", "AzureWebJobsStorage")
 _KEYLESS = ("__accountendpoint", "__fullyqualifiednamespace")
 _ENDPOINT = re.compile(r"(?:accountendpoint=https?|endpoint=sb)://([\w.:-]+)(?:[/;]|$)", re.IGNORECASE)
@@ -27,6 +28,11 @@ class Target:
     file: Path | None = None
     """Of a target that can change between two commands: `dev` stops, or another azd environment is selected."""
 
+    @property
+    def is_dev(self) -> bool:
+        """Whether the target is a running `dev`, which generates the connection settings itself."""
+        return self.name == _DEV
+
     def __str__(self) -> str:
         hosts = sorted({host for name, value in self.settings.items() if (host := _host(name, value))})
         return f"{self.name} ({', '.join(hosts)})" if hosts else self.name
@@ -38,7 +44,7 @@ def find_target(folder: Path, environment: Mapping[str, str], settings_file: Pat
     if settings_file:
         return Target(str(settings_file), read_settings(settings_file))
     if dev_is_running(folder):
-        return Target("local dev", read_settings(folder / DEV_SETTINGS), folder / DEV_SETTINGS)
+        return Target(_DEV, read_settings(folder / DEV_SETTINGS), folder / DEV_SETTINGS)
     selected = _azd_environment(folder, environment)
     if selected and (path := folder / ".azure" / selected / "settings.json").exists():
         return Target(f"azd environment {selected}", read_settings(path), path)

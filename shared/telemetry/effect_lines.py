@@ -10,7 +10,10 @@ from .ends import waits_for
 type EffectEvent = EffectDone | ClaimLeft
 
 _TO_DO = {
-    "person": "An external call is in doubt or part of no commit. Run `effects list` (docs/effects.md).",
+    "person": (
+        "The outcome of an external call is unknown, or the call completed but its result was never committed."
+        " Run `effects list` (docs/effects.md)."
+    ),
     "message": "If it is not redelivered, resubmit it. Completed calls are not repeated (docs/effects.md).",
 }
 

@@ -130,6 +130,8 @@ async def test_a_partition_shows_its_failures_and_its_blocked_session(hotel) -> 
     await hotel.deliver(booking("7", fault="Refused"), "s1", "stays")
     assert await events(hotel, "7") == ["dead-lettered", "parked", "session blocked"]
     assert await events(hotel, "s1") == ["session blocked"]
+    await hotel.rooms.commit("7", [Create("line-1", {"id": "line-1", "type": "line"})])
+    assert (await hotel.cli.json("explain", "7"))["documents"] == ["rooms 7: line line-1"]
 
 
 async def test_failures_and_actions_downstream_of_an_http_key(hotel) -> None:

@@ -1,9 +1,20 @@
 """`status`, and the commands for work that waits in the database."""
 
+from dataclasses import replace
+
+import pytest
 from azure.servicebus import ServiceBusMessage
 
+from shared.app import Service
 from shared.idempotency import Create, Processed
-from tests.hotel import booking
+from shared.operations.dead_letters import DeadLetters
+from shared.operations.errors import ServiceUnavailable
+from shared.operations.failed_messages import Selection
+from shared.operations.remedies import next_step
+from shared.operations.services import Services
+from shared.operations.target import Target
+from shared.stores.cosmos_errors import read_failure
+from tests.hotel import app, booking
 from tests.terminal import WHY
 
 
@@ -69,5 +80,38 @@ async def test_a_resolution_is_validated_and_can_be_corrected(hotel):
 async def test_a_session_whose_message_is_gone_is_unblocked(hotel):
     await hotel.deliver(booking("1", fault="Refused"), "m", "stays")
     [item] = (await hotel.cli.json("lines", "list", code=1))["items"]
+    assert "not found in the dead-letter queue" in (await hotel.cli("status")).out
     await hotel.cli.json(*item["next_step"]["arguments"])
     assert isinstance(await hotel.deliver(booking("1"), "next", "stays"), Processed)
+
+
+async def test_a_step_that_needs_a_body_says_how_to_get_it(hotel):
+    await hotel.dead_letter(ServiceBusMessage(b"{"))
+    source = DeadLetters(hotel.services)
+    [message] = await source.find(Selection())
+    step = await next_step(hotel.services, source, replace(message, reason="Malformed"))
+    assert "`dead-letters show NAME --save-body FILE`" in step.advice
+
+
+@pytest.mark.parametrize("missing", ["container", "database"])
+async def test_a_missing_container_is_named_with_the_remedy(hotel, missing):
+    client, database = await hotel.services.runtime.clients.cosmos(), hotel.services.topology.database
+    if missing == "database":
+        await client.delete_database(database)
+    else:
+        await client.get_database_client(database).delete_container("rooms")
+    error = (await hotel.cli.json("status", code=2))["error"]
+    assert error.count(f"container 'rooms' or its database '{database}' does not exist") == 1
+    assert "azd provision" in error
+    assert "CosmosConnection" not in error
+
+
+@pytest.mark.parametrize("failure", [TimeoutError(), read_failure(TimeoutError())])
+@pytest.mark.parametrize(
+    ("target", "advice"), [("local dev", "output of"), ("prod", "CosmosConnection setting in prod")]
+)
+async def test_an_outage_gives_advice_once(failure, target, advice):
+    with pytest.raises(ServiceUnavailable, match=advice) as raised:
+        async with Services.of(app, Target(target, {})).calling(Service.COSMOS):
+            raise failure
+    assert str(raised.value).count("Check") == 1
