@@ -10,11 +10,16 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
+_TESTED = {"azure.servicebus": "7.15.", "azure.eventhub": "5.15."}
+"""The patches use private methods, so other versions are left as they are."""
+
 
 @cache
 def apply() -> None:
     """Patch the Service Bus and Event Hubs SDKs, once in this process."""
-    for sdk in ("azure.servicebus", "azure.eventhub"):
+    for sdk, version in _TESTED.items():
+        if not import_module(sdk).__version__.startswith(version):
+            continue
         _skip_unused_certificates(import_module(f"{sdk}._pyamqp.aio._transport_async").AsyncTransport)
         client = import_module(f"{sdk}._pyamqp.aio._client_async").AMQPClientAsync
         _open_without_pauses(client)
