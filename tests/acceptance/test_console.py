@@ -10,10 +10,10 @@ from shared.console.auth import Auth
 from shared.console.server import site
 from shared.operations.services import Services
 from shared.operations.target import Target
+from tests.browser import CHROMIUM, browser
 from tests.event_batches import movement_body
 from tests.examples import place_order_body
 
-from .browser import CHROMIUM, browser
 from .orders import ONE_EFFECT, effects
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")

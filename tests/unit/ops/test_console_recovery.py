@@ -14,7 +14,7 @@ from shared.console.server import serving, site
 from shared.idempotency import Processed, Rejected
 from shared.operations.dead_letters import DeadLetters
 from shared.operations.errors import ServiceUnavailable
-from tests.acceptance.browser import CHROMIUM, browser
+from tests.browser import CHROMIUM, browser
 from tests.hotel import booking
 
 
