@@ -19,9 +19,9 @@ class Terminal:
     folder: Path
     environment: dict
 
-    def run(self, line, exit_code=0):
+    def run(self, line, exit_code=0, seconds=SECONDS):
         ran = subprocess.run(  # noqa: S602 - lines from the documentation
-            line, shell=True, cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=SECONDS
+            line, shell=True, cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=seconds
         )
         assert ran.returncode == exit_code, f"{line}\n{ran.stdout}{ran.stderr}"
         return ran.stdout + ran.stderr
