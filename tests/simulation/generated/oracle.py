@@ -95,9 +95,8 @@ def _check_order(scenario, history, published):
     require(set(arrived) == set(published), f"sent {arrived}, committed {list(published)}")
     for (first, one), (second, other) in combinations(published.items(), 2):
         # The sweep orders by the time at which a commit was sent, which cannot order two that were in flight together.
-        overlapped = one.sent != other.sent and other.sent <= one.applied
-        tied = one.sent == other.sent and one.applied != other.applied
-        if not (scenario.feed_is_lost and (overlapped or tied)):
+        overlapped = one.message != other.message and other.sent <= one.applied
+        if not (scenario.feed_is_lost and overlapped):
             require(arrived.index(first) < arrived.index(second), f"sent out of order: {second} before {first}")
     if scenario.stream:
         rejected = {message for message, end, _, _ in history.outcomes if end not in ("Processed", "Duplicate", "Busy")}

@@ -9,7 +9,6 @@ from tests.effect_bench import run_virtually
 from .programs import draw
 from .world import World
 
-_MOST_SHRINKS = 600
 _LONGEST_LINE = 200
 
 
@@ -29,7 +28,7 @@ def explain(seed: int) -> str:
     """The shrunk scenario of a failing seed, its requests, and the violation."""
     plan, schedule = _choices(seed)
     _run(plan, schedule)
-    small = shortest(plan.short, schedule.short, lambda *each: bool(_run(*map(Choices, each))[1]), _MOST_SHRINKS)
+    small = shortest(plan.short, schedule.short, lambda *each: bool(_run(*map(Choices, each))[1]))
     world, failure = _run(*map(Choices, small))
     steps = [f"{at:9.4f} {' '.join(map(_brief, words))}"[:_LONGEST_LINE] for at, *words in world.services.log]
     replay = f"Replay: python -m tests.simulation.generated --seed {seed} --schedules 1"

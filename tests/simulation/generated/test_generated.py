@@ -5,8 +5,9 @@ import pytest
 from .oracle import Violation
 from .planted import PLANTED
 from .search import explain, run_seed, summarize
+from .world import World
 
-SEEDS = range(400)
+SEEDS = (*range(400), 56887, 61355)  # the last two have commits that start and end at the same instants
 FAULTS = {
     "unavailable",
     "slow",
@@ -34,6 +35,14 @@ def test_a_planted_bug_is_found(monkeypatch, bug, owner, method, violation):
     original = getattr(owner, method)
     monkeypatch.setattr(owner, method, lambda *arguments, **options: bug(original, *arguments, **options))
     assert any(isinstance(failure, Violation) and violation in str(failure) for _, failure in map(run_seed, SEEDS))
+
+
+def test_a_violation_is_explained(monkeypatch):
+    def fail(_world):
+        raise Violation("planted")
+
+    monkeypatch.setattr(World, "run", fail)
+    assert "Violation: planted" in explain(0)
 
 
 def test_a_seed_gives_the_same_history_every_time():
