@@ -80,8 +80,8 @@ def response_to(outcome: Outcome, respond: Respond) -> func.HttpResponse:
             return granted(respond(result), Idempotent_Replayed="true")
         case Stale(description=description):
             return refused(Problem.SUPERSEDED, description)
-        case Busy():
-            return refused(Problem.BUSY, "Send the same request again after the time in Retry-After.")
+        case Busy(description=description):
+            return refused(Problem.BUSY, description)
         case Rejected(reason=reason, description=description):
             return rejected(reason, description)
         case _:

@@ -70,7 +70,7 @@ class Intake:
             case Verdict.DUPLICATE:
                 return Duplicate(marker.result, marker.processed_at)
             case Verdict.WAIT:
-                raise Contended(f"{self.key} is claimed by another worker.")
+                raise Contended("The message is claimed by another worker.")
             case Verdict.REFUSE if marker.claim and marker.claim.refusal:
                 raise marker.claim.refusal
             case Verdict.FINGERPRINT_MISMATCH:
