@@ -15,7 +15,7 @@ from pathlib import Path
 
 from . import wire
 from .body_members import with_body_members
-from .errors import IndexingError, WorkerLost
+from .errors import HostError, IndexingError, WorkerLost
 
 _ENTRY_POINT = Path(__file__).parent / "worker" / "__main__.py"
 # What the real host passes as --functions-grpc-max-message-length: no limit of its own.
@@ -70,7 +70,11 @@ class WorkerProcess:
         Raises IndexingError with the worker's own text when the app cannot be loaded.
         """
         self._keeper = asyncio.create_task(self._keep_running())
-        return await asyncio.shield(self._indexed)
+        await asyncio.wait((self._indexed, self._keeper), return_when=asyncio.FIRST_COMPLETED)
+        if not self._indexed.done():
+            error, self._keeper = self._keeper.exception(), None
+            raise HostError(f"the worker process could not be started: {error}") from error
+        return self._indexed.result()
 
     async def stop(self) -> None:
         """Ends the worker and its children, and does not start another."""
@@ -148,7 +152,7 @@ class WorkerProcess:
             stdout=STANDARD_ERROR,  # what the app prints must not mix with the lines on ours that others parse
             cwd=self._app_dir,
             env={**self._environment, "LOCAL_HOST_PACKAGE": str(__package__)},
-            start_new_session=True,  # Ctrl-C is for the host, which then stops the worker in its own time
+            process_group=0,  # Ctrl-C is for the host, which then stops the worker in its own time
         )
 
     def _take(self, frame: wire.Frame) -> None:

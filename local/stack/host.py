@@ -13,8 +13,8 @@ from .launcher import PACKAGE, Launcher, module
 
 ANNOUNCEMENT = r"host ready http://\S+?:(\d+)"
 
-RUNNING_SECONDS = 30.0
-"""A worker starts in well under a second; on a busy machine in a few."""
+RUNNING_SECONDS = 120.0
+"""A worker imports an app in a few seconds, but takes many times longer on an overloaded machine."""
 
 POLL_SECONDS = 0.02
 

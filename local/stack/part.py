@@ -15,7 +15,7 @@ from .isolation import isolated
 
 GUARD = Path(__file__).with_name("guard.py")
 
-START_SECONDS = 60.0
+START_SECONDS = 180.0
 """A part silent for so long will not come. Azurite, the slowest, takes 3 s on a free machine; few machines are free."""
 
 STOP_SECONDS = 25.0
@@ -69,7 +69,9 @@ class Part:
                     stderr=subprocess.STDOUT,
                     cwd=command.directory,
                     env=isolated(os.environ, {"PYTHONUNBUFFERED": "1", **command.environment}),
-                    start_new_session=True,  # a terminal's Ctrl-C is for the supervisor alone
+                    # A terminal's Ctrl-C is for the supervisor alone. Not a new session: Linux shares the CPU equally
+                    # among sessions, so a few stacks would starve the process that started them.
+                    process_group=0,
                 )
         except OSError as error:
             raise PartFailed(f"{command.name} cannot be started: {error}") from error

@@ -202,3 +202,10 @@ async def test_the_command_line_fails_when_the_app_cannot_be_loaded(make_app: Ca
     _, errors = await host.communicate()
     assert host.returncode == 1
     assert b"ValueError: settings are missing" in errors
+
+
+async def test_a_worker_that_cannot_be_spawned_fails_the_start(make_app, monkeypatch, tmp_path):
+    monkeypatch.setattr(sys, "executable", str(tmp_path / "deleted-python"))
+    with pytest.raises(HostError, match=r"could not be started.*deleted-python"):
+        async with asyncio.timeout(30), FunctionsHost.running(make_app("")):
+            pass

@@ -1,6 +1,7 @@
 """The whole stack: every part answers, workers can be killed, and nothing is left behind."""
 
 import asyncio
+import os
 import re
 import signal
 import sys
@@ -63,6 +64,8 @@ async def test_an_app_is_led_to_the_services_and_its_worker_can_be_killed(app: P
         assert await read_setting(stack, "CosmosConnection") == stack.cosmos.connection_string
         assert await read_setting(stack, "Colour") == "green"
         assert await read_setting(stack, keyless) == ""
+        worker = (await stack.host.status()).worker_pid
+        assert (os.getsid(worker), os.getpgid(worker)) == (os.getsid(0), worker), "a new session would starve this one"
         killed = await stack.host.kill_worker()
         successor = await stack.host.wait_running(after=killed)
         assert successor.worker_pid != killed.worker_pid
