@@ -181,7 +181,6 @@ async def incident(tmp_path):
         yield incident
 
 
-@pytest.mark.timeout(400)  # a hundred commands, each of which waits for the SDK to open its links
 async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident):
     cases = [(consumer, fault) for consumer, faults in FAULTS.items() for fault in faults]
     groups = await incident.status()

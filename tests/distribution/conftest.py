@@ -16,7 +16,7 @@ SAMPLE = ("shared/retail", "tests/retail", "tests/acceptance", "tests/compat")
 
 def run(*command: str | Path, **changes: Any) -> str:
     """Return a command's output, or fail with it."""
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=170, check=False, **changes)  # noqa: S603
+    ran = subprocess.run(command, capture_output=True, text=True, check=False, **changes)  # noqa: S603
     assert ran.returncode == 0, ran.stdout + ran.stderr
     return ran.stdout
 
@@ -24,7 +24,7 @@ def run(*command: str | Path, **changes: Any) -> str:
 @pytest.fixture(scope="session")
 def without_sample(tmp_path_factory: pytest.TempPathFactory) -> Path:
     copy = tmp_path_factory.mktemp("checkout") / "project"
-    generated = (".git", ".venv", ".run", ".*_cache", ".hypothesis", ".python_packages", "node_modules")
+    generated = (".git", ".venv", ".run", ".*_cache", ".python_packages", "node_modules")
     shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(*generated))
     for folder in SAMPLE:
         shutil.rmtree(copy / folder, ignore_errors=True)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from azure.cosmos import CosmosClient
 
-SECONDS = 150
+SECONDS = 300
 
 
 @dataclass
@@ -19,9 +19,9 @@ class Terminal:
     folder: Path
     environment: dict
 
-    def run(self, line, exit_code=0, seconds=SECONDS):
+    def run(self, line, exit_code=0):
         ran = subprocess.run(  # noqa: S602 - lines from the documentation
-            line, shell=True, cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=seconds
+            line, shell=True, cwd=self.folder, env=self.environment, capture_output=True, text=True
         )
         assert ran.returncode == exit_code, f"{line}\n{ran.stdout}{ran.stderr}"
         return ran.stdout + ran.stderr

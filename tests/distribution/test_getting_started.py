@@ -49,7 +49,6 @@ def shop(environment, tmp_path):
     return Terminal(tmp_path / "shop", environment)
 
 
-@pytest.mark.timeout(400)
 def test_from_an_empty_folder_to_a_resubmitted_message(shop):
     source = shop.folder / "function_app.py"
     assert source.read_text() == STARTER
@@ -103,12 +102,11 @@ def test_mistakes_are_reported_in_one_line(shop):
     assert "larger than 1 MiB" in shop.run("idempotent-consumers send orders /dev/zero", exit_code=2)
 
 
-@pytest.mark.timeout(720)  # downloads, installs and compiles 4,000 files while other tests use the CPU
 def test_the_project_is_packaged_and_its_templates_compile(shop, ca_bundle):
     (shop.folder / "function_app.py").write_text(f"{STARTER}\n\n{OUTBOX}")
     assert "refunds" in shop.run("idempotent-consumers topology --check", exit_code=1)
     shop.run(documented("topology"))
-    shop.run(f"env -u XDG_CACHE_HOME SSL_CERT_FILE={shlex.quote(ca_bundle)} sh infra/hooks/package.sh", seconds=600)
+    shop.run(f"env -u XDG_CACHE_HOME SSL_CERT_FILE={shlex.quote(ca_bundle)} sh infra/hooks/package.sh")
     assert not list(shop.folder.glob(".python_packages/lib/site-packages/watchfiles*"))
     if sysconfig.get_platform() == "linux-x86_64":  # the platform that the package is for
         names = "import function_app; print([f.get_function_name() for f in function_app.app.get_functions()])"

@@ -71,7 +71,7 @@ def test_every_library_module_imports_from_the_wheel(python: Path, installed: Pa
 def test_the_tests_and_templates_do_not_need_the_sample(without_sample: Path) -> None:
     """Every remaining test module is imported; those of the app layer's runtime and of the template references run."""
     chosen = "test_runtime or test_references"
-    assert " passed" in run(sys.executable, "-m", "pytest", "-k", chosen, "--assert=plain", cwd=without_sample)
+    assert " passed" in run(sys.executable, "-m", "pytest", "-k", chosen, cwd=without_sample)
     names = re.compile("retail|place_order|charge_payment|record_movement|register_customer|PaymentsUrl")
     templates = [file for kind in ("bicep", "kql", "json") for file in (without_sample / "infra").rglob(f"*.{kind}")]
     assert [file.name for file in templates if names.search(file.read_text())] == []
