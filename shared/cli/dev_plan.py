@@ -7,6 +7,7 @@ from contextlib import redirect_stdout
 from ..app import DeclarationError, declarations_of
 from ..operations.errors import InvalidRequest
 from .invocation import Invocation
+from .main import reduce_garbage_collection
 from .output import Output
 
 
@@ -26,6 +27,7 @@ def _plan() -> dict[str, object]:
 
 
 if __name__ == "__main__":
+    reduce_garbage_collection()
     try:
         json.dump(_plan(), sys.stdout)
     except (InvalidRequest, DeclarationError) as error:

@@ -1,6 +1,7 @@
 """The worker process: one app, one event loop, one socket to the host."""
 
 import asyncio
+import gc
 import logging
 import os
 import socket
@@ -37,7 +38,11 @@ async def _serve(connection: socket.socket, app_dir: str) -> None:
         task.add_done_callback(running.discard)
 
     channel.start(asyncio.get_running_loop(), on_invoke)
-    channel.send(await runtime.index(app_dir))
+    gc.disable()  # imports create many objects and little garbage
+    indexed = await runtime.index(app_dir)
+    gc.freeze()
+    gc.enable()
+    channel.send(indexed)
     await asyncio.Event().wait()
 
 
