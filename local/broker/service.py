@@ -15,7 +15,7 @@ from .control import control_app
 from .topology import read_document
 
 # How often time is looked at on behalf of receivers that only wait. Whoever asks the broker anything never waits.
-TICK_SECONDS = 0.02
+TICK_SECONDS = 0.1
 # The key of Microsoft's emulators: public, so it protects nothing and nobody mistakes it for a secret.
 EMULATOR_KEY = "SAS_KEY_VALUE"
 

@@ -7,6 +7,7 @@ from .container import Container, Document
 from .identifiers import document_rid
 
 SYSTEM_PROPERTIES = ("_rid", "_self", "_etag", "_attachments", "_ts", "_lsn")
+_ENCODER = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +61,7 @@ def levels(value: object) -> int:
 
 def compact(value: object) -> str:
     """JSON without spaces. Lone surrogates, which no UTF-8 can carry, stay escaped."""
-    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False)
+    text = _ENCODER.encode(value)
     return text if text.isascii() or _encodes(text) else json.dumps(value, separators=(",", ":"))
 
 

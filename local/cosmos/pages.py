@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from . import sql
 from .container import Container
 from .errors import bad_request
-from .item import Item, compact
+from .item import SYSTEM_PROPERTIES, Item, compact
 from .items import Items, Scope
 
 MAX_BYTES = 4 * 1024 * 1024  # "Azure Cosmos DB service quotas": maximum response size, for example of a page
@@ -104,7 +104,8 @@ class Pages:
             items = [item for id_ in scope.ids if (item := self._items.get(container, key, id_)) is not None]
         else:
             items = self._items.scan(container, scope)
-        results = query.run([json.loads(_counted(page, container, item)) for item in items])
+        results = query.run([json.loads(item.rendered(container)) for item in _candidates(query, items)])
+        page.examined, page.examined_size = len(items), sum(item.size for item in items)
         for position in range(rest.get("skip", 0), len(results)):
             if not page.takes(compact(results[position]), size):
                 page.rest = {"skip": position}
@@ -114,11 +115,15 @@ class Pages:
 
 def _results(page: Page, container: Container, query: sql.Query, item: Item) -> list[str]:
     """What one document gives: one result or none."""
-    text = _counted(page, container, item)
+    page.examined += 1
+    page.examined_size += item.size
+    text = item.rendered(container)
     return [text] if query.is_plain else [compact(value) for value in query.run([json.loads(text)])]
 
 
-def _counted(page: Page, container: Container, item: Item) -> str:
-    page.examined += 1
-    page.examined_size += item.size
-    return item.rendered(container)
+def _candidates(query: sql.Query, items: list[Item]) -> list[Item]:
+    """Drop the items whose text lacks a word that the filter requires, which is much cheaper than parsing them."""
+    for path, value in query.equalities().items():
+        if isinstance(value, str) and value.isascii() and value.isalnum() and set(path).isdisjoint(SYSTEM_PROPERTIES):
+            items = [item for item in items if f'"{value}"' in item.body]
+    return items

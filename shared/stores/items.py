@@ -34,6 +34,7 @@ _PUNCTUATION = 6
 """Quotes, colon and comma around a member's name and its text, or the brackets of a list or an object."""
 _ENVELOPE_BYTES = 512
 """What an operation adds to the request beside its id and its document, generously: kind, etag, punctuation."""
+_ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 _NEVER_EXPIRES = -1
 """The same as no `ttl`, because the container's default must be -1."""
@@ -115,7 +116,7 @@ class Intake:
 
 def as_json(body: Mapping[str, Any]) -> str:
     """A document as it is sent: compact."""
-    return json.dumps(body, ensure_ascii=False, separators=(",", ":"))
+    return _ENCODER.encode(body)
 
 
 def document_of(item: Mapping[str, Any], etag: str) -> Document:
@@ -142,7 +143,7 @@ def check_id(id: str) -> None:
     """Raises `ValueError` for an id that could be written but not read back, or not even written."""
     if not id:
         raise ValueError("A document's id must be a non-empty string.")
-    if any(character in id for character in _FORBIDDEN_IN_IDS):
+    if any(map(id.__contains__, _FORBIDDEN_IN_IDS)):
         raise ValueError(f"Document id {id!r} contains one of {_FORBIDDEN_IN_IDS}: use a digest or an encoding.")
     if (size := len(id.encode())) > _MAX_ID_BYTES:
         raise ValueError(f"Document id {id[:40]!r}… measures {size} bytes; the limit is {_MAX_ID_BYTES}.")

@@ -27,7 +27,7 @@ from ..idempotency import (
     silent,
 )
 from ..idempotency.partition_key import PartitionKey
-from ..idempotency.store import Where
+from ..idempotency.store import TTL, Where
 from ..idempotency.work.filters import matches
 from .items import (
     MOST_WAITING,
@@ -56,6 +56,7 @@ class _Version:
     """Never the same twice."""
     written_at: int
     """Whole seconds since 1970, UTC: what a time to live counts from."""
+    ttl: int | None
 
 
 @dataclass(slots=True)
@@ -193,16 +194,18 @@ class MemoryStore:
             del documents[operation.id]
         else:
             self._revision += 1
-            documents[operation.id] = _Version(as_json(body), str(self._revision), int(self.clock.now().timestamp()))
+            now = int(self.clock.now().timestamp())
+            documents[operation.id] = _Version(as_json(body), str(self._revision), now, body.get(TTL))
 
     def _living(self, documents: Mapping[str, _Version], id: str) -> _Version | None:
         version = documents.get(id)
-        if version is None:
-            return None
-        stored: dict[str, Any] = json.loads(version.text)
-        return None if has_expired(stored, version.written_at, self.clock.now().timestamp()) else version
+        if version is None or version.ttl is None:
+            return version
+        return None if has_expired({TTL: version.ttl}, version.written_at, self.clock.now().timestamp()) else version
 
     def _report(self, operation: str, status: int) -> None:
+        if self.hook is silent:
+            return
         self.hook(
             StoreCall(
                 operation=operation,
