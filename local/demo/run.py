@@ -20,7 +20,6 @@ from .backlog import handled, until_drained
 from .bus import Bus
 from .crash import Kills
 from .database import open_database
-from .estimate import Estimate
 from .parameters import Parameters
 from .people import left_for_people
 from .progress import Progress
@@ -41,7 +40,7 @@ TELEMETRY = "telemetry.txt"
 SETTINGS = {
     "OTEL_METRIC_EXPORT_INTERVAL": str(telemetry.EXPORT_SECONDS * 1000),
     f"AzureWebJobs.{days.story.FUNCTION}.Disabled": "true",
-    # Hundreds of sessions of three messages each: with host.json's values, the host would mostly wait in empty ones.
+    # Many sessions of three messages each: with host.json's values, the host would mostly wait in empty ones.
     "AzureFunctionsJobHost__extensions__serviceBus__sessionIdleTimeout": "00:00:00.25",
     "AzureFunctionsJobHost__extensions__serviceBus__maxConcurrentSessions": "48",
 }
@@ -79,7 +78,7 @@ async def run(parameters: Parameters, directory: Path, *, verbose: bool = False)
         async with Stack.running(
             azurite=True,
             monitor=True,
-            settings=SETTINGS | {"IDEMPOTENCY_LOG_EVERY_EVENT": str(verbose).lower()},
+            settings=SETTINGS | ({} if verbose else telemetry.reduced(parameters.orders)),
             logs=directory,
             told=lambda part: progress.go_on(f" {part}"),
         ) as stack:
@@ -127,10 +126,10 @@ async def _told_and_read(stories: Sequence[Story], stack: Stack, progress: Progr
 
 
 async def _tell(stories: Sequence[Story], stage: Stage) -> None:
-    estimate = Estimate("messages", sum(story.messages for story in stories))
+    total = sum(story.messages for story in stories)
 
     async def state() -> str:
-        return estimate.line(await handled(stage), counted(stage.kills.count, "kill"))
+        return f"{await handled(stage):>7} of {total} messages ({counted(stage.kills.count, 'kill')})"
 
     async with stage.progress.showing(state):
         await together(stage.kills.run(), *(story.tell(stage) for story in stories))

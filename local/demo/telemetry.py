@@ -27,6 +27,19 @@ PAUSE_SECONDS = 0.5
 LONGEST_SECONDS = 20.0
 """Something new comes as long as somebody works; at the end of a run nobody does."""
 
+TRACED_ORDERS = 20
+"""Roughly how many orders keep their trace in a run that is not verbose."""
+
+
+def reduced(orders: int) -> dict[str, str]:
+    """App settings that export fewer traces and logs. Exporting all of them takes a fifth of the worker's CPU time."""
+    return {
+        "IDEMPOTENCY_LOG_EVERY_EVENT": "false",
+        "PYTHON_APPLICATIONINSIGHTS_LOGGER_NAME": "idempotency",
+        "OTEL_TRACES_SAMPLER": "microsoft.fixed_percentage",
+        "OTEL_TRACES_SAMPLER_ARG": str(min(1.0, TRACED_ORDERS / orders)),
+    }
+
 
 async def gather(monitor: Monitor, *, pause: float = PAUSE_SECONDS) -> list[Metric]:
     """The app's metrics, once no more come. Raises ControlFailed; TimeoutError when they never stop coming."""

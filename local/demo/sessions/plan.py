@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from itertools import batched
+from math import ceil
 from random import Random
 
 from ..crash import MOMENTS, Moment
@@ -17,7 +18,9 @@ QUEUE = "order-steps"
 CONTAINER = "orders"
 """Where they are written down."""
 STEPS = ("picked", "packed", "shipped")
-"""What every order goes through."""
+"""What a shipped order goes through."""
+SHIPPED_SHARE = 0.1
+"""Of the orders that are placed after the first kill. The host opens a connection for each session."""
 INTERLEAVED = 16
 """Orders whose steps are shuffled together: few enough that no session times out between its steps."""
 
@@ -45,7 +48,7 @@ class Plan:
     """Everything that is sent."""
 
     order_ids: Sequence[str]
-    """All orders of the run: each is shipped."""
+    """The orders that are shipped."""
     steps: Sequence[Step]
     """In this order; those of one order in theirs."""
     crashes: dict[int, Moment]
@@ -58,13 +61,15 @@ def draw(parameters: Parameters) -> Plan:
     """The same for the same parameters."""
     size = asdict(parameters)
     del size["events"]
-    order_ids = [order.order_id for order in orders.draw(**size).orders]
     # No other order exists before the first kill.
     early = [order.order_id for order in outbox.draw(parameters).undisturbed]
     random = Random(parameters.seed)  # noqa: S311  (a seed shall repeat the run)
+    others = sorted({order.order_id for order in orders.draw(**size).orders} - set(early))
+    later = random.sample(others, ceil(SHIPPED_SHARE * len(others)))
+    order_ids = early + later
     turns = early * len(STEPS)
     traps = range(min(parameters.crashes, len(turns)))
-    for group in batched(sorted(set(order_ids) - set(early)), INTERLEAVED, strict=False):
+    for group in batched(later, INTERLEAVED, strict=False):
         turns += random.sample(group * len(STEPS), len(group) * len(STEPS))
     ahead = {order_id: iter(STEPS) for order_id in order_ids}
     steps = [Step(order_id, next(ahead[order_id])) for order_id in turns]
