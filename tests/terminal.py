@@ -4,13 +4,14 @@ import asyncio
 import json
 import os
 from collections.abc import Mapping
-from contextlib import redirect_stderr, redirect_stdout
+from contextlib import nullcontext, redirect_stderr, redirect_stdout
 from dataclasses import dataclass
 from io import StringIO
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from shared.cli.invocation import Invocation
 from shared.cli.main import main
 
 WHY = ("--why", "The producer was fixed.")
@@ -30,8 +31,23 @@ class Run:
 async def run(*arguments: object, times: int = 1) -> Run:
     """In a thread, because local services may be running on this event loop. `times`: so many at once."""
     with redirect_stdout(StringIO()) as out, redirect_stderr(StringIO()) as err, patch.dict(os.environ):
-        codes = await asyncio.gather(*(asyncio.to_thread(main, list(map(str, arguments))) for _ in range(times)))
-    return Run(min(codes), out.getvalue(), err.getvalue())
+        words = list(map(str, arguments))
+        if times == 1:
+            code = await asyncio.to_thread(main, words)
+        else:
+            [code] = min(await side_by_side([[words]] * times))
+    return Run(code, out.getvalue(), err.getvalue())
+
+
+async def side_by_side(operators) -> list[list[int]]:
+    """Run each operator's commands in a thread of its own, and return their exit codes.
+
+    Unlike processes, threads share one environment, so these commands do not export their settings to it.
+    """
+    with patch.object(Invocation, "exported_settings", nullcontext), patch.dict(os.environ):
+        threads = [asyncio.create_task(asyncio.to_thread(list, map(main, commands))) for commands in operators]
+        await asyncio.wait(threads)  # also after a failure, so that none runs into the next test
+    return [thread.result() for thread in threads]
 
 
 class Terminal:

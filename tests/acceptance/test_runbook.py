@@ -3,13 +3,11 @@ that needs attention. The app runs in the real worker, and all cases share one r
 
 import asyncio
 import json
-import os
 import re
 import shlex
 from collections import defaultdict
 from contextlib import AsyncExitStack
 from datetime import timedelta
-from unittest.mock import patch
 
 import aiohttp
 import pytest
@@ -20,14 +18,13 @@ from local.stack import Stack
 from local.stack.host import start_host
 from local.stack.launcher import ROOT, Launcher
 from shared.app import Trigger, declarations_of
-from shared.cli.main import main
 from shared.idempotency import Create, Delivery, Reason
 from shared.operations.checkpoints import readings
 from shared.operations.remedies import REMEDIES
 from shared.operations.services import Services
 from shared.operations.target import Target
 from tests.hotel import app, booking
-from tests.terminal import Terminal
+from tests.terminal import Terminal, side_by_side
 
 CONSUMERS = declarations_of(app).consumers
 EXPIRED, EXHAUSTED = "TTLExpiredException", "MaxDeliveryCountExceeded"
@@ -147,8 +144,7 @@ class Incident:
         steps = defaultdict(dict)
         for group in groups:
             steps[group["owner"]][self.as_typed(group)] = None
-        with patch.dict(os.environ):
-            codes = await asyncio.gather(*(asyncio.to_thread(list, map(main, each)) for each in steps.values()))
+        codes = await side_by_side(steps.values())
         assert all(first == 0 and set(later) <= {0, 1} for first, *later in codes), (codes, steps)
 
 
