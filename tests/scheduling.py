@@ -5,7 +5,7 @@ import re
 from xdist.scheduler import LoadFileScheduling
 
 GROUPS = (
-    "acceptance/test_(crashes|http|orders|outbox.py|payments|prices|sessions|stock|stream)",
+    "acceptance/test_(crashes|http|orders|outbox.py|payments|prices|replay|sessions|stock|stream)",
     "distribution/",
     "acceptance/test_runbook",
     "simulation/test_schedules_together",

@@ -4,15 +4,12 @@ import asyncio
 import json
 import os
 import sys
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-import pytest_asyncio
 from azure.storage.blob.aio import BlobServiceClient
 
-from local.stack import Stack
 from local.stack.launcher import ROOT
 from tests.captured import captured
 from tests.event_batches import Sent, movement
@@ -21,16 +18,8 @@ from .desk import Desk
 from .movements import level, of
 from .stream import Stream
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = pytest.mark.asyncio(loop_scope="session")
 PATH = "shop/stock-movements/{partition}/2026/01/31/12/00/00.avro"
-
-
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def desk(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Desk]:
-    """The whole app; the command line has one of its own."""
-    logs = tmp_path_factory.mktemp("replay")
-    async with Stack.running(azurite=True, logs=logs) as stack, Desk.at(stack) as desk:
-        yield desk
 
 
 def moved(sku: str, count: int) -> list[Sent]:

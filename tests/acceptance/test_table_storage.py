@@ -4,9 +4,14 @@ import asyncio
 import json
 import os
 import sys
+from contextlib import AsyncExitStack
 
+import aiohttp
+import pytest
 from azure.data.tables.aio import TableClient
 
+from local.stack.azurite import start_azurite
+from local.stack.launcher import Launcher
 from tests.distribution.terminal import Terminal
 from tests.docs.pages import ROOT
 from tests.table_proxy import table_proxy
@@ -16,7 +21,13 @@ from .loyalty import PURCHASES, TENANTS, running, write_app
 PAGE = "table-storage.md"
 
 
-async def test_a_killed_worker_loses_and_doubles_nothing(stack, tmp_path):
+@pytest.fixture
+async def storage(tmp_path):
+    async with aiohttp.ClientSession() as session, AsyncExitStack() as exits:
+        yield (await start_azurite(Launcher(exits, session, tmp_path), (0, 0, 0))).connection_string
+
+
+async def test_a_killed_worker_loses_and_doubles_nothing(storage, tmp_path):
     holding, hanging = set(TENANTS), set()
 
     async def intercept(body, forward):
@@ -37,7 +48,6 @@ async def test_a_killed_worker_loses_and_doubles_nothing(stack, tmp_path):
         cards = [json.loads(row["Body0"]) async for row in table.query_entities("RowKey lt 'd'")]
         return {(card["tenant"], int(card["id"].removeprefix("card-"))): card["points"] for card in cards}
 
-    storage = stack.services.azurite.connection_string
     async with (
         TableClient.from_connection_string(storage, "members") as table,
         table_proxy(storage, intercept) as proxied,
