@@ -145,3 +145,11 @@ async def test_ordering_needs_the_index(client: CosmosClient) -> None:
     assert await ask("ORDER BY c.total") == Refused(400)
     assert await ask("ORDER BY c.status DESC, c.total ASC") == OK
     assert await ask("ORDER BY c.status ASC, c.total ASC") == Refused(400)
+
+
+@pytest.mark.parametrize("value", ["word", 'a"b\\c', "größe", ""])
+async def test_a_count_compares_the_named_field_only(orders, value):
+    await orders.create_item(document("match", kind=value))
+    await orders.create_item(document("other", kind="x", note=value))
+    query, parameters = "SELECT VALUE COUNT(1) FROM c WHERE c.kind = @kind", [{"name": "@kind", "value": value}]
+    assert await results(orders, query, parameters=parameters) == [1]
