@@ -18,6 +18,9 @@ ANNOUNCEMENT = "".join(
 ACCOUNT_KEY = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw=="
 """The key of the account devstoreaccount1, the same in every Azurite; Microsoft publishes it."""
 
+KEEP_ALIVE_SECONDS = 120
+"""Longer than clients keep an idle connection. With Azurite's 5 s, a request can meet a closing one."""
+
 
 @dataclass(frozen=True, slots=True)
 class Azurite:
@@ -41,7 +44,10 @@ def _command(ports: Sequence[int], program: Path, data: Path | None) -> tuple[st
     node = shutil.which("node")
     if node is None or not program.exists():
         raise PartFailed("azurite is not installed. `make run` and `make up` install it; they need Node 20 or newer.")
-    flags = zip(("--blobPort", "--queuePort", "--tablePort"), map(str, ports), strict=True)
+    flags = [
+        (f"--{service}Port", str(port), f"--{service}KeepAliveTimeout", str(KEEP_ALIVE_SECONDS))
+        for service, port in zip(("blob", "queue", "table"), ports, strict=True)
+    ]
     persistence = ("--location", str(data)) if data else ("--inMemoryPersistence",)
     # No version check: SDKs run ahead of the emulator.
     options = ("--silent", *persistence, "--skipApiVersionCheck", "--disableTelemetry")

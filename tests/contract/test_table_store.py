@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 import pytest_asyncio
-from aiohttp import web
+from aiohttp import ClientSession, web
 from azure.data.tables.aio import TableClient
 
 from shared.idempotency import (
@@ -249,3 +249,9 @@ async def test_requests_have_a_deadline(through):
             await commit(silent, Create("a", {}))
         with pytest.raises(TransientFailure, match="did not respond"):
             await body(silent, "a")
+
+
+async def test_azurite_keeps_idle_connections_longer_than_the_client(orders_table):
+    """Otherwise a request can be sent on a connection that Azurite is just closing."""
+    async with ClientSession() as session, session.get(orders_table.url) as response:
+        assert int(response.headers["Keep-Alive"].removeprefix("timeout=")) > session.connector._keepalive_timeout
