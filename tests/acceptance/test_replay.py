@@ -41,7 +41,7 @@ async def replay(desk: Desk, *arguments: str) -> tuple[int | None, dict[str, Any
 
 async def test_a_day_is_replayed_twice(desk: Desk, tmp_path: Path) -> None:
     """First it is only looked at; then it is done, once."""
-    for partition, sku in enumerate(("R1", "R2")):
+    for partition, sku in enumerate(("RP1", "RP2")):
         file = tmp_path / PATH.format(partition=partition)
         file.parent.mkdir(parents=True)
         file.write_bytes(captured(moved(sku, 120), at="2099-01-31T12:00:00"))
@@ -53,32 +53,32 @@ async def test_a_day_is_replayed_twice(desk: Desk, tmp_path: Path) -> None:
     ):
         ended, report, said = await replay(desk, *arguments, str(tmp_path))
         assert (ended, report[counted], report["read"]) == (status, 240, 240), said
-    assert [await level(desk, sku) for sku in ("R1", "R2")] == [of(120)] * 2
+    assert [await level(desk, sku) for sku in ("RP1", "RP2")] == [of(120)] * 2
 
 
 async def test_a_replay_beside_the_running_app_does_nothing_twice(desk: Desk, tmp_path: Path) -> None:
     """Both are at the same events at once: whoever commits second finds them done."""
-    events = moved("R5", 30)
+    events = moved("RP5", 30)
     file = tmp_path / "events.avro"
     file.write_bytes(captured(events, at="2099-01-31T12:00:00"))
-    await desk.hold_commits("R5")
+    await desk.hold_commits("RP5")
     async with Stream.at(desk, "stock-movements") as stream:
-        await stream.send("R5", [(event.message_id, event.body) for event in events])
-        await desk.until_held("R5")
+        await stream.send("RP5", [(event.message_id, event.body) for event in events])
+        await desk.until_held("RP5")
         replaying = asyncio.create_task(replay(desk, str(file)))
-        await desk.until_held("R5", 2)
+        await desk.until_held("RP5", 2)
         await desk.let_go()
         ended, report, said = await replaying
         await stream.until_read()
     assert (ended, report["processed"] + report["duplicates"]) == (0, 30), said
-    assert await level(desk, "R5") == of(30)
+    assert await level(desk, "RP5") == of(30)
 
 
 async def test_blobs_are_replayed_as_files_are(desk: Desk) -> None:
     """From the app's storage account: an empty window, a cut one, and one that is too old for its markers."""
     storage = desk.stack.services.settings()["AzureWebJobsStorage"]
-    young = captured(moved("R3", 3), at="2099-01-31T12:00:00")
-    blobs = {"0": young, "1": b"", "2": captured([]), "3": young[:-20], "4": captured(moved("R4", 2))}
+    young = captured(moved("RP3", 3), at="2099-01-31T12:00:00")
+    blobs = {"0": young, "1": b"", "2": captured([]), "3": young[:-20], "4": captured(moved("RP4", 2))}
     async with BlobServiceClient.from_connection_string(storage) as service:
         container = await service.create_container("captures")
         for partition, content in blobs.items():
@@ -86,7 +86,7 @@ async def test_blobs_are_replayed_as_files_are(desk: Desk) -> None:
     ended, report, said = await replay(desk, "blob:captures/shop")
     assert ended == 1, said
     assert (report["processed"], report["duplicates"], report["damaged"], report["too_old"]) == (3, 2, 1, 2)
-    assert await level(desk, "R3") == of(3)
+    assert await level(desk, "RP3") == of(3)
 
 
 @pytest.mark.parametrize(
