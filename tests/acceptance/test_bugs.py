@@ -1,6 +1,5 @@
 """A bug that one message alone brings about: it is put aside with its reason, and everybody else gets through."""
 
-import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -9,6 +8,7 @@ import pytest_asyncio
 
 from local.stack import Stack
 from tests.examples import place_order_body
+from tests.local.host.waiting import eventually
 
 from .desk import Desk
 from .movements import level, movement, movements, of
@@ -36,7 +36,7 @@ async def test_a_message_that_alone_fails_is_dead_lettered_after_three_deliverie
     await desk.send("orders", place_order_body("F1"), "F1/placed")
     await desk.until_empty()
     await desk.send("orders", place_order_body("F2", customerId="stumble"), "F2/placed")
-    await asyncio.sleep(0.5)  # F3 counts against F2 only if it starts later; F2 is held for three seconds
+    await eventually(lambda: "KeyError" in desk.app_log())  # F3 counts against F2 only if it starts after a failure
     await desk.send("orders", place_order_body("F3"), "F3/placed")
     await desk.until_empty()
     (letter,) = await desk.dead_letters("orders", "F2/placed")
