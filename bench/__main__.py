@@ -10,9 +10,9 @@ import sys
 import time
 
 MEASUREMENTS = {
-    "messages": "--messages 32 --rounds 15 --at-once 1 16 --new-only --profile",
-    "peers": "--messages 60 --rounds 5",
-    "deployed": "--messages 50 --batches 5 --rounds 3",
+    "messages": "--messages 100 --rounds 15 --at-once 1 16 --new-only --profile",
+    "peers": "--messages 60 --rounds 15",
+    "deployed": "--messages 100 --batches 20 --rounds 5",
     "relay_latency": "--messages 40",
     "event_batches": "--events 100 --batches 100 --rounds 3",
     "fingerprint": "--rounds 3",
@@ -21,7 +21,7 @@ MEASUREMENTS = {
     "relay": "--messages 200 --rounds 2",
     "start": "--rounds 2",
 }
-"""The files of this folder that answer a question, and what each is given to be done in a minute or so."""
+"""The files of this folder that answer a question, and what each is given to be done in a few minutes."""
 
 
 def main() -> int:
