@@ -1,4 +1,4 @@
-"""The SDK's client that tells what queues, topics and subscriptions were made with, entered with a key."""
+"""Creates the Service Bus administration client, which reads entity settings, from a connection string."""
 
 from typing import Any
 
@@ -7,12 +7,16 @@ from azure.servicebus.aio.management import ServiceBusAdministrationClient
 
 from .namespace import KeyedNamespace
 
-_OF_AN_EMULATOR = "UseDevelopmentEmulator=true"
-"""Says in a connection string that nothing there speaks TLS (Microsoft Learn, "Service Bus emulator")."""
+_EMULATOR_FLAG = "UseDevelopmentEmulator=true"
+"""Marks the connection string of an emulator, which does not use TLS (Microsoft Learn, "Service Bus emulator")."""
 
 
-class _WithoutTls(AioHttpTransport):  # type: ignore[misc] # the SDK loads it late, and tells no type
-    """The SDK's other clients heed that word, and its sisters for .NET and JavaScript; this one does not yet."""
+class _WithoutTls(AioHttpTransport):  # type: ignore[misc] # the SDK imports this class lazily, without a type
+    """Sends requests over plain HTTP, for an emulator.
+
+    The Python administration client ignores `UseDevelopmentEmulator=true`, unlike the other Service Bus clients and the
+    administration clients for .NET and JavaScript.
+    """
 
     async def send(self, request: Any, **config: Any) -> Any:
         request.url = request.url.replace("https://", "http://", 1)
@@ -20,7 +24,7 @@ class _WithoutTls(AioHttpTransport):  # type: ignore[misc] # the SDK loads it la
 
 
 def administration(namespace: KeyedNamespace) -> ServiceBusAdministrationClient:
-    """A client for a namespace or an emulator, to be closed."""
+    """Create a client for a namespace or an emulator. The caller must close it."""
     text = namespace.connection_string
-    transport = {"transport": _WithoutTls()} if _OF_AN_EMULATOR in text else {}
+    transport = {"transport": _WithoutTls()} if _EMULATOR_FLAG in text else {}
     return ServiceBusAdministrationClient.from_connection_string(text, retry_total=0, **transport)

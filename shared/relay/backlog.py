@@ -7,21 +7,24 @@ from ..idempotency import Document, OutboxStore, Unsent
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 _PAGE = 100
-"""Documents that `OutboxStore.unsent` returns at most. A commit has fewer messages: it also holds a marker."""
+"""The most documents that `OutboxStore.unsent` returns. One commit always fits: it has at most 99 messages."""
 
 
 class Backlog:
-    """One pass over the messages committed up to a moment."""
+    """Pages once through the unsent messages that were committed up to a given time."""
 
     def __init__(self, store: OutboxStore, until: datetime) -> None:
         self._store = store
         self._until = until
         self._seen: set[tuple[str, str]] = set()
         self.position = EPOCH
-        """Everything earlier has been read. Move it forward to skip messages."""
+        """All messages committed before this time have been read. Move it forward to skip messages."""
 
     async def next_page(self) -> list[Unsent]:
-        """The next messages, never part of a commit; empty at the end. Raises `TransientFailure`."""
+        """Return the next messages, or an empty list at the end. Raises `TransientFailure`.
+
+        The messages of one commit are never split across pages.
+        """
         while page := entries_of(await self._store.unsent(self.position, self._until)):
             page.sort(key=lambda entry: (entry.staged_at, entry.sequence))
             self.position, full = page[-1].staged_at, len(page) == _PAGE
@@ -38,6 +41,6 @@ class Backlog:
 
 
 def entries_of(documents: Iterable[tuple[str, Document]]) -> list[Unsent]:
-    """The unsent messages among documents, each given with its partition."""
+    """Parse (partition, document) pairs, and return those that are unsent outbox messages."""
     read = [Unsent.read(document.body, partition=partition, etag=document.etag) for partition, document in documents]
     return [entry for entry in read if entry]

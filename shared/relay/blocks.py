@@ -1,7 +1,8 @@
-"""Which keys wait: a message that was refused for good stays first in line, and a document says so.
+"""Implements `WhenRefused.KEY_WAITS`: a permanently refused message blocks the later messages of its partition.
 
-Only for destinations where keys wait; it costs one read for each partition that has messages for such a destination,
-and more while the document exists. It stays until every message that waited has left.
+A block document in the partition names the refused message. It is deleted once all the blocked messages have been sent.
+The check costs one read for each partition that has messages for a `KEY_WAITS` destination, and more reads while a
+block document exists. Other destinations are not checked.
 """
 
 import hashlib
@@ -16,27 +17,30 @@ from .partitions import side_by_side
 _PREFIX = "outbox-waits-"
 _WAITS_FOR = "waitsFor"
 _SCHEMA = 2
-"""Version 1 is not marked, and has `destination` in place of `outboxDestination`."""
+"""Version 1 has no `outboxSchema` field, and has `destination` in place of `outboxDestination`."""
 
 
 def blocking(entry: Unsent) -> Operation:
-    """Let the others of its key wait for this message."""
+    """Build the write that makes later messages of the same partition and destination wait for this one."""
     id = _id(entry.destination)
     fields = {"outboxSchema": _SCHEMA, "outboxDestination": entry.destination, _WAITS_FOR: entry.id}
     return Upsert(id, {"id": id, "type": "outbox-wait", **fields})
 
 
 async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) -> list[Unsent]:
-    """What to send to one destination: nothing of a key that waits, and of a released key first what has waited.
+    """Choose which messages to send to one destination. Raises `TransientFailure`.
 
-    `lift`: remove blocks that nothing waits behind. Only for the change feed, which alone knows that no newer message
-    has been passed over. Raises `TransientFailure`.
+    Messages of a blocked partition are left out. If a partition has been unblocked, the messages that were waiting in
+    it are added at the front.
+
+    With `lift`, block documents that no longer hold back any message are deleted. Only the change feed may set it,
+    because only the change feed knows that no newer message has been skipped.
     """
     firsts = {entry.partition: entry for entry in reversed(entries)}
     waiting: set[str] = set()
     released: dict[str, Document] = {}
 
-    async def look(partition: str, first: Unsent) -> None:
+    async def check_block(partition: str, first: Unsent) -> None:
         bookmark = await latest_bookmark(store, partition)
         block = await store.read(partition, _id(first.destination), bookmark=bookmark)
         if block is None or block.body[_WAITS_FOR] == first.id:  # the refused message itself is tried again
@@ -51,7 +55,7 @@ async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) 
         with suppress(CommitConflict):  # removed already, or another message was refused
             await store.commit(partition, [Delete(block.id, block.etag)])
 
-    await side_by_side(firsts, look)
+    await side_by_side(firsts, check_block)
     earlier = await _earlier(store, {partition: firsts[partition] for partition in released}, entries)
     if lift:
         draining = {entry.partition for entry in earlier}
@@ -75,5 +79,5 @@ async def _earlier(store: OutboxStore, firsts: Mapping[str, Unsent], known: Sequ
 
 
 def _id(destination: str) -> str:
-    """Names of queues and topics have slashes, which ids have not."""
+    """Hash the destination, because queue and topic names can contain slashes and document ids cannot."""
     return _PREFIX + hashlib.sha256(destination.encode()).hexdigest()[:40]

@@ -1,7 +1,7 @@
-"""The brokers that the app sends to.
+"""Creates senders for Service Bus and Event Hubs, and imports their SDKs on first use.
 
-With their SDKs come two hundred modules, and only who sends needs them: a relay, or an operator. On a plan that scales
-each function by itself most instances never send, so the first message that is sent imports them.
+The SDKs load about two hundred modules, which only the relay and the operator commands need. On a plan that scales each
+function separately, most instances never send a message.
 """
 
 import asyncio
@@ -19,45 +19,43 @@ if TYPE_CHECKING:
 
 
 class Brokers:
-    """A namespace of queues and topics, and one of event hubs."""
+    """The app's Service Bus namespace and Event Hubs namespace."""
 
     def __init__(self, service_bus: Callable[[], Namespace], event_hubs: Callable[[], Namespace]) -> None:
-        """Each is asked when the first message is to be sent there; what it raises is raised then."""
+        """Each callable returns a namespace's settings. It is not called until a send needs it, and may raise then."""
         self._namespaces = service_bus, event_hubs
         self._service_bus: ServiceBus | None = None
         self._event_hubs: EventHubs | None = None
 
     def sender(self, destination: Destination) -> Sender:
-        """The connection to a destination. Nothing is opened yet."""
+        """Return a sender for a destination. It connects on its first send."""
         module = ".event_hubs" if destination.kind is DestinationKind.EVENT_HUB else ".service_bus"
-        return _LateSender(module, lambda: self._of(destination).sender(destination))
+        return _LazySender(module, lambda: self._broker_for(destination).sender(destination))
 
     def service_bus(self) -> "ServiceBus":
-        """The namespace of queues and topics."""
         from .service_bus import ServiceBus
 
         self._service_bus = self._service_bus or ServiceBus(self._namespaces[0])
         return self._service_bus
 
     def event_hubs(self) -> "EventHubs":
-        """The namespace of event hubs."""
         from .event_hubs import EventHubs
 
         self._event_hubs = self._event_hubs or EventHubs(self._namespaces[1])
         return self._event_hubs
 
     async def close(self) -> None:
-        """Give back what senders share, once they are closed."""
+        """Close the clients and credentials that the senders share. Close the senders first."""
         for broker in (self._service_bus, self._event_hubs):
             if broker:
                 await broker.close()
 
-    def _of(self, destination: Destination) -> "ServiceBus | EventHubs":
+    def _broker_for(self, destination: Destination) -> "ServiceBus | EventHubs":
         return self.event_hubs() if destination.kind is DestinationKind.EVENT_HUB else self.service_bus()
 
 
-class _LateSender:
-    """A `Sender` that is made by its first message."""
+class _LazySender:
+    """A `Sender` that imports the SDK and creates the real sender on the first send."""
 
     def __init__(self, module: str, make: Callable[[], Sender]) -> None:
         self._module = module
@@ -65,13 +63,11 @@ class _LateSender:
         self._sender: Sender | None = None
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """As `Sender.send`."""
         if self._sender is None:  # importing an SDK would block the consumers on this event loop
             await asyncio.to_thread(import_module, self._module, __package__)
         self._sender = self._sender or self._make()
         return await self._sender.send(messages)
 
     async def close(self) -> None:
-        """As `Sender.close`."""
         if self._sender:
             await self._sender.close()

@@ -1,4 +1,4 @@
-"""A connection to a broker: opened when it is needed, kept open, opened anew after a failure."""
+"""A broker connection that opens on first use, stays open, and reopens after a failure."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -8,66 +8,70 @@ from typing import Protocol
 from ..idempotency import TransientFailure
 from .sender import SendingRefused
 
-_ANSWER_SECONDS = 15.0
-"""For one try, with opening the connection. Inside an Azure region that takes a second or two, and a send milliseconds;
-half of the relay's patience, so that a broker that has fallen silent is tried a second time."""
+_REQUEST_SECONDS = 15.0
+"""The timeout for one attempt, including the time to connect.
+
+Within an Azure region, connecting takes a second or two and a send takes milliseconds. The value is half of the relay's
+retry budget, so that a broker that does not respond gets a second attempt.
+"""
 _CLOSE_SECONDS = 2.0
-"""For saying goodbye, which takes the SDKs up to 1.3 s."""
+"""The timeout for closing a client, which takes the SDKs up to 1.3 s."""
 
 
 class Closeable(Protocol):
-    """What the SDKs' clients have in common."""
-
     async def close(self) -> None: ...
 
 
 class Connection[C: Closeable]:
-    """One client of an SDK, which is not made for two requests at a time: they take turns."""
+    """Wraps an SDK client and runs one request at a time, because the clients do not support concurrent requests."""
 
     def __init__(self, connect: Callable[[], C], failure_of: Callable[[Exception], Exception | None]) -> None:
-        """`connect`: makes a client, which connects by itself when it is first used. `failure_of`: what an exception of
-        the SDK means; None for one that is no failure of the broker, and is raised as it is."""
+        """`connect` creates a client, which connects on first use.
+
+        `failure_of` maps an SDK exception to the exception to raise. It returns None if the exception is not a broker
+        failure, and the original is then raised.
+        """
         self._connect = connect
         self._failure_of = failure_of
         self._client: C | None = None
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def request[R](self, ask: Callable[[C], Awaitable[R]]) -> R:
-        """What `ask` gets from the client. Raises what `failure_of` makes of its exceptions.
+        """Call `ask` with the client and return its result. Exceptions are mapped by `failure_of`.
 
-        Brokers close what is idle for minutes, and the SDKs tell so only when it is used. So what fails on a connection
-        that was kept is tried once more on a fresh one, unless the broker asks to wait.
+        Brokers close a connection that has been idle for some minutes, and the SDKs only notice on the next request. So
+        a request that fails on a reused connection is retried once on a new one, unless the broker asked for a delay.
         """
-        async with self._turn:
+        async with self._lock:
             if self._client:
                 try:
-                    return await self._ask(self._client, ask)
+                    return await self._attempt(self._client, ask)
                 except TransientFailure as failure:
                     if failure.retry_after:
                         raise
                 except SendingRefused:
                     pass
             self._client = self._connect()
-            return await self._ask(self._client, ask)
+            return await self._attempt(self._client, ask)
 
     async def close(self) -> None:
-        """Give the connection back. The next request opens another."""
-        async with self._turn:
-            await self._drop()
+        """Close the connection. The next request opens a new one."""
+        async with self._lock:
+            await self._disconnect()
 
-    async def _ask[R](self, client: C, ask: Callable[[C], Awaitable[R]]) -> R:
+    async def _attempt[R](self, client: C, ask: Callable[[C], Awaitable[R]]) -> R:
         try:
-            async with asyncio.timeout(_ANSWER_SECONDS):
+            async with asyncio.timeout(_REQUEST_SECONDS):
                 return await ask(client)
-        except BaseException as error:  # after a cancelled request, too, nobody knows what comes next on a connection
-            await self._drop()
+        except BaseException as error:  # a cancelled request also leaves the connection in an unknown state
+            await self._disconnect()
             if isinstance(error, Exception) and (failure := self._failure_of(error)):
                 raise failure from error
             raise
 
-    async def _drop(self) -> None:
+    async def _disconnect(self) -> None:
         client, self._client = self._client, None
         if client:
-            with suppress(Exception):  # it is gone either way
+            with suppress(Exception):  # the client is discarded even if closing fails
                 async with asyncio.timeout(_CLOSE_SECONDS):
                     await client.close()

@@ -1,4 +1,7 @@
-"""Sends messages right after their commit, in the background. One try: relay and sweep remain the guarantee."""
+"""Sends messages in the background right after their commit.
+
+Each message gets one attempt. If that fails, the change feed relay or the sweep sends it.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -7,12 +10,12 @@ from contextvars import Context
 from ..idempotency import Unsent
 from .rounds import Rounds
 
-_MOST_QUEUED = 200
-"""Messages kept for a destination while a send is in progress. Further ones are left to the change feed."""
+_MAX_QUEUED = 200
+"""The most messages to queue for a destination while a send is in progress. The change feed sends any others."""
 
 
 class Dispatcher:
-    """At most one task and one bounded queue for each destination."""
+    """Runs at most one background task, with one bounded queue, for each destination."""
 
     def __init__(self, rounds: Rounds) -> None:
         self._rounds = rounds
@@ -25,14 +28,15 @@ class Dispatcher:
         return outlet is not None and outlet.destination.send_immediately
 
     def dispatch(self, entries: Sequence[Unsent]) -> None:
-        """Queue messages and return."""
+        """Queue the messages whose destination has `send_immediately`, and return without waiting."""
         for entry in filter(self.handles, entries):
             if entry.destination not in self._queues:
-                # It outlives the invocation and serves others too, so it gets none of its context.
+                # The task outlives this invocation and also sends for others, so it must not inherit the invocation's
+                # context variables.
                 task = asyncio.create_task(self._drain(entry.destination), context=Context())
                 self._tasks.add(task)
                 task.add_done_callback(self._tasks.discard)
-            if len(queue := self._queues.setdefault(entry.destination, [])) < _MOST_QUEUED:
+            if len(queue := self._queues.setdefault(entry.destination, [])) < _MAX_QUEUED:
                 queue.append(entry)
 
     async def close(self) -> None:

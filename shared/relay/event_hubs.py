@@ -1,4 +1,4 @@
-"""Event hubs as destinations, over the Azure SDK."""
+"""Sends outbox messages to Event Hubs with the Azure SDK."""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
@@ -16,38 +16,43 @@ from .namespace import Identity, KeyedNamespace, Namespace
 
 
 class EventHubs:
-    """A namespace, and who we are in it. Its senders have a connection each: the SDK shares none."""
+    """An Event Hubs namespace and its credential. Each sender has its own connection: the SDK cannot share one."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
-        """`namespace` is asked when the first event is to be sent; what it raises is raised there."""
+        """`namespace` returns the connection settings. It is not called until a client is needed, and may
+        raise then.
+        """
         self._namespace = namespace
         self._identity: Identity | None = None
 
     def sender(self, destination: Destination) -> "EventHubSender":
-        """The connection to an event hub. Nothing is opened yet."""
+        """Return a sender for an event hub. It connects on its first send."""
         return EventHubSender(destination.name, lambda: self._producer(destination.name))
 
     def client(self, hub: str) -> EventHubProducerClient:
-        """The SDK's client, which also tells of a hub and its partitions; whoever asks closes it."""
+        """Create an SDK producer, which can also read hub and partition properties. The caller must close it."""
         return self._producer(hub)
 
     async def spans(self, hub: str) -> Mapping[str, tuple[int, int]]:
-        """By partition: the sequence numbers before the first event that is still there, and of the last one that came.
-        They are equal where nothing is there. Raises what the SDK raises."""
+        """Return each partition's range of sequence numbers. SDK exceptions are not caught.
+
+        A range is (the number before the oldest retained event, the number of the newest event). The two are equal for
+        an empty partition.
+        """
         async with self._producer(hub) as producer:
             ids = await producer.get_partition_ids()
-            told = await asyncio.gather(*map(producer.get_partition_properties, ids))  # half a second each
-        return {each["id"]: _span(each) for each in told}
+            partitions = await asyncio.gather(*map(producer.get_partition_properties, ids))  # each takes 0.5 s
+        return {each["id"]: _span(each) for each in partitions}
 
     async def close(self) -> None:
-        """Give back what its senders share, once they are closed."""
+        """Close the credential that the senders share. Close the senders first."""
         identity, self._identity = self._identity, None
         if identity:
             await identity.close()
 
     def _producer(self, hub: str) -> EventHubProducerClient:
-        # The SDK's own retries would wait, unseen, inside our deadline; the relay's rounds wait better. What remains of
-        # them: it sends a second time, at once.
+        # The SDK's retries are off because they would use up our timeout without being reported. The relay retries
+        # instead. Even with these settings, the SDK repeats a failed send once, immediately.
         namespace = self._namespace()
         if isinstance(namespace, KeyedNamespace):
             return EventHubProducerClient.from_connection_string(
@@ -63,18 +68,17 @@ def _span(partition: Mapping[str, Any]) -> tuple[int, int]:
 
 
 class EventHubSender:
-    """Sends to one event hub. Made by `EventHubs.sender`."""
+    """Sends to one event hub. Create it with `EventHubs.sender`."""
 
     def __init__(self, name: str, connect: Callable[[], EventHubProducerClient]) -> None:
         self._connection = Connection(connect, lambda error: _failure(name, error))
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """As the port says. A request goes into one partition: events share it if their partition key is the same."""
+        """See `Sender.send`. A batch goes to one partition, so it only holds events with the same partition key."""
         ready = together(messages, lambda message: message.partition_key, _event)
         return await self._connection.request(lambda producer: _send(producer, ready))
 
     async def close(self) -> None:
-        """Give the connection back."""
         await self._connection.close()
 
 
@@ -87,20 +91,20 @@ async def _send(
     for outgoing, event in ready:
         try:
             batch.add(event)
-        except ValueError:  # the SDK's word for a batch that is full
+        except ValueError:  # the SDK raises this when the batch is full
             break
         sent.append(outgoing)
     if sent:
         await producer.send_batch(batch)
         return sent
-    # A batch needs some bytes for itself.
+    # The first event does not fit in a batch. It may still fit on its own, without the batch's overhead.
     outgoing, event = ready[0]
     await producer.send_event(event, partition_key=key)
     return [outgoing]
 
 
 def _event(outgoing: Outgoing) -> AmqpAnnotatedMessage:
-    """In AMQP's own terms: the SDK's event has no subject."""
+    """Build a raw AMQP message, because the SDK's `EventData` has no subject."""
     return AmqpAnnotatedMessage(
         data_body=outgoing.body,
         properties={
@@ -111,26 +115,29 @@ def _event(outgoing: Outgoing) -> AmqpAnnotatedMessage:
             "content_type": outgoing.content_type,
         },
         application_properties=typed(outgoing.properties),
-        annotations={},  # where the SDK puts the partition key
+        annotations={},  # the SDK stores the partition key here
     )
 
 
 def _failure(name: str, error: Exception) -> Exception | None:
-    match _first(error):
+    match _original_error(error):
         case AuthenticationError(error="client-error"):
             return token_refused(name)
-        case AuthenticationError():  # nobody looked at the token in time
+        case AuthenticationError():  # token validation timed out
             return failure(name, None)
         case EventHubError() as first:
             return failure(name, first.error)
-        case _ if isinstance(error, AzureError | OSError):  # `TimeoutError` is one
+        case _ if isinstance(error, AzureError | OSError):  # `OSError` includes `TimeoutError`
             return failure(name, None)
         case _:
             return None
 
 
-def _first(error: BaseException) -> EventHubError | None:
-    """What the hub said. After it the SDK asks for the partitions and sends again, and raises what comes of that."""
+def _original_error(error: BaseException) -> EventHubError | None:
+    """Return the earliest `EventHubError` in the exception chain, which holds the hub's original error.
+
+    After a failure the SDK requests the partition list and sends again, and it raises the error of those later steps.
+    """
     first: EventHubError | None = None
     link: BaseException | None = error
     while link:

@@ -1,11 +1,11 @@
-"""The change feed's end of the relay: a page of documents becomes messages to send.
+"""Handles a change feed invocation: finds the outbox messages in a page of documents and relays them.
 
-A page is never split within a commit, but the documents of one commit come in no promised order; each message carries
-its own place. Everything else that changes in the container comes along, and costs a look. What is marked comes back
-once more, and so does whatever is written beside it.
+The change feed never splits a commit across pages, but it delivers the documents of a commit in any order, so each
+message stores its sequence number. The feed also delivers every other change in the container, including messages that
+were just marked as sent. Those documents are inspected and skipped.
 
-A page whose function raises is passed by the checkpoint, that is lost to the feed, unless the trigger's retry policy
-never gives up. And even that ends with the instance: hence `sweep`.
+If the function raises, the trigger still checkpoints past the page, unless its retry policy is unlimited. Even
+unlimited retries end when the instance stops. `OutboxRelay.sweep` sends the messages that are missed in these ways.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,20 +16,25 @@ from ..idempotency import Unsent
 from ..idempotency.partition_key import PartitionKey
 from .relay import OutboxRelay
 
-_WITHOUT_END = -1
-"""`max_retry_count` of a policy that never gives up."""
+_UNLIMITED_RETRIES = -1
+"""The `max_retry_count` of a policy that retries forever."""
 
 
 class PagesAreLost(Exception):
-    """The trigger gives up on pages: what fails waits for the sweep."""
+    """The trigger's retry policy is not unlimited, so the messages of a failed page would have to wait for
+    the sweep.
+    """
 
 
 async def relay(outbox: OutboxRelay, documents: Sequence[func.Document], context: func.Context) -> None:
-    """Send what a page brings. Raises what `OutboxRelay.relay` raises, and `PagesAreLost` once the page is done."""
+    """Send the outbox messages in a change feed page. Exceptions from `OutboxRelay.relay` propagate.
+
+    Raises `PagesAreLost`, after sending, if the trigger has no unlimited retry policy.
+    """
     entries = entries_in(documents, outbox.partition_property)
     with outbox.observe(outbox.container, entries):
         await outbox.relay(entries, repeated=context.retry_context.retry_count > 0)
-    if context.retry_context.max_retry_count != _WITHOUT_END:
+    if context.retry_context.max_retry_count != _UNLIMITED_RETRIES:
         raise PagesAreLost(
             f"The change feed trigger of {outbox.container} has no unlimited retry policy, so a failed page would "
             'wait for a sweep. This page was sent. Put @app.retry(strategy="exponential_backoff", '
@@ -39,7 +44,7 @@ async def relay(outbox: OutboxRelay, documents: Sequence[func.Document], context
 
 
 def entries_in(documents: Sequence[func.Document], partition_property: str) -> list[Unsent]:
-    """The messages to send among the documents of a page, in the order in which they were committed."""
+    """Return the unsent messages in a change feed page, in commit order."""
     found: list[tuple[int, int, Unsent]] = []
     for document in documents:
         body = dict(document) if document else {}
@@ -53,5 +58,5 @@ def entries_in(documents: Sequence[func.Document], partition_property: str) -> l
 def _partition_of(body: Mapping[str, object], partition_property: str) -> str:
     try:
         return PartitionKey.parse(partition_property).of(body)
-    except ValueError:  # another application's document; an outgoing message also carries its partition inside
+    except ValueError:  # another application's document, or an outbox message that stores its own partition
         return ""

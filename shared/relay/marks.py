@@ -1,4 +1,4 @@
-"""What became of messages, written where they are stored: one commit a partition."""
+"""Marks outbox documents as sent or refused. The sent messages of a partition are marked in one commit."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,50 +24,48 @@ from .memory import Memory
 from .partitions import side_by_side
 from .sender import SendingRefused
 
-_MOST_IN_A_COMMIT = 100
-"""Operations: no store takes more."""
+_MAX_OPERATIONS = 100
+"""The most operations that a store accepts in one commit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """What is to be written of one message."""
+    """The send result to record for one message."""
 
     entry: Unsent
-    """Which."""
     refusal: SendingRefused | None = None
-    """Why it was refused for good; None when it was sent."""
+    """Why the message was permanently refused, or None if it was sent."""
     key_waits: bool = False
-    """Whether the others of its key wait for it."""
+    """Whether later messages of the same partition must wait for this one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Marks:
-    """Writes marks, and tells of them."""
+    """Writes send results to the store and reports them to the hook."""
 
     container: str
-    """How the store is called in events."""
+    """The container name to use in hook events."""
     store: OutboxStore
-    """Where the messages are."""
     kept: RetentionWindow
-    """How long a message that was sent is kept for whoever asks."""
+    """How long the record of a sent message is kept."""
     memory: Memory
-    """Forgets what is marked."""
+    """The relay's in-process state, which is updated after each message is marked."""
     hook: Hook
     clock: Clock
 
     async def write(self, marks: Sequence[Mark], by: str) -> tuple[list[Unsent], Exception | None]:
-        """Write them; those that could not be, and why."""
+        """Write the marks. Return the messages that could not be marked, and the first error."""
         partitions: defaultdict[str, list[Mark]] = defaultdict(list)
         for mark in marks:
             partitions[mark.entry.partition].append(mark)
         unwritten: list[Unsent] = []
         failures: list[Exception] = []
 
-        async def write(partition: str, those: list[Mark]) -> None:
-            for part in _commits(those):
+        async def write(partition: str, partition_marks: list[Mark]) -> None:
+            for part in _commits(partition_marks):
                 try:
                     await self._commit(partition, part, by)
-                except Exception as failure:  # noqa: BLE001 - raised when the others are marked
+                except Exception as failure:  # noqa: BLE001 - returned after the other messages are marked
                     unwritten.extend(mark.entry for mark in part)
                     failures.append(failure)
 
@@ -75,7 +73,7 @@ class Marks:
         return unwritten, failures[0] if failures else None
 
     async def _commit(self, partition: str, marks: list[Mark], by: str) -> None:
-        """A message that somebody else has marked meanwhile is left to what they say of it."""
+        """Commit the marks of one partition. If another sender has already marked a message, its mark is kept."""
         others: list[Mark] = []
         while marks:
             try:
@@ -85,17 +83,18 @@ class Marks:
                 self.memory.doubted([mark.entry for mark in marks])
                 raise
             except CommitConflict as conflict:
-                lost = marks[conflict.index]
-                # Whoever has marked one of a page has marked more of it: one look instead of a conflict for each.
-                ids = [mark.entry.id for mark in marks if mark is not lost]
+                conflicting = marks[conflict.index]
+                # Another sender that marked one message of the page has probably marked more. Reading them all at once
+                # avoids a separate conflict for each.
+                ids = [mark.entry.id for mark in marks if mark is not conflicting]
                 found = await self.store.read_many(partition, ids, bookmark=conflict.bookmark) if ids else {}
-                ours = [mark for mark in marks if mark is not lost and _is_as_read(mark.entry, found)]
+                ours = [mark for mark in marks if mark is not conflicting and _is_unchanged(mark.entry, found)]
                 others += [mark for mark in marks if mark not in ours]
                 marks = ours
         for mark in marks:
-            self._tell(mark, by, again=False)
+            self._report(mark, by, again=False)
         for mark in others:
-            self._tell(mark, by, again=not self.memory.is_doubted(mark.entry))
+            self._report(mark, by, again=not self.memory.is_doubted(mark.entry))
         for mark in (*marks, *others):
             self.memory.forget(mark.entry)
 
@@ -109,7 +108,7 @@ class Marks:
             case SendingRefused(reason=reason, description=why):
                 return [Replace(entry.id, entry.parked(now, reason, why), entry.etag)]
 
-    def _tell(self, mark: Mark, by: str, *, again: bool) -> None:
+    def _report(self, mark: Mark, by: str, *, again: bool) -> None:
         entry = mark.entry
         if mark.refusal is None:
             age = (self.clock.now() - entry.staged_at).total_seconds()
@@ -138,14 +137,18 @@ class Marks:
             )
 
 
-def _is_as_read(entry: Unsent, found: Mapping[str, Document]) -> bool:
+def _is_unchanged(entry: Unsent, found: Mapping[str, Document]) -> bool:
     return entry.id in found and found[entry.id].etag == entry.etag
 
 
 def _commits(marks: Sequence[Mark]) -> Iterator[list[Mark]]:
-    """What shares a commit: those that were sent. One that was refused is kept whole, and may fill a commit alone."""
-    for part in batched([mark for mark in marks if not mark.refusal], _MOST_IN_A_COMMIT):
+    """Group marks into commits.
+
+    Sent messages share a commit. A refused message gets its own, because its document keeps the body and may be as
+    large as a commit allows.
+    """
+    for part in batched([mark for mark in marks if not mark.refusal], _MAX_OPERATIONS):
         yield list(part)
     for mark in marks:
-        if mark.refusal and not (mark.key_waits and mark.entry.refused):  # else it is written already
+        if mark.refusal and not (mark.key_waits and mark.entry.refused):  # a blocking message is marked only once
             yield [mark]

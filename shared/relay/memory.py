@@ -1,6 +1,6 @@
-"""What a relay remembers between two sights of a message: what was acknowledged, and since when it is refused.
+"""The relay's state between attempts: which messages a broker has acknowledged, and when each refusal began.
 
-Kept in the process and lost with it: what is forgotten is sent again, or tried a little longer.
+The state is lost when the process ends. A message may then be sent again, or be retried for longer before it is parked.
 """
 
 from collections import OrderedDict
@@ -9,15 +9,13 @@ from collections.abc import Sequence
 from ..idempotency import Clock, Unsent
 from .sender import SendingRefused
 
-_MOST = 10_000
-"""Messages remembered; a page has a hundred."""
+_MAX_ENTRIES = 10_000
+"""The most entries in each collection. For comparison, a change feed page has 100 documents."""
 
 type _Version = tuple[str, str, str]
 
 
 class Memory:
-    """Of one relay."""
-
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._acknowledged: OrderedDict[_Version, None] = OrderedDict()
@@ -26,27 +24,27 @@ class Memory:
         self._refused_since: OrderedDict[_Version | str, float] = OrderedDict()
 
     def acknowledged(self, entries: Sequence[Unsent]) -> None:
-        """A broker has taken these; they are to be marked."""
+        """Record that a broker has accepted these messages, so that a retry only needs to mark them."""
         for entry in entries:
             _keep(self._acknowledged, _version(entry), None)
             self._refused_since.pop(_version(entry), None)
             self._refused_since.pop(entry.destination, None)
 
     def is_acknowledged(self, entry: Unsent) -> bool:
-        """Whether a broker has taken it, in this process."""
+        """Whether this process has sent the message and not yet marked it."""
         return _version(entry) in self._acknowledged
 
     def doubted(self, entries: Sequence[Unsent]) -> None:
-        """These may be marked: the answer was lost."""
+        """Record that the commit that marks these messages got no response, so it may have succeeded."""
         for entry in entries:
             _keep(self._doubted, _version(entry), None)
 
     def is_doubted(self, entry: Unsent) -> bool:
-        """Whether it may have been this process that has marked it."""
+        """Whether this process may have marked the message in a commit whose response was lost."""
         return _version(entry) in self._doubted
 
     def is_final(self, entry: Unsent, refusal: SendingRefused) -> bool:
-        """Whether a message that was refused just now will never be taken, as far as one can tell."""
+        """Record a refusal, and return whether refusals have lasted long enough to count as permanent."""
         now = self._clock.monotonic()
         refused = entry.destination if refusal.is_of_destination else _version(entry)
         since = self._refused_since.get(refused, now)
@@ -54,11 +52,11 @@ class Memory:
         return now - since >= refusal.heals_within
 
     def is_marked(self, entry: Unsent) -> bool:
-        """Whether this process has finished with it since it was read."""
+        """Whether this process has marked this version of the message, or has found it already marked."""
         return _version(entry) in self._marked
 
     def forget(self, entry: Unsent) -> None:
-        """It is marked."""
+        """Record that the message is marked, and drop its other state."""
         _keep(self._marked, _version(entry), None)
         for memory in (self._acknowledged, self._doubted, self._refused_since):
             memory.pop(_version(entry), None)
@@ -66,10 +64,10 @@ class Memory:
 
 def _keep[K, V](memory: OrderedDict[K, V], key: K, value: V) -> None:
     memory[key] = value
-    if len(memory) > _MOST:
+    if len(memory) > _MAX_ENTRIES:
         memory.popitem(last=False)
 
 
 def _version(entry: Unsent) -> _Version:
-    """A message that is staged anew, after its retention window, is another."""
+    """Identify a message. The ETag distinguishes one that is published again after its retention window."""
     return entry.partition, entry.id, entry.etag

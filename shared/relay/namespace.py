@@ -1,4 +1,4 @@
-"""The way into a namespace of queues, topics or event hubs: with a connection string, or without a key."""
+"""Connection settings for a Service Bus or Event Hubs namespace: a connection string or a Microsoft Entra identity."""
 
 from dataclasses import dataclass, field
 
@@ -9,7 +9,7 @@ type Identity = DefaultAzureCredential | ManagedIdentityCredential
 
 @dataclass(frozen=True, slots=True)
 class KeyedNamespace:
-    """A namespace and its key."""
+    """A namespace that is accessed with a shared access key."""
 
     connection_string: str = field(repr=False)
     """`Endpoint=sb://<host>/;SharedAccessKeyName=<name>;SharedAccessKey=<key>`."""
@@ -17,15 +17,15 @@ class KeyedNamespace:
 
 @dataclass(frozen=True, slots=True)
 class KeylessNamespace:
-    """A namespace entered as the managed identity or the developer who is signed in."""
+    """A namespace that is accessed with a managed identity or as the signed-in developer."""
 
     host: str
-    """Such as `<namespace>.servicebus.windows.net`."""
+    """The fully qualified host name, such as `<namespace>.servicebus.windows.net`."""
     client_id: str | None = None
-    """Client id of a user-assigned managed identity; None for whatever identity there is."""
+    """The client id of a user-assigned managed identity, or None to use `DefaultAzureCredential`."""
 
     def identity(self) -> Identity:
-        """Where tokens come from; to be closed."""
+        """Create the credential. The caller must close it."""
         return ManagedIdentityCredential(client_id=self.client_id) if self.client_id else DefaultAzureCredential()
 
 

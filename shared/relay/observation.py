@@ -1,4 +1,4 @@
-"""Observation, as a port, for who wants to see a page of the feed whole: hooks are told of what is over."""
+"""The interface for tracing a change feed page from start to finish. Hooks only receive events after the fact."""
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -6,10 +6,12 @@ from contextlib import AbstractContextManager, nullcontext
 from ..idempotency import Unsent
 
 type Observe = Callable[[str, Sequence[Unsent]], AbstractContextManager[None]]
-"""Given the container and the messages that came. What it returns is open until they are sent and marked; it changes
-nothing and raises nothing of its own."""
+"""Takes the container name and the page's messages, and returns a context manager.
+
+The context stays open until the messages are sent and marked. It must not change them or raise exceptions of its own.
+"""
 
 
-def unobserved(container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:  # noqa: ARG001 - the port's
-    """The observation of those who do not look."""
+def unobserved(container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:  # noqa: ARG001 - required by `Observe`
+    """The default `Observe`, which does nothing."""
     return nullcontext()

@@ -1,4 +1,4 @@
-"""A destination and the connection to it."""
+"""Pairs an outbox destination with its sender."""
 
 from dataclasses import dataclass
 
@@ -8,9 +8,5 @@ from .sender import Sender
 
 @dataclass(frozen=True, slots=True)
 class Outlet:
-    """Where messages leave."""
-
     destination: Destination
-    """Where they go."""
     sender: Sender
-    """How they get there."""

@@ -1,24 +1,24 @@
-"""Partitions of one page, worked on side by side."""
+"""Processes the partitions of a page concurrently."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-_AT_ONCE = 8
-"""Enough to hide a round trip, few enough for one connection pool and one instance."""
+_MAX_CONCURRENCY = 8
+"""High enough to overlap round trips, and low enough for one instance and its connection pool."""
 
 
 async def side_by_side[T, R](partitions: Mapping[str, T], work: Callable[[str, T], Awaitable[R]]) -> list[R]:
-    """What came of each partition. Raises the first failure, when all have come to their end."""
-    at_once = asyncio.Semaphore(_AT_ONCE)
+    """Run `work` for each partition and return the results. If any call fails, raise its error after all have ended."""
+    semaphore = asyncio.Semaphore(_MAX_CONCURRENCY)
 
-    async def one(partition: str, those: T) -> R:
-        async with at_once:
-            return await work(partition, those)
+    async def run(partition: str, value: T) -> R:
+        async with semaphore:
+            return await work(partition, value)
 
-    ends = await asyncio.gather(*(one(*each) for each in partitions.items()), return_exceptions=True)
+    outcomes = await asyncio.gather(*(run(*each) for each in partitions.items()), return_exceptions=True)
     results: list[R] = []
-    for end in ends:
-        if isinstance(end, BaseException):
-            raise end
-        results.append(end)
+    for outcome in outcomes:
+        if isinstance(outcome, BaseException):
+            raise outcome
+        results.append(outcome)
     return results

@@ -1,7 +1,8 @@
-"""From the outbox to the brokers: what is staged is sent, in order, and marked only after the broker's word.
+"""Sends outbox messages in order, and marks each as sent only after the broker has acknowledged it.
 
-The change feed brings what was committed, a sweep what the feed has missed; both come here. Whoever dies between the
-broker's word and the mark sends again, with the same message id, which broker or consumer recognise.
+The change feed delivers newly committed messages, and a periodic sweep finds those that the feed missed. If the process
+stops between the acknowledgement and the mark, the message is sent again with the same message id, so the broker or the
+consumer can detect the duplicate.
 """
 
 import asyncio
@@ -33,43 +34,50 @@ from .partitions import side_by_side
 from .rounds import Rounds
 from .sweeper import Sweeper
 
-_PATIENCE = 30.0
-"""Seconds for which something transient is waited out inside an invocation; an outage is left to the trigger's retry
-policy, which waits where no function time-out ends it."""
+_RETRY_BUDGET = 30.0
+"""Seconds to retry transient failures within one invocation.
+
+Longer outages are left to the trigger's retry policy, whose delays do not count towards the function timeout.
+"""
 _OVERDUE = timedelta(minutes=5)
-"""What is older has been missed by the feed: an invocation of the relay takes less."""
+"""The age at which the sweep assumes that the change feed missed a message. A relay invocation takes less time."""
 _STALLED = timedelta(seconds=10)
-"""A working feed has sent a message by this age, so a bypass rarely sends what another instance is sending."""
+"""The age at which a message counts as stalled, and `_send_to_other_destinations` may read it from the index.
+
+A healthy change feed sends a message sooner, so this rarely duplicates a send by another instance.
+"""
 _HEAD_START = 0.25
-"""Seconds that an immediate send gets before the feed looks whether it is needed: several sends and commits."""
-_MOST_IDS = 100
-"""As many as a store reads in one request."""
-_KEPT = RetentionWindow(7 * 24 * 60 * 60)
-"""How long a message that was sent is kept: as long as people ask what became of it."""
+"""Seconds that the change feed relay waits for an immediate send before it checks whether the message is still unsent.
+
+This is enough for several sends and commits.
+"""
+_MAX_IDS = 100
+"""The most ids that a store reads in one request."""
+_DEFAULT_RETENTION = RetentionWindow(7 * 24 * 60 * 60)
+"""How long the record of a sent message is kept by default, so that operators can look it up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxRelay:
-    """Sends what is staged in one container. Independent of whoever staged it."""
+    """Sends the outbox messages of one container, whichever consumer published them."""
 
     container: str
-    """How the store is called in events."""
+    """The container name to use in hook events."""
     partition_property: str
-    """The member of a document that names its partition."""
+    """The container's partition key; see `PartitionKey.parse`."""
     store: OutboxStore
-    """Where messages are staged."""
+    """The store that holds the outbox documents."""
     outlets: Mapping[str, Outlet]
-    """Where they go, by the destination's name."""
-    kept: RetentionWindow = _KEPT
-    """How long a message that was sent can still be looked up. Its time to live begins when it is sent."""
+    """Each destination and its sender, by destination name."""
+    kept: RetentionWindow = _DEFAULT_RETENTION
+    """The TTL of a sent message's record, counted from the send."""
     clock: Clock = field(default_factory=SystemClock)
-    """Time and waiting."""
     hook: Hook = silent
-    """Told what happens."""
+    """Receives events about sent, parked and waiting messages, and about retries."""
     observe: Observe = unobserved
-    """Sees a page of the feed whole."""
+    """Wraps the processing of each change feed page, for tracing."""
     random: Callable[[], float] = random.random
-    """Uniform in [0, 1): spreads what began together."""
+    """Returns a number in [0, 1), which adds jitter to retry delays."""
     _rounds: Rounds = field(init=False, repr=False, compare=False)
     _sweeper: Sweeper = field(init=False, repr=False, compare=False)
     _bypass: Sweeper = field(init=False, repr=False, compare=False)
@@ -89,12 +97,16 @@ class OutboxRelay:
         """Start sending those messages of a commit whose destination has `send_immediately`. Returns at once."""
         self._dispatcher.dispatch(entries)
 
-    async def relay(self, entries: Sequence[Unsent], *, repeated: bool = False, patience: float = _PATIENCE) -> None:
-        """Send messages in their order; on return nothing of them is needed any more.
+    async def relay(
+        self, entries: Sequence[Unsent], *, repeated: bool = False, patience: float = _RETRY_BUDGET
+    ) -> None:
+        """Send messages in order. After a normal return, the change feed can checkpoint past them.
 
-        `repeated`: they were here before. Then, and where a sweep may have been faster, it is looked up first which of
-        them are still unsent. `patience`: seconds for which something transient is waited out. Raises what stands in
-        the way of the rest when that was not enough: the same messages must come again.
+        `repeated` means that the trigger is retrying this page. In that case, or if a sweep or an immediate send may
+        have sent some of the messages, the store is read first to find those that are still unsent.
+
+        `patience` is the retry budget in seconds. When it runs out, the last error is raised, and the caller must pass
+        the same messages again.
         """
         now = self.clock.now()
         dispatched = [(now - each.staged_at).total_seconds() for each in entries if self._dispatcher.handles(each)]
@@ -102,11 +114,17 @@ class OutboxRelay:
             await self.clock.sleep(_HEAD_START - max(min(dispatched), 0))
         if repeated or dispatched or any(entry.staged_at <= now - _OVERDUE for entry in entries):
             entries = await self._still_unsent(entries)
-        # One that was refused for good is a sweep's: the feed shows it each time that somebody touches it.
-        await self._rounds.see_through([entry for entry in entries if not entry.refused], patience, self._serve_others)
+        # Only the sweep retries a permanently refused message. The change feed delivers it again after every update to
+        # its document.
+        await self._rounds.see_through(
+            [entry for entry in entries if not entry.refused], patience, self._send_to_other_destinations
+        )
 
-    async def _serve_others(self, stuck: Sequence[Unsent]) -> None:
-        """The feed cannot pass a failing page without losing order, so other destinations are served from the index."""
+    async def _send_to_other_destinations(self, stuck: Sequence[Unsent]) -> None:
+        """While a page keeps failing, read the other destinations' messages from the index and send them.
+
+        The change feed cannot skip the failing page without breaking message order.
+        """
         failing = {entry.destination for entry in stuck}
         stalled = any(entry.staged_at <= self.clock.now() - _STALLED for entry in stuck)
         if stalled and self.outlets.keys() - failing and self._bypass.rested and not self._bypassing.locked():
@@ -115,10 +133,11 @@ class OutboxRelay:
                     await self._bypass.run(skip=failing)
 
     async def sweep(self) -> None:
-        """Send what should have been sent by now: the feed's leases can be lost, or start anew elsewhere.
+        """Send overdue messages that the change feed missed, for example because its leases were lost or reset.
 
-        What cannot be sent now waits for the next sweep, and so does what comes behind it for the same destination.
-        Raises programming errors at the end, and `TransientFailure` when the store cannot be asked.
+        A message that cannot be sent now waits for the next sweep, as do later messages for the same destination.
+        Raises `TransientFailure` if the store cannot be queried. An unexpected exception from a send is raised after
+        the sweep has finished.
         """
         sweep = await self._sweeper.run()
         if sweep.complete:
@@ -139,11 +158,11 @@ class OutboxRelay:
             ids.setdefault(entry.partition, []).append(entry.id)
         unsent: dict[tuple[str, str], Unsent] = {}
 
-        async def look(partition: str, those: Sequence[str]) -> None:
-            for some in batched(those, _MOST_IDS):
-                documents = await self.store.read_many(partition, some)
+        async def read_unsent(partition: str, partition_ids: Sequence[str]) -> None:
+            for batch in batched(partition_ids, _MAX_IDS):
+                documents = await self.store.read_many(partition, batch)
                 found = entries_of([(partition, document) for document in documents.values()])
                 unsent.update({(partition, entry.id): entry for entry in found})
 
-        await side_by_side(ids, look)
+        await side_by_side(ids, read_unsent)
         return [unsent[each.partition, each.id] for each in entries if (each.partition, each.id) in unsent]

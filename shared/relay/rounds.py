@@ -1,4 +1,4 @@
-"""Send, mark, and try again what is left, until patience has run out."""
+"""The relay's retry loop. Each round sends the remaining messages and marks the results."""
 
 import asyncio
 from collections import defaultdict
@@ -26,17 +26,19 @@ from .sender import SendingRefused
 from .sending import send_all
 
 _FIRST_PAUSE = 0.5
-"""Seconds before what is left is tried again, at most; doubles every time."""
+"""The upper limit, in seconds, of the random delay before the first retry. It doubles after each round."""
 _LONGEST_PAUSE = 10.0
-"""Seconds between two tries, at most."""
-_UNDECLARED_HEALS_WITHIN = 600.0
-"""Seconds for which a message waits whose destination the app does not declare: while one version of it makes room for
-another, the other may."""
+"""The backoff stops growing at this many seconds."""
+_UNDECLARED_RETRY_SECONDS = 600.0
+"""Seconds to retry a message whose destination the app does not declare.
+
+During a deployment, another version of the app may declare it.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Rounds:
-    """The rounds of one relay."""
+    """Runs rounds for the change feed, the sweep and immediate sends."""
 
     store: OutboxStore
     outlets: Mapping[str, Outlet]
@@ -45,15 +47,15 @@ class Rounds:
     hook: Hook
     clock: Clock
     random: Callable[[], float]
-    _turns: defaultdict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
-    """One round at a time for a destination, so that this process sends nothing twice. Never held during a pause."""
+    _locks: defaultdict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
+    """One lock for each destination, so that this process sends no message twice. It is released between rounds."""
 
     async def see_through(
         self, entries: Sequence[Unsent], patience: float, meanwhile: Callable[[Sequence[Unsent]], Awaitable[None]]
     ) -> None:
-        """Send and mark a page of the feed. Raises what stands in the way of the rest when patience has run out.
+        """Send and mark a change feed page, retrying for up to `patience` seconds. After that, raise the last error.
 
-        `meanwhile` is called with the rest after each failed round.
+        `meanwhile` is called with the remaining messages after each failed round.
         """
         deadline = self.clock.monotonic() + patience
         pause = _FIRST_PAUSE
@@ -71,39 +73,43 @@ class Rounds:
             await self.clock.sleep(delay)
 
     async def once(self, entries: Sequence[Unsent], by: str) -> tuple[list[Unsent], Exception | None]:
-        """One round: what is left, and why; it is told, too."""
-        lines: dict[str, list[Unsent]] = {}
+        """Run one round, and return the messages to retry and the error. Failures are also reported to the hook."""
+        by_destination: dict[str, list[Unsent]] = {}
         for entry in entries:
-            lines.setdefault(entry.destination, []).append(entry)
-        ends = await asyncio.gather(*(self._round(name, line, by) for name, line in lines.items()))
-        failures = [failure for _, failure in ends if failure]
-        failures.sort(key=lambda failure: isinstance(failure, TransientFailure | SendingRefused))  # bugs first
-        return [entry for left, _ in ends for entry in left], next(iter(failures), None)
+            by_destination.setdefault(entry.destination, []).append(entry)
+        results = await asyncio.gather(*(self._round(name, group, by) for name, group in by_destination.items()))
+        failures = [failure for _, failure in results if failure]
+        # sorts bugs to the front
+        failures.sort(key=lambda failure: isinstance(failure, TransientFailure | SendingRefused))
+        return [entry for left, _ in results for entry in left], next(iter(failures), None)
 
     async def _round(self, name: str, entries: list[Unsent], by: str) -> tuple[list[Unsent], Exception | None]:
-        outlet = self.outlets.get(name) or _nowhere(name)
+        outlet = self.outlets.get(name) or _undeclared_outlet(name)
         key_waits = outlet.destination.when_refused is WhenRefused.KEY_WAITS
-        async with self._turns[name]:
+        async with self._locks[name]:
             entries = [entry for entry in entries if not self.memory.is_marked(entry)]
             if key_waits:
                 try:
                     entries = await in_turn(self.store, entries, lift=by == "feed")
                 except TransientFailure as failure:
-                    self._tell(None, len(entries), failure)
+                    self._report_retry(None, len(entries), failure)
                     return entries, failure
-            end = await send_all(outlet, entries, self.memory)
-            refused = [Mark(entry, refusal, key_waits=key_waits) for entry, refusal in end.refused]
-            unmarked, unwritten = await self.marks.write([*map(Mark, end.sent), *refused], by)
-        if unwritten:
-            self._tell(None, len(unmarked), unwritten)
-        if end.failure:
-            self._tell(name, len(end.left), end.failure)
-        left = {id(entry) for entry in (*end.left, *unmarked)}
-        # Without its block, nothing but this retry keeps the messages behind a refused one in their place.
-        unblocked = {entry.partition for entry, _ in end.refused if key_waits and id(entry) in left}
-        return [each for each in entries if id(each) in left or each.partition in unblocked], unwritten or end.failure
+            result = await send_all(outlet, entries, self.memory)
+            refused = [Mark(entry, refusal, key_waits=key_waits) for entry, refusal in result.refused]
+            unmarked, mark_failure = await self.marks.write([*map(Mark, result.sent), *refused], by)
+        if mark_failure:
+            self._report_retry(None, len(unmarked), mark_failure)
+        if result.failure:
+            self._report_retry(name, len(result.left), result.failure)
+        left = {id(entry) for entry in (*result.left, *unmarked)}
+        # If the block document was not written, also retry the rest of that partition. Otherwise its later messages
+        # could overtake the refused one.
+        unblocked = {entry.partition for entry, _ in result.refused if key_waits and id(entry) in left}
+        return [
+            each for each in entries if id(each) in left or each.partition in unblocked
+        ], mark_failure or result.failure
 
-    def _tell(self, destination: str | None, waiting: int, cause: Exception) -> None:
+    def _report_retry(self, destination: str | None, waiting: int, cause: Exception) -> None:
         self.hook(
             RelayRetrying(
                 container=self.marks.container,
@@ -115,19 +121,19 @@ class Rounds:
         )
 
 
-class _Nowhere:
-    """Where messages go whose destination is not declared."""
+class _UndeclaredSender:
+    """The sender for an undeclared destination. It refuses every message."""
 
-    async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:  # noqa: ARG002 - the port's signature
+    async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:  # noqa: ARG002 - required by `Sender`
         raise SendingRefused(
             SendRefusal.NO_SUCH_DESTINATION,
             "The app does not declare this destination. Declare it again, or discard the message.",
-            heals_within=_UNDECLARED_HEALS_WITHIN,
+            heals_within=_UNDECLARED_RETRY_SECONDS,
         )
 
     async def close(self) -> None:
-        """Nothing is open."""
+        """There is no connection to close."""
 
 
-def _nowhere(name: str) -> Outlet:
-    return Outlet(Destination(name, DestinationKind.QUEUE), _Nowhere())
+def _undeclared_outlet(name: str) -> Outlet:
+    return Outlet(Destination(name, DestinationKind.QUEUE), _UndeclaredSender())

@@ -1,4 +1,4 @@
-"""The port to a broker: what a sender must offer so that outbox messages leave in order, and none is taken for sent."""
+"""The interface that the relay uses to send messages to a broker."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -7,11 +7,14 @@ from ..idempotency import Outgoing, SendRefusal
 
 
 class SendingRefused(Exception):
-    """The broker, or the form that it asks for, refuses what was handed over. Nothing of it was sent."""
+    """The broker refused the request, or a message cannot be expressed in the broker's format. Nothing was sent."""
 
     def __init__(self, reason: SendRefusal, description: str, *, heals_within: float = 0.0) -> None:
-        """`description`: for a person, never the body. `heals_within`: seconds for which the same may still be taken if
-        it is tried again, such as a right that was given and is not known everywhere; 0 when no retry can help."""
+        """`description` is shown to operators and must not contain the message body.
+
+        `heals_within` is the number of seconds during which a retry may still succeed, for example while a role
+        assignment propagates. It is 0 if retrying cannot help.
+        """
         super().__init__(f"{reason}: {description}")
         self.reason = reason
         self.description = description
@@ -19,22 +22,23 @@ class SendingRefused(Exception):
 
     @property
     def is_of_destination(self) -> bool:
-        """Whether every message would be refused so."""
+        """Whether the cause lies with the destination, so that any other message would be refused too."""
         return self.reason in (SendRefusal.NO_SUCH_DESTINATION, SendRefusal.NOT_ALLOWED)
 
 
 class Sender(Protocol):
-    """The connection to one destination. Opened when it is needed, kept open, opened anew after a failure."""
+    """A connection to one destination. It opens on first use, stays open, and reopens after a failure."""
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """Send the first message in one request, with as many of the others as may share it; which were acknowledged.
+        """Send the first message, and any others that can share its request. Return those that were acknowledged.
 
-        Those of one key (session or partition key) keep their order: none is sent before one of its key that comes
-        earlier. Raises `SendingRefused` when the request is refused, `TransientFailure` for everything that time may
-        heal, such as a broker that cannot be reached or that asks to wait: then nobody knows what was sent.
+        Messages with the same session id or partition key must be sent in the given order.
+
+        Raises `SendingRefused` if the request is refused. Raises `TransientFailure` if the error may be temporary, such
+        as an unreachable or throttling broker; the messages may or may not have been sent.
         """
         ...
 
     async def close(self) -> None:
-        """Give the connection back."""
+        """Close the connection."""
         ...

@@ -1,4 +1,4 @@
-"""One destination: what is handed to it, in order, and what became of it."""
+"""Sends messages to one destination in order, and collects the results."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -11,56 +11,56 @@ from .sender import SendingRefused
 
 @dataclass(slots=True)
 class Sendings:
-    """What became of the messages for one destination."""
+    """The results of sending messages to one destination."""
 
     sent: list[Unsent] = field(default_factory=list)
-    """Taken by the broker."""
+    """Messages that the broker acknowledged."""
     refused: list[tuple[Unsent, SendingRefused]] = field(default_factory=list)
-    """Refused for good."""
+    """Messages that were permanently refused."""
     left: list[Unsent] = field(default_factory=list)
-    """To be tried again."""
+    """Messages to retry."""
     failure: Exception | None = None
-    """Why something is left; None where nothing is."""
+    """The error that makes a retry necessary, or None."""
 
 
 async def send_all(outlet: Outlet, entries: Sequence[Unsent], memory: Memory) -> Sendings:
-    """Send messages in their order. What one of them lacks stops none of the others, but those that must wait for it.
+    """Send messages in order. A refused message only holds back later messages of its own partition.
 
-    Raises nothing: a programming error, too, leaves what is not sent, and is the failure.
+    Errors are not raised. Even an unexpected exception is returned as `failure`, with the unsent messages in `left`.
     """
-    ends = Sendings()
+    results = Sendings()
     waiting = list(entries)
-    alone = False  # after a refusal: to find out whose it is
+    alone = False  # after a batch is refused, send one message at a time to find the cause
     try:
         while waiting:
             if memory.is_acknowledged(waiting[0]):
-                ends.sent.append(waiting.pop(0))
+                results.sent.append(waiting.pop(0))
                 continue
             try:
-                taken = await _request(outlet, waiting, memory, alone=alone)
+                accepted = await _request(outlet, waiting, memory, alone=alone)
             except SendingRefused as refusal:
                 if refusal.is_of_destination:
                     while waiting:
-                        waiting = _without_refused(outlet, waiting, refusal, memory, ends)
+                        waiting = _without_refused(outlet, waiting, refusal, memory, results)
                 elif not alone and len(waiting) > 1:
                     alone = True
                 else:
                     alone = False
-                    waiting = _without_refused(outlet, waiting, refusal, memory, ends)
+                    waiting = _without_refused(outlet, waiting, refusal, memory, results)
                 continue
-            memory.acknowledged(taken)
-            ends.sent += taken
-            waiting = [entry for entry in waiting if entry not in taken]
+            memory.acknowledged(accepted)
+            results.sent += accepted
+            waiting = [entry for entry in waiting if entry not in accepted]
     except TransientFailure as failure:
-        ends.failure = failure
-    except Exception as error:  # noqa: BLE001 - raised when the others are marked
-        ends.failure = error
-    ends.left += waiting
-    return ends
+        results.failure = failure
+    except Exception as error:  # noqa: BLE001 - the caller raises it after marking the sent messages
+        results.failure = error
+    results.left += waiting
+    return results
 
 
 async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *, alone: bool) -> list[Unsent]:
-    """One request, with the first and perhaps some of those that follow; what the broker has taken."""
+    """Send the first message and possibly later ones in one request. Return those that the broker acknowledged."""
     candidates: list[tuple[Unsent, Outgoing]] = []
     ids: set[str] = set()  # acknowledgements are matched by id, and handlers can choose the same id twice
     for entry in waiting[:1] if alone else waiting:
@@ -77,17 +77,17 @@ async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *,
 
 
 def _without_refused(
-    outlet: Outlet, waiting: Sequence[Unsent], refusal: SendingRefused, memory: Memory, ends: Sendings
+    outlet: Outlet, waiting: Sequence[Unsent], refusal: SendingRefused, memory: Memory, results: Sendings
 ) -> list[Unsent]:
-    """Those that are still to be sent after the first was refused."""
+    """Record that the first message was refused, and return the messages that can still be sent in this round."""
     first, others = waiting[0], waiting[1:]
     behind = [entry for entry in others if entry.partition == first.partition]
     if not memory.is_final(first, refusal):
-        ends.left += [first, *behind]
-        ends.failure = refusal
+        results.left += [first, *behind]
+        results.failure = refusal
     else:
-        ends.refused.append((first, refusal))
+        results.refused.append((first, refusal))
         if outlet.destination.when_refused is WhenRefused.PARK:
             return list(others)
-        # They stay unsent, and a sweep comes back to them.
+        # With `KEY_WAITS`, the later messages of this partition stay unsent until a sweep picks them up.
     return [entry for entry in others if entry.partition != first.partition]

@@ -1,4 +1,4 @@
-"""Queues and topics as destinations, over the Azure SDK."""
+"""Sends outbox messages to Service Bus queues and topics with the Azure SDK."""
 
 from collections.abc import Callable, Sequence
 
@@ -17,25 +17,30 @@ from .namespace import Identity, KeyedNamespace, Namespace
 
 _LARGEST_PROPERTY = 32 * 1024
 _LARGEST_PROPERTIES = 64 * 1024
-"""Bytes of one application property, and of all (Microsoft Learn, `BrokeredMessage.Properties`). Beyond them the broker
-ends the link with an unknown error, which looks as if it would pass."""
+"""The size limits in bytes for one application property and for all of them together.
+
+The source is Microsoft Learn, `BrokeredMessage.Properties`. We check them before sending, because the broker would
+close the link with an unknown error that looks temporary.
+"""
 
 
 class ServiceBus:
-    """A namespace, and who we are in it. Its senders have a connection each: the SDK shares none."""
+    """A Service Bus namespace and its credential. Each sender has its own connection: the SDK cannot share one."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
-        """`namespace` is asked when the first message is to be sent; what it raises is raised there."""
+        """`namespace` returns the connection settings. It is not called until a client is needed, and may
+        raise then.
+        """
         self._namespace = namespace
         self._client: ServiceBusClient | None = None
         self._identity: Identity | None = None
 
     def sender(self, destination: Destination) -> "ServiceBusSender":
-        """The connection to a queue or topic. Nothing is opened yet."""
+        """Return a sender for a queue or topic. It connects on its first send."""
         return ServiceBusSender(destination.name, lambda: self._link(destination))
 
     async def close(self) -> None:
-        """Give back what its senders share, once they are closed."""
+        """Close the client and credential that the senders share. Close the senders first."""
         client, identity = self._client, self._identity
         self._client = self._identity = None
         if client:
@@ -44,12 +49,12 @@ class ServiceBus:
             await identity.close()
 
     def client(self) -> ServiceBusClient:
-        """The SDK's client, closed with this."""
+        """Return the shared SDK client, which `close` closes."""
         self._client = self._client or self._connect(self._namespace())
         return self._client
 
     def administration(self) -> ServiceBusAdministrationClient:
-        """The SDK's client that tells what entities were made with; whoever asks closes it."""
+        """Create an administration client, which reads entity settings. The caller must close it."""
         namespace = self._namespace()
         if isinstance(namespace, KeyedNamespace):
             return administration(namespace)
@@ -63,7 +68,8 @@ class ServiceBus:
         return client.get_queue_sender(destination.name)
 
     def _connect(self, namespace: Namespace) -> ServiceBusClient:
-        # The SDK's own retries would wait, unseen, inside our deadline; the relay's rounds wait better.
+        # The SDK's retries are off because they would use up our timeout without being reported. The relay retries
+        # instead.
         if isinstance(namespace, KeyedNamespace):
             return ServiceBusClient.from_connection_string(namespace.connection_string, retry_total=0)
         self._identity = self._identity or namespace.identity()
@@ -71,19 +77,20 @@ class ServiceBus:
 
 
 class ServiceBusSender:
-    """Sends to one queue or topic. Made by `ServiceBus.sender`."""
+    """Sends to one queue or topic. Create it with `ServiceBus.sender`."""
 
     def __init__(self, name: str, connect: Callable[[], Link]) -> None:
         self._connection = Connection(connect, lambda error: _failure(name, error))
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """As the port says. Messages share a request if session and partition key are the same: entities that are
-        partitioned or have sessions take no others."""
+        """See `Sender.send`. A batch only holds messages with the same session id and partition key.
+
+        Partitioned and session-enabled entities reject mixed batches.
+        """
         ready = together(messages, _key, message_of)
         return await self._connection.request(lambda link: _send(link, ready))
 
     async def close(self) -> None:
-        """Give the connection back."""
         await self._connection.close()
 
 
@@ -99,7 +106,8 @@ async def _send(link: Link, ready: Sequence[tuple[Outgoing, ServiceBusMessage]])
     if sent:
         await link.send_messages(batch)
         return sent
-    # Premium takes single messages that are a hundred times as large as a batch may be.
+    # The first message does not fit in a batch. The Premium tier accepts a single message of up to 100 times the batch
+    # limit, so send it on its own.
     outgoing, message = ready[0]
     await link.send_messages(message)
     return [outgoing]
@@ -110,7 +118,7 @@ def _key(message: Outgoing) -> object:
 
 
 def message_of(outgoing: Outgoing) -> ServiceBusMessage:
-    """Raises `ValueError` for what Service Bus does not take."""
+    """Convert a message to the SDK's type. Raises `ValueError` if Service Bus would not accept it."""
     sizes = [len(name.encode()) + _size(value) for name, value in outgoing.properties.items()]
     if max(sizes, default=0) > _LARGEST_PROPERTY or sum(sizes) > _LARGEST_PROPERTIES:
         raise ValueError("Its application properties are larger than 32 KB each, or 64 KB together.")
@@ -138,16 +146,16 @@ def _failure(name: str, error: Exception) -> Exception | None:
     match error:
         case ServiceBusAuthenticationError() if condition == "client-error":
             return token_refused(name)
-        case ServiceBusAuthenticationError():  # nobody looked at the token in time
+        case ServiceBusAuthenticationError():  # token validation timed out
             return failure(name, None)
-        case AzureError() | OSError():  # `TimeoutError` is one
+        case AzureError() | OSError():  # `OSError` includes `TimeoutError`
             return failure(name, condition)
         case _:
             return None
 
 
 def _condition(error: Exception) -> str | None:
-    """What the broker said, without the vendor, as the SDK for Event Hubs tells it."""
-    said = getattr(getattr(error, "inner_exception", None), "condition", None)
-    said = getattr(said, "value", said)  # those of AMQP itself are members of an enumeration
-    return said.decode().partition(":")[2] if isinstance(said, bytes) else None
+    """Return the AMQP error condition without its vendor prefix, which is how the Event Hubs SDK reports it."""
+    condition = getattr(getattr(error, "inner_exception", None), "condition", None)
+    condition = getattr(condition, "value", condition)  # standard AMQP conditions are enum members
+    return condition.decode().partition(":")[2] if isinstance(condition, bytes) else None

@@ -1,4 +1,4 @@
-"""Sends what the index shows as unsent, skipping the backlog of destinations that fail."""
+"""Queries the store for unsent messages and sends them, skipping the backlog of any destination that fails."""
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -10,10 +10,10 @@ from .backlog import EPOCH, Backlog
 from .rounds import Rounds
 from .sender import SendingRefused
 
-_SWEEPS_FOR = 30.0
-"""Seconds after which a sweep takes no further page: the next comes within a minute."""
+_SWEEP_SECONDS = 30.0
+"""After this many seconds a sweep reads no more pages. The next sweep starts within a minute."""
 _SETTLED = timedelta(minutes=1)
-"""No commit with an older time is still under way, even from an instance whose clock is off."""
+"""Every commit with a timestamp older than this is assumed to have finished, even allowing for clock skew."""
 
 
 @dataclass(slots=True)
@@ -21,22 +21,22 @@ class Sweep:
     """The result of one sweep."""
 
     oldest: float = 0.0
-    """Age in seconds of the oldest message that it found."""
+    """The age in seconds of the oldest unsent message that the sweep found."""
     complete: bool = False
     bugs: list[Exception] = field(default_factory=list)
 
 
 class Sweeper:
-    """Each run continues where the last one stopped, so that no backlog hides the messages behind it."""
+    """Each run continues where the last one stopped, so that messages behind a long backlog are still reached."""
 
     def __init__(self, rounds: Rounds, age: timedelta) -> None:
-        """`age`: younger messages are left alone."""
+        """Only messages older than `age` are sent."""
         self._rounds = rounds
         self._age = age
         self._started = -inf
         self._position = EPOCH
         self._behind: dict[str, datetime] = {}
-        """The positions of destinations that have failed."""
+        """For each destination that has failed, the commit time from which to resume."""
 
     @property
     def rested(self) -> bool:
@@ -50,7 +50,7 @@ class Sweeper:
     async def run(self, skip: Collection[str] = ()) -> Sweep:
         """Try each message once, except those for the destinations in `skip`. Raises `TransientFailure`."""
         clock, result = self._rounds.clock, Sweep()
-        now, deadline = clock.now(), clock.monotonic() + _SWEEPS_FOR
+        now, deadline = clock.now(), clock.monotonic() + _SWEEP_SECONDS
         self._started = clock.monotonic()
         backlog = Backlog(self._rounds.store, now - self._age)
         position, behind = self._position, dict(self._behind)
@@ -66,7 +66,9 @@ class Sweeper:
             for entry in left:
                 held[entry.destination] = min(start, now - _SETTLED)
                 behind.pop(entry.destination, None)
-            if failure:  # happens once for a destination, whose timeouts must not use up the time of the others
+            # Extend the deadline so that one destination's timeouts do not use up the time for the others. A
+            # destination fails at most once in a run, because it is skipped afterwards.
+            if failure:
                 deadline += clock.monotonic() - began
                 if not isinstance(failure, TransientFailure | SendingRefused):
                     result.bugs.append(failure)

@@ -85,7 +85,7 @@ async def test_a_link_that_ends_for_a_message_is_a_refusal_that_counts_up(kind: 
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_broker_that_falls_silent_is_left(kind: DestinationKind, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every request has a deadline of ours; the SDKs would wait on."""
-    monkeypatch.setattr(connection, "_ANSWER_SECONDS", 1.0)
+    monkeypatch.setattr(connection, "_REQUEST_SECONDS", 1.0)
     assert isinstance(await failure(kind, says_nothing), TransientFailure)
 
 
