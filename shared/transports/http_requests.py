@@ -21,11 +21,10 @@ def body_of(request: func.HttpRequest) -> bytes:
     """The body. Raises `ProblemError` (411) if the host may have dropped it.
 
     The host passes a body on only if Content-Length is above 0 (Functions host, `ToRpcHttp`), so a chunked one arrives
-    empty.
+    empty. A request with neither Content-Length nor Transfer-Encoding has no body (RFC 9112, section 6.3).
     """
     body, headers = request.get_body(), request.headers
-    length = headers.get("content-length", "0" if request.method in ("GET", "DELETE") else "")
-    if not body and (length.strip() != "0" or "transfer-encoding" in headers):
+    if not body and (headers.get("content-length", "0").strip() != "0" or "transfer-encoding" in headers):
         raise ProblemError(Problem.LENGTH_REQUIRED)
     return body
 

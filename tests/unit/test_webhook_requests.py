@@ -4,7 +4,7 @@ import hmac
 
 import pytest
 
-from shared.idempotency import Header, Processed, Refused, TransientFailure
+from shared.idempotency import Create, Header, Processed, Refused, TransientFailure
 from shared.parking.rows import row_of
 from shared.transports import http, http_resource
 from shared.transports.cloud_events import MAX_EVENTS
@@ -12,7 +12,9 @@ from shared.transports.http_answers import Answer
 from shared.transports.signatures import GitHubSignature, StripeSignature
 from shared.transports.webhooks import MAX_REQUEST_BYTES, parked_deliveries
 from tests.clock import ManualClock
-from tests.receiver import Receiver, encoded, event, request
+from tests.http_requests import problem_in
+from tests.http_shop import Shop
+from tests.receiver import STRUCTURED, Receiver, encoded, event, request
 
 GRID = {"id": "g", "topic": "/s", "eventType": "t", "eventTime": "2026-01-31T12:00:00Z", "data": {}}
 
@@ -50,7 +52,7 @@ async def test_junk_in_a_batch_is_parked_once(first):
     assert parked.delivery.body == encoded([*range(MAX_EVENTS - 1)]).replace(b" ", b"")
 
 
-@pytest.mark.parametrize("headers", [{}, {"Transfer-Encoding": "chunked"}, {"Content-Length": "12"}])
+@pytest.mark.parametrize("headers", [{"Transfer-Encoding": "chunked"}, {"Content-Length": "12"}])
 async def test_a_dropped_body_is_never_acknowledged(headers):
     receiver, dropped = Receiver(), request(b"", headers | {"Idempotency-Key": "k"}, id="a")
     route = http.HttpConsumer("r", receiver.consumer, lambda result: Answer(200, result))
@@ -63,6 +65,38 @@ async def test_a_dropped_body_is_never_acknowledged(headers):
     )
     assert (receiver.events, receiver.parked) == ([], {})
     assert (await http.consume(route, request(b"", {"Idempotency-Key": "k"}, method="DELETE"))).status_code == 200
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT", "PATCH"])
+@pytest.mark.parametrize("headers", [{}, {"Content-Length": "0"}])
+async def test_a_route_processes_a_request_without_a_body(method, headers):
+    receiver = Receiver()
+    route = http.HttpConsumer("r", receiver.consumer, lambda result: Answer(200, result))
+    response = await http.consume(route, request(b"", headers | {"Idempotency-Key": "k"}, method=method))
+    assert (response.status_code, [each.body for each in receiver.processed]) == (200, [b""])
+
+
+async def test_a_put_without_a_body_is_malformed_and_changes_nothing():
+    shop, headers = Shop(), {"If-Match": "*"}
+    await shop.customers.commit("c", [Create("c", {"name": "Ada"})])
+    before = await shop.customers.read("c", "c")
+    assert problem_in(await shop.put("customers", request(b"", headers, method="PUT", id="c"))) == (400, "malformed")
+    assert await shop.customers.read("c", "c") == before
+
+
+async def test_a_webhook_processes_a_binary_event_without_a_body():
+    receiver = Receiver()
+    assert await receiver.post(request(b"", {f"ce-{name}": value for name, value in event().items()})) == 204
+    assert (len(receiver.processed), receiver.parked) == (1, {})
+
+
+@pytest.mark.parametrize(("headers", "reason"), [({}, "NoStableKey"), ({"Content-Type": STRUCTURED}, "Malformed")])
+async def test_a_webhook_parks_other_requests_without_a_body_once(headers, reason):
+    receiver = Receiver()
+    assert await receiver.post(request(b"", headers), verify=GitHubSignature("s")) == 401
+    assert receiver.parked == {}
+    assert [await receiver.post(request(b"", headers)) for _ in range(2)] == [204, 204]
+    assert (receiver.processed, [each.reason for each in receiver.parked.values()]) == ([], [reason])
 
 
 async def test_binary_attributes_are_decoded_as_the_binding_says():
