@@ -60,6 +60,8 @@ def _check(invocation: Invocation, *, host: bool) -> None:
         )
     if invocation.settings_option or invocation.output.as_json:
         raise InvalidRequest(f"dev takes neither --settings nor --json. It writes its settings to {DEV_SETTINGS}.")
+    if invocation.from_env_option:
+        raise InvalidRequest("dev does not take --from-env. It starts its own services and connects to those.")
     for name in ("function_app.py", "host.json"):
         if not (invocation.folder / name).exists():
             raise InvalidRequest(f"No {name} in {invocation.folder}. Run `{invocation.program} init`, or pass --app.")

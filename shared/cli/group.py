@@ -63,8 +63,9 @@ def _version() -> str:
 def group() -> None:
     """Create, run and operate an app with idempotent consumers.
 
-    Settings come from the first of: --settings, a running `dev`, the selected azd environment, environment variables,
-    local.settings.json.
+    Settings come from the first of: --settings or --from-env, a running `dev`, the selected azd environment,
+    environment variables, local.settings.json. If exported connections point to other accounts than the selected azd
+    environment, you must choose with --settings or --from-env.
 
     \b
     Exit codes:

@@ -1,10 +1,10 @@
-"""What every command has: the common options, the app, the target environment and the exit codes."""
+"""The options and exit codes that all commands share, and the loading of the user's app and target environment."""
 
 import os
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
@@ -39,16 +39,17 @@ class Invocation:
     output: Output
     app_option: str | None = None
     settings_option: Path | None = None
+    from_env_option: bool = False
 
     @property
     def folder(self) -> Path:
-        """The app's folder."""
+        """The folder that contains the app's module."""
         return self._location()[0]
 
     @cached_property
     def target(self) -> Target:
         """The environment to act on. Raises `InvalidRequest`."""
-        return find_target(self.folder, os.environ, self.settings_option)
+        return find_target(self.folder, os.environ, self.settings_option, from_env=self.from_env_option)
 
     def load_app(self) -> Any:
         """Import the user's function app. Raises `InvalidRequest` with the file and line of an import error."""
@@ -65,7 +66,7 @@ class Invocation:
         except Exception as error:
             if isinstance(error, ModuleNotFoundError) and error.name == name:
                 raise missing from error
-            cause = f"{type(error).__name__}: {first_line(error)}{_place(error, folder)}"
+            cause = f"{type(error).__name__}: {first_line(error)}{_error_location(error, folder)}"
             raise InvalidRequest(f"Cannot import {name}: {cause}.") from error
         if attribute:
             if not hasattr(module, attribute):
@@ -78,7 +79,7 @@ class Invocation:
 
     @contextmanager
     def exported_settings(self) -> Iterator[None]:
-        """Put the target's settings into the environment, where the app's own code reads them."""
+        """Temporarily replace the exported connections with the target's settings, for app code that reads them."""
         settings = dict(self.target.settings)
         before = {name: os.environ.pop(name, None) for name in {*connections_in(os.environ), *settings}}
         os.environ.update(settings)
@@ -90,17 +91,24 @@ class Invocation:
             os.environ.update({name: value for name, value in before.items() if value is not None})
 
     def command_line(self, words: Sequence[str]) -> str:
-        """A command to paste into a shell. It acts on the same app and target as this one."""
+        """Build a quoted command for the user to paste. It acts on the same app and target as this invocation."""
         app = ("--app", self.app_option) if self.app_option else ()
+        return f"{self.program} {shell_words([*app, *self._target_options(), *words])}".rstrip()
+
+    def _target_options(self) -> tuple[str, ...]:
+        if self.from_env_option:
+            return ("--from-env",)
+        file = self.settings_option
         # Once the app is deployed, a command that was meant for `dev` must not reach Azure after `dev` has stopped.
-        file = self.settings_option or (self.target.file if (self.folder / ".azure").exists() else None)
-        settings = ("--settings", str(file)) if file else ()
-        return f"{self.program} {shell_words([*app, *settings, *words])}".rstrip()
+        if not file and (self.folder / ".azure").exists():
+            with suppress(InvalidRequest):  # `topology` connects to nothing, so it also runs without a valid target
+                file = self.target.file
+        return ("--settings", str(file)) if file else ()
 
     def _location(self) -> tuple[Path, str, str]:
-        """Folder, module and attribute."""
+        """Parse --app into the folder, the module name and the attribute name, which may be empty."""
         place, colon, attribute = (self.app_option or ".").rpartition(":")
-        if not colon or not attribute.isidentifier():  # a drive letter has a colon too
+        if not colon or not attribute.isidentifier():  # the colon may belong to a Windows drive letter
             place, attribute = self.app_option or ".", ""
         path = Path(place).resolve()
         if path.suffix == ".py":
@@ -110,35 +118,37 @@ class Invocation:
         return Path.cwd(), place, attribute
 
 
-def _place(error: Exception, folder: Path) -> str:
-    """The last line of the user's own code in a traceback."""
+def _error_location(error: Exception, folder: Path) -> str:
+    """Format the file and line of the last traceback frame in the user's own code, or return an empty string."""
     for frame in reversed(traceback.extract_tb(error.__traceback__)[1:]):
         if (path := Path(frame.filename)).is_relative_to(folder) and "site-packages" not in path.parts:
             return f" ({path.relative_to(folder)}, line {frame.lineno})"
     return ""
 
 
-def _remember(context: click.Context, parameter: click.Parameter, value: object) -> None:
-    if value is not None and context.obj:
+def _store_option(context: click.Context, parameter: click.Parameter, value: object) -> None:
+    """Store a common option on the `Invocation`. Click also calls this for an absent option, which is skipped."""
+    if value and context.obj:
         setattr(context.obj, f"{parameter.name}_option", value)
 
 
 def common_options[F: Callable[..., Any]](command: F) -> F:
-    """Add --app, --settings and --json, which are accepted before and after the command's name."""
-    remembered: dict[str, Any] = {"expose_value": False, "callback": _remember}
+    """Add --app, --settings, --from-env and --json, which are accepted before and after the command's name."""
+    stored: dict[str, Any] = {"expose_value": False, "callback": _store_option}
     for option in (
         click.option("--json", is_flag=True, expose_value=False, help="Print one JSON document."),
+        click.option("--from-env", is_flag=True, help="Take all settings from environment variables.", **stored),
         click.option(
             "--settings",
             type=click.Path(dir_okay=False, path_type=Path),
             help="Take all settings from this file, in the format of local.settings.json.",
-            **remembered,
+            **stored,
         ),
         click.option(
             "--app",
             metavar="MODULE:ATTRIBUTE",
             help="The app, or its folder. Default: function_app.py in the current folder.",
-            **remembered,
+            **stored,
         ),
     ):
         command = option(command)

@@ -8,7 +8,7 @@ import click
 from ..idempotency import Outgoing
 from ..operations.dev_deliveries import DevDeliveries
 from ..operations.sending import send_copies
-from ..operations.target import DEV_SETTINGS, dev_is_running
+from ..operations.target import DEV_SETTINGS
 from .invocation import ExitCode
 from .operating import Operator, operator_command
 
@@ -63,7 +63,7 @@ async def command(
     With a running `dev`, reports what became of each copy, and exits with 1 if one was rejected or is still pending.
     """
     invocation, message = operator.invocation, Outgoing(body=file, due=None, **fields)
-    observed = wait and not invocation.settings_option and dev_is_running(invocation.folder)
+    observed = wait and invocation.target.is_dev
     dev = DevDeliveries(invocation.folder / DEV_SETTINGS) if observed else None
     operator.show_target()
     copies = []

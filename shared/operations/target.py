@@ -9,13 +9,17 @@ import psutil  # type: ignore[import-untyped,unused-ignore]
 
 from .errors import InvalidRequest
 from .settings_file import read_object, read_settings
+from .text import shell_words
 
 DEV_SETTINGS = Path(".idempotent-consumers/settings.json")
 """Written into the app folder by a running `dev`: the format of local.settings.json, plus "Pid"."""
 _DEV = "local dev"
+_VARIABLES = "environment variables"
 _CONNECTIONS = ("CosmosConnection", "ServiceBusConnection", "EventHubConnection", "AzureWebJobsStorage")
 _KEYLESS = ("__accountendpoint", "__fullyqualifiednamespace")
 _ENDPOINT = re.compile(r"(?:accountendpoint=https?|endpoint=sb)://([\w.:-]+)(?:[/;]|$)", re.IGNORECASE)
+_URL_SUFFIXES = ("accountendpoint", "fullyqualifiednamespace", "blobserviceuri", "tableserviceuri")
+_SCHEME_OR_DEFAULT_PORT = re.compile(r"^\w+://|:(?:443|5671)(?=/|$)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +30,8 @@ class Target:
     """Where the settings come from, such as `azd environment prod`."""
     settings: Mapping[str, str] = field(repr=False)
     file: Path | None = None
-    """Of a target that can change between two commands: `dev` stops, or another azd environment is selected."""
+    """The settings file of `dev` or of an azd environment. Suggested commands name it, because `dev` can stop, or
+    another azd environment can be selected, before they are run."""
 
     @property
     def is_dev(self) -> bool:
@@ -38,16 +43,35 @@ class Target:
         return f"{self.name} ({', '.join(hosts)})" if hosts else self.name
 
 
-def find_target(folder: Path, environment: Mapping[str, str], settings_file: Path | None = None) -> Target:
-    """The first that exists: `settings_file`, a running `dev`, the selected azd environment, connections in
-    environment variables, local.settings.json. Raises `InvalidRequest`."""
+def find_target(
+    folder: Path, environment: Mapping[str, str], settings_file: Path | None = None, *, from_env: bool = False
+) -> Target:
+    """Choose the source of the settings. `settings_file` or `from_env` selects one explicitly.
+
+    Otherwise the first of these that exists is used: a running `dev`, the selected azd environment, connections in
+    environment variables, local.settings.json. Raises `InvalidRequest` if the source is unusable, or if exported
+    connections point to other accounts than the selected azd environment.
+    """
+    if from_env:
+        if settings_file:
+            raise InvalidRequest("Pass either --settings or --from-env, not both.")
+        if not connections_in(environment):
+            raise InvalidRequest("The environment variables define no connection. Export them, or omit --from-env.")
+        return Target(_VARIABLES, environment)
     if settings_file:
         return Target(str(settings_file), read_settings(settings_file))
     if dev_is_running(folder):
         return Target(_DEV, read_settings(folder / DEV_SETTINGS), folder / DEV_SETTINGS)
     selected = _azd_environment(folder, environment)
     if selected and (path := folder / ".azure" / selected / "settings.json").exists():
-        return Target(f"azd environment {selected}", read_settings(path), path)
+        target = Target(f"azd environment {selected}", read_settings(path), path)
+        if conflicts := _conflicts(environment, target.settings):
+            raise InvalidRequest(
+                f"The selected {target.name} points to other accounts or namespaces than these environment variables:"
+                f" {', '.join(conflicts)}. Pass `{shell_words(['--settings', str(path)])}` to use the azd environment,"
+                " or `--from-env` to use the environment variables."
+            )
+        return target
     if not connections_in(environment):
         if selected:  # local.settings.json may point to another environment
             raise InvalidRequest(
@@ -56,14 +80,49 @@ def find_target(folder: Path, environment: Mapping[str, str], settings_file: Pat
             )
         if (path := folder / "local.settings.json").exists():
             return Target(path.name, read_settings(path))
-    return Target("environment variables", environment)
+    return Target(_VARIABLES, environment)
 
 
 def connections_in(settings: Mapping[str, str]) -> set[str]:
-    """The settings that make up connections, also under the app's own names. Windows reports names in upper case."""
+    """The names of all connection settings, including custom ones. Windows reports these names in upper case."""
     prefixes = {name: name.partition("__")[0].upper() for name, value in settings.items() if value}
     found = {*map(str.upper, _CONNECTIONS), *(prefixes[name] for name in prefixes if _host(name, settings[name]))}
     return {name for name, prefix in prefixes.items() if prefix in found}
+
+
+def _conflicts(exported: Mapping[str, str], azd: Mapping[str, str]) -> list[str]:
+    """The names of the exported settings that point to another account or namespace than the azd environment.
+
+    A connection with a custom name that the azd environment does not define is ignored: the app does not use it.
+    """
+    defined: dict[str, set[str]] = {}
+    for name in connections_in(azd):
+        defined.setdefault(name.partition("__")[0].upper(), set()).update(_addresses(name, azd[name]))
+    expected = dict.fromkeys(map(str.upper, _CONNECTIONS), set[str]().union(*defined.values())) | defined
+    return sorted(
+        name
+        for name, value in exported.items()
+        if (connection := name.partition("__")[0].upper()) in expected
+        and not _addresses(name, value) <= expected[connection]
+    )
+
+
+def _addresses(name: str, value: str) -> set[str]:
+    """The endpoints that a connection setting selects, in the same form for a connection string and a keyless setting.
+
+    A connection string without an endpoint, such as `UseDevelopmentStorage=true`, is returned whole. The result can
+    therefore contain a secret, and must not be printed.
+    """
+    suffix, value = name.partition("__")[2].lower(), value.strip().lower()
+    if not value or suffix not in ("", "accountname", *_URL_SUFFIXES):
+        return set()
+    parts = {suffix: value} if suffix else dict(part.strip().partition("=")[::2] for part in value.split(";"))
+    if account := parts.get("accountname"):
+        domain = parts.get("endpointsuffix", "core.windows.net")
+        urls = [parts.get(f"{service}endpoint", f"{account}.{service}.{domain}") for service in ("blob", "table")]
+    else:
+        urls = [parts.get("accountendpoint") or parts.get("endpoint") or value]
+    return {_SCHEME_OR_DEFAULT_PORT.sub("", url).rstrip("/") for url in urls}
 
 
 def _host(name: str, value: str) -> str | None:
