@@ -3,8 +3,11 @@
 import click
 
 from ..operations import effects
+from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.pending import Step
+from .invocation import ExitCode
 from .operating import Operator, change_options, operator_command
-from .pending import change_command, list_command, report
+from .pending import change_command, list_command, report, subject
 
 command = click.Group(
     "effects",
@@ -42,3 +45,28 @@ async def _resolve(
     audit = await operator.begin_change(why, dry_run=dry_run)
     item = await effects.resolve(operator.services, name, audit, effect=effect, result=result, correct=correct)
     report(operator, item, f"resolved as {'done' if result else 'not done'}", dry_run=dry_run)
+
+
+@command.command("relist")
+@change_options
+@operator_command
+async def _relist(operator: Operator, dry_run: bool, why: str | None) -> ExitCode:
+    """Find completed calls that version 0.1.0 left unlisted.
+
+    That version let a claim expire if one call completed and a later one was refused. Run this once after upgrading.
+    It reads every marker of the containers with effects, and is safe to repeat. Exit code 1 if a claim was skipped.
+    """
+    audit = await operator.begin_change(why, dry_run=dry_run)
+    gaps, items = Gaps(), []
+    try:
+        async for item in effects.relist(operator.services, audit, gaps):
+            operator.out.line(f"{subject(item)}: {'would be ' if dry_run else ''}relisted.")
+            items.append({"name": item.name, "message_id": item.message_id, "partition": item.partition})
+    except (InvalidRequest, ServiceUnavailable) as error:
+        gaps.errors.append(error)
+    if items and not dry_run:
+        operator.show_step(Step("Deal with their completed calls.", ("effects", "list")))
+    elif not (items or gaps.errors or gaps.notes):
+        operator.out.line("No claims need to be relisted.")
+    operator.finish({"dry_run": dry_run, "count": len(items), "items": items}, gaps)
+    return ExitCode.ATTENTION if gaps.notes else ExitCode.OK

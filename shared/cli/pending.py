@@ -24,7 +24,7 @@ def list_command(group: str, if_none: str) -> click.Command:
         items = sorted(await PENDING[group](operator.services), key=lambda item: item.since)
         for item in await with_next_steps(operator.services, group, limited(operator, items, limit, gaps), gaps):
             out.line(f"{item.name}: {item.state}, {age(item.since)} old")
-            out.line(f"  {_subject(item)}: {item.description}")
+            out.line(f"  {subject(item)}: {item.description}")
             for call in item.calls:
                 result = f" {json.dumps(call['result'])}" if call["state"] == "done" else ""
                 out.line(f"  Effect {call['effect']}: {call['state']}{result}")
@@ -53,11 +53,12 @@ def change_command(action: str, change: Change, done: str) -> click.Command:
 
 def report(operator: Operator, item: Pending, done: str, *, dry_run: bool) -> None:
     """Print the outcome of a change."""
-    operator.out.line(f"{_subject(item)}: {'would be ' if dry_run else ''}{done}.")
+    operator.out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
     if not dry_run:
         operator.show_step(Step("See what is left to do.", ("status",)))
     operator.finish({"dry_run": dry_run, "name": item.name, "message_id": item.message_id, "outcome": done})
 
 
-def _subject(item: Pending) -> str:
+def subject(item: Pending) -> str:
+    """Name an item's message, owner and partition."""
     return f"Message {item.message_id} ({item.owner}, partition {item.partition})"

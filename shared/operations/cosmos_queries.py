@@ -1,7 +1,10 @@
-"""Every Cosmos DB query that operations run. Each one uses an index, or stays within one partition, and has a limit."""
+"""Every Cosmos DB query that operations run.
+
+Each one uses an index or stays within one partition. All except `markers_of_schema` have a limit.
+"""
 
 import json
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -15,6 +18,7 @@ from ..app import Runtime
 from ..idempotency import Marker, TransientFailure
 from ..idempotency.partition_key import PartitionKey
 from ..idempotency.proof.document_ids import OUTBOX_PREFIX
+from ..idempotency.proof.marker import MARKER_PREFIX
 from ..stores.cosmos_paging import Query
 from .errors import InvalidRequest
 
@@ -109,6 +113,26 @@ class CosmosQueries:
         return await self._select(
             container, f"c.type = 'marker' AND c.claimedUntil > 0 AND ({idle})", {"now": now.timestamp()}
         )
+
+    async def markers_of_schema(self, container: str, schema: int) -> AsyncGenerator[Stored]:
+        """The id and partition of each marker with this schema. Reads all markers, with a deadline for each page.
+
+        The schema is not indexed, and is compared here. As a filter it would produce empty pages, which the SDK skips
+        within one call, so that a large container would exceed the deadline of that call.
+        """
+        key = self._key(container)
+        names = ", ".join(f"c[{json.dumps(name)}]" for name in {"id", *(level.names[0] for level in key.levels)})
+        text = f"SELECT {names}, c.marker.schema AS _schema FROM c WHERE STARTSWITH(c.id, @prefix)"  # noqa: S608
+        async with self._calling():
+            query = Query(await self._container(container), text, {"prefix": MARKER_PREFIX}, page_size=_PAGE)
+        async with aclosing(query.items()) as rows:
+            while True:
+                async with self._calling(), self._reporting_missing(container):
+                    row = await anext(rows, None)
+                if row is None:
+                    return
+                if row.get("_schema") == schema:
+                    yield Stored(container, key.of(row), row)
 
     async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
         """A consumer's line documents that wait for a message."""

@@ -2,7 +2,8 @@
 
 import json
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -10,6 +11,7 @@ from typing import Any
 
 from ..app import Service
 from ..idempotency import (
+    CommitConflict,
     Document,
     Done,
     IdempotentConsumer,
@@ -19,10 +21,11 @@ from ..idempotency import (
     lift_refusal,
     resolve_effect,
 )
+from ..idempotency.flow.stored_claims import EXPIRING_SCHEMA, relisted_state
 from ..idempotency.proof.marker import MARKER_PREFIX
 from .audit import Audit
 from .cosmos_queries import Stored
-from .errors import InvalidRequest
+from .errors import Gaps, InvalidRequest
 from .pending import WHY, Pending, Step, changing, named
 from .services import Services
 
@@ -33,9 +36,8 @@ _UNRESOLVED = ("in-doubt", "invalid-result")
 async def find(services: Services) -> list[Pending]:
     """Claims that no worker is processing, also those of a consumer that no longer exists."""
     found: list[Stored] = []
-    for name in services.runtime.stores:
-        if services.topology.indexes(name, "/claimedUntil/?"):
-            found += await services.queries.idle_claims(name, datetime.now(UTC))
+    for name in _containers_with_claims(services):
+        found += await services.queries.idle_claims(name, datetime.now(UTC))
     copies = Counter(each.id for each in found)
     return [item for each in found if (item := _pending(services, each, qualified=copies[each.id] > 1))]
 
@@ -65,6 +67,42 @@ async def lift(services: Services, name: str, audit: Audit | None) -> Pending:
 async def close(services: Services, name: str, audit: Audit | None) -> Pending:
     """Record that the calls were reversed or completed by hand. Copies of the message are then refused."""
     return await _change(services, name, audit, "close", close_claim)
+
+
+async def relist(services: Services, audit: Audit | None, gaps: Gaps) -> AsyncIterator[Pending]:
+    """Scan for the claims that `relisted_state` describes, list each again without a TTL, and yield it as it was.
+
+    Without an audit, nothing is written. A claim that another writer changes meanwhile is skipped and noted in `gaps`.
+    """
+    for container in _containers_with_claims(services):
+        async with aclosing(services.queries.markers_of_schema(container, EXPIRING_SCHEMA)) as markers:
+            async for found in markers:
+                if item := await _relist_one(services, found, audit, gaps):
+                    yield item
+
+
+async def _relist_one(services: Services, found: Stored, audit: Audit | None, gaps: Gaps) -> Pending | None:
+    async with services.calling(Service.COSMOS):
+        document = await services.runtime.stores[found.container].read(found.partition, found.id)
+    claim = StoredClaim.of(found.partition, document) if document else None
+    if claim is None or (state := relisted_state(claim)) is None:
+        return None
+    stored = replace(found, body={**claim.document.body, "_etag": claim.document.etag})
+    item = _pending(services, stored, qualified=False)
+    if item and audit:
+        try:
+            async with changing(services, audit, "relist", item) as store:
+                await claim.rewrite(store, *state)
+        except InvalidRequest as error:
+            if not isinstance(error.__cause__, CommitConflict):
+                raise
+            gaps.note(f"{item.name} was skipped, because it changed during the scan. Run this command again.")
+            return None
+    return item
+
+
+def _containers_with_claims(services: Services) -> list[str]:
+    return [name for name in services.runtime.stores if services.topology.indexes(name, "/claimedUntil/?")]
 
 
 def unresolved(item: Pending) -> list[str]:

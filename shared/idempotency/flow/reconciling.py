@@ -16,14 +16,12 @@ from ..store import ClaimStore, Store
 from ..work.effects import CannotSay, Done, Effect, effect_of, idempotency_key, uncertain, with_result
 from .parts import Parts, passed
 from .resolving import resolve
-from .stored_claims import StoredClaim, listed_claims
+from .stored_claims import EXPIRING_SCHEMA, StoredClaim, listed_claims
 
 __all__ = ["reconcile", "resolve"]
 
 _MOST_UPDATES = 1_000
 """Claims that one run updates. Claims that need no update do not count, so every run gets further."""
-_EXPIRING_SCHEMA = 2
-"""Claims of this schema were given a TTL once all their calls had completed."""
 
 
 async def reconcile[M](store: ClaimStore, consumers: Iterable[Parts[M]]) -> None:
@@ -71,7 +69,7 @@ async def _see_to[M](
             silent.update({effect} if effect else ())
         except Exception as error:  # noqa: BLE001 - raised when the others have been seen to
             bugs.append(error)
-    may_expire = left.document.body[FIELD].get("schema") == _EXPIRING_SCHEMA and any(e.done for e in effects.values())
+    may_expire = left.document.body[FIELD].get("schema") == EXPIRING_SCHEMA and any(e.done for e in effects.values())
     needs_update = may_expire or (effects, refusal) != (marker.effects, left.claim.refusal)
     if needs_update:
         try:

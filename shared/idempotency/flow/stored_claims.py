@@ -12,8 +12,10 @@ from ..proof.claims import CLAIMED_UNTIL, Claim, EffectRecord, StepState
 from ..proof.marker import FIELD, Marker
 from ..proof.placement import marker_in
 from ..store import ClaimStore, Document, Replace, Store
-from ..work.effects import effect_name, idempotency_key
+from ..work.effects import effect_name, idempotency_key, unaccounted, uncertain
 
+EXPIRING_SCHEMA = 2
+"""Claims of this schema were given a TTL once all their calls had completed, or one of them was refused."""
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _PAGE = 100
 """Claims in a full response of `ClaimStore.claimed`."""
@@ -87,6 +89,24 @@ class StoredClaim:
         body = {name: value for name, value in self.document.body.items() if name != "ttl"}
         body |= {FIELD: self.taken_over(effects, refusal).to_json(), CLAIMED_UNTIL: self.claim.until.timestamp()}
         await store.commit(self.partition, [Replace(self.document.id, body, self.document.etag)])
+
+
+def relisted_state(stored: StoredClaim) -> tuple[Mapping[str, EffectRecord], Rejection] | None:
+    """The arguments for `rewrite` if this is a refused claim of `EXPIRING_SCHEMA` with a completed call; else None.
+
+    Such a claim is not listed and expires, although its completed call needs an operator. It does not record which
+    step was refused. If several steps have no result, all of them therefore stay in doubt.
+    """
+    effects, refusal = stored.marker.effects, stored.claim.refusal
+    done = [step for step, record in effects.items() if record.done]
+    if stored.document.body[FIELD].get("schema") != EXPIRING_SCHEMA or not (refusal and stored.claim.is_final and done):
+        return None
+    unfinished = [step for step in stored.steps if step.state is StepState.IN_DOUBT]
+    if len(unfinished) > 1:
+        first = unfinished[0]
+        return effects, uncertain(first.id, effects[first.id], first.idempotency_key)
+    refused = {step.id: replace(effects[step.id], refusal=refusal) for step in unfinished}
+    return {**effects, **refused}, unaccounted(done, f"the message then ended as {refusal.reason.value}", str(refusal))
 
 
 async def listed_claims(store: ClaimStore, until: datetime) -> AsyncIterator[StoredClaim]:
