@@ -67,6 +67,9 @@ class BrokerOptions(ConsumerOptions, total=False):
 
     latest_state: bool
     """Keep only the newest state, without markers. The handler is then `def handler(message) -> State`."""
+    trust_original_message_id: bool
+    """Whether the properties `originalMessageId` and `originalSource` identify a resent message. By default they are
+    ignored with one warning; False ignores them silently."""
 
 
 class QueueOptions(BrokerOptions, total=False):

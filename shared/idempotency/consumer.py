@@ -22,6 +22,7 @@ from .flow.patience import Patience
 from .flow.together import Together
 from .hooks import Hook, silent
 from .identity.delivery import Delivery, Property
+from .identity.resend import identified
 from .outcome import Outcome
 from .proof.cache import CompletedMarkers
 from .proof.placement import InboxMarker, Placement
@@ -82,6 +83,9 @@ class IdempotentConsumer[M]:
     """The part of the body in which copies must agree: `Ignore(...)`, `Include(...)` or a function. None is all."""
     legacy_markers: bool = True
     """Whether to spend a read on a message that an earlier release gave another key. Turn off once those expired."""
+    trust_original_message_id: bool | None = None
+    """Whether the properties `originalMessageId` and `originalSource` identify a resent message. None ignores them and
+    logs a warning once; False ignores them silently."""
     publishes: Sequence[Destination] = ()
     """The destinations that the handler may publish to."""
     effects: Sequence[Effect] = ()
@@ -133,7 +137,7 @@ class IdempotentConsumer[M]:
         `TransientFailure` or unexpected exception is raised, and the message must be redelivered. `Rejected` and `Busy`
         are returned, not raised: do not acknowledge them as processed.
         """
-        course = Course(delivery)
+        course = self._course(delivery)
         await self._see_through((course,), patience)
         return course.result()
 
@@ -143,9 +147,12 @@ class IdempotentConsumer[M]:
         Deliveries of one partition share commits and keep their order. Partitions run concurrently. Raises like
         `consume`, after all partitions have finished; committed deliveries are duplicates on the retry.
         """
-        courses = [Course(delivery) for delivery in deliveries]
+        courses = [self._course(delivery) for delivery in deliveries]
         await self._see_through(courses, patience)
         return [course.result() for course in courses]
+
+    def _course(self, delivery: Delivery) -> Course:
+        return Course(identified(delivery, self.name, self.trust_original_message_id), received=delivery)
 
     async def _see_through(self, courses: Sequence[Course], patience: float) -> None:
         """Run deliveries to their ends, and tell them."""

@@ -21,6 +21,7 @@ from .flow.patience import Patience
 from .hooks import Hook, silent
 from .identity.delivery import Delivery
 from .identity.named import named_partition
+from .identity.resend import identified
 from .outcome import Outcome, Processed, Stale
 from .proof.document_ids import document_id
 from .serialization import to_json
@@ -94,6 +95,9 @@ class LatestStateConsumer[M]:
     """Where the documents are."""
     max_body_bytes: int = 64 * 1024
     """Larger bodies are rejected before parsing."""
+    trust_original_message_id: bool | None = None
+    """Whether the properties `originalMessageId` and `originalSource` identify a resent message. None ignores them and
+    logs a warning once; False ignores them silently."""
     holding: Holding = field(default_factory=Holding)
     """The retry policy for unexpected exceptions."""
     clock: Clock = field(default_factory=SystemClock)
@@ -110,7 +114,8 @@ class LatestStateConsumer[M]:
 
     async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float = 30.0) -> list[Outcome]:
         """Write each entity's newest state, whatever the order. Raises like `IdempotentConsumer.consume_all`."""
-        courses = [Course(delivery) for delivery in deliveries]
+        trusted = self.trust_original_message_id
+        courses = [Course(identified(delivery, self.name, trusted), received=delivery) for delivery in deliveries]
         started = self.clock.monotonic()
         try:
             run = partial(self._settle, deadline=started + patience)

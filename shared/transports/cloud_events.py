@@ -15,7 +15,7 @@ from .event_format import BATCH, PREFIXES, REQUIRED, STRUCTURED, attributes_in, 
 from .event_format import CloudEvent as CloudEvent
 from .json_slices import Element, taken_apart
 from .legacy_readings import LegacyReadings
-from .resubmission import as_first_sent
+from .resubmission import as_first_sent, with_resend_of
 
 MAX_EVENTS = 10_000
 """In one batch: twice the most that Event Grid sends (Microsoft Learn, "Event Grid message delivery and retry")."""
@@ -56,7 +56,7 @@ def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple
             return (legacy.attach(event.delivery(carrier)),)
     except Rejection as rejection:
         carrier = replace(carrier, rejection=rejection)
-    return (legacy.attach(carrier),)
+    return (with_resend_of(legacy.attach(carrier)),)
 
 
 def elements_in(body: bytes) -> Sequence[Element]:

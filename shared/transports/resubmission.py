@@ -23,7 +23,7 @@ SYSTEM_PROPERTIES = "idempotency.systemProperties"
 
 LEGACY = {MESSAGE_ID: "originalMessageId", SOURCE: "originalSource", CONSUMER: "resubmittedTo"}
 """The names that release 69464a0 reads and writes. Producers use the first two for purposes of their own, so they count
-only beside the third, which that release's tools always set."""
+only beside the third, which that release's tools always set, or for a consumer with `trust_original_message_id`."""
 _IOT_HUB = ("iothub-", "dt-")
 
 
@@ -45,6 +45,15 @@ def identified_by(carrier: Delivery, id_property: str, source_property: str) -> 
     return replace(carrier, source=source if isinstance(source, str) else carrier.source, message_id=message_id)
 
 
+def with_resend_of(delivery: Delivery) -> Delivery:
+    """Set `Delivery.resend_of` if a readable message names another identity in `originalMessageId`."""
+    named = identified_by(delivery, LEGACY[MESSAGE_ID], LEGACY[SOURCE])
+    identity = named.source, named.message_id or ""
+    if delivery.rejection or identity == (delivery.source, delivery.message_id or ""):
+        return delivery
+    return replace(delivery, resend_of=identity)
+
+
 def is_for(consumer: str, delivery: Delivery) -> bool:
     """Whether a consumer should process it."""
     return delivery.properties.get(CONSUMER, delivery.properties.get(LEGACY[CONSUMER], consumer)) == consumer
@@ -58,7 +67,9 @@ def sent_again(delivery: Delivery, entity: str, consumer: str) -> Mapping[str, s
     added = {MESSAGE_ID: delivery.message_id} if delivery.message_id else {}
     added |= {SOURCE: delivery.source} if delivery.source != entity else {}
     added |= {CONSUMER: consumer}
-    own = producer_properties(delivery.properties)
+    own = set(producer_properties(delivery.properties))
+    if LEGACY[SOURCE] in own:  # together with the producer's source, the id would name another message
+        own.add(LEGACY[MESSAGE_ID])
     added |= {LEGACY[name]: value for name, value in added.items() if LEGACY[name] not in own}
     if system := {name: value for name, value in delivery.system_properties.items() if name.startswith(_IOT_HUB)}:
         added[SYSTEM_PROPERTIES] = json.dumps(system, default=str)
@@ -70,6 +81,8 @@ def producer_properties(properties: Mapping[str, Property]) -> dict[str, Propert
     added = {*LEGACY, SYSTEM_PROPERTIES}
     if CONSUMER in properties:
         added |= {old for new, old in LEGACY.items() if properties.get(old) == properties.get(new)}
+        if LEGACY[SOURCE] not in added:  # `sent_again` adds no legacy id beside the producer's own source
+            added.discard(LEGACY[MESSAGE_ID])
     elif LEGACY[CONSUMER] in properties:
         added |= set(LEGACY.values())
     return {name: value for name, value in properties.items() if name not in added}

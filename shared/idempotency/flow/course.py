@@ -29,6 +29,8 @@ class Course:
     """The exception that ended it, or its last try."""
     behind: "Course | None" = None
     """The earlier delivery of its partition that it waits for. It has not run, and ends as that one did."""
+    received: Delivery | None = None
+    """The object that the caller passed in, which the hook gets back. `delivery` may have another identity."""
 
     @property
     def open(self) -> bool:
@@ -80,7 +82,7 @@ class Course:
         """What the hook is told."""
         return DeliveryEnded(
             consumer=consumer,
-            delivery=self.delivery,
+            delivery=self.received or self.delivery,
             key=self.key.digest if self.key else None,
             attempt_id=self.attempt_id,
             outcome=self.outcome,

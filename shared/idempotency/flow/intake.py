@@ -88,7 +88,8 @@ class Intake:
 
     def is_recorded_by(self, marker: Marker) -> bool:
         """Whether an earlier release wrote this marker for this key and content."""
-        is_legacy = marker.identity_version == LEGACY_IDENTITY
+        # A resend has this key under the current rules too, until its consumer sets `trust_original_message_id`.
+        is_legacy = marker.identity_version == LEGACY_IDENTITY or self.delivery.resend_of is not None
         return is_legacy and marker.key == self.key.digest and self._comparable(marker) == marker.fingerprint
 
     def _comparable(self, marker: Marker | None) -> Fingerprint | None:

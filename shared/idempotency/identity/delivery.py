@@ -53,3 +53,6 @@ class Delivery:
     legacy: tuple[tuple["Delivery", ...], ...] = field(default=(), repr=False, compare=False)
     """What earlier releases made of the same message, where that differs: each entry has the deliveries of one release.
     If that release processed all of them, this delivery is a duplicate."""
+    resend_of: tuple[str, str] | None = field(default=None, repr=False, compare=False)
+    """The source and message id in the properties `originalSource` and `originalMessageId`, if they differ from this
+    delivery's. They are its identity for a consumer with `trust_original_message_id=True`."""

@@ -1,0 +1,129 @@
+"""The option `trust_original_message_id`: messages that a producer resends with the property `originalMessageId`."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from shared.app import IdempotentApp
+from shared.idempotency import Delivery, DeliveryEnded, Replace, State, UnitOfWork
+from shared.idempotency.warn_once import warn_once
+from shared.operations.prediction import Advice, predict
+from shared.testing import Harness
+from shared.transports.cloud_events import deliveries_in
+from shared.transports.resubmission import as_first_sent, producer_properties, sent_again
+from tests.receiver import Receiver, event
+
+RESEND = {"originalMessageId": "d1"}
+STATES = [None, True, False]
+
+
+@pytest.fixture(autouse=True)
+def _forget_warnings():
+    warn_once.cache_clear()
+
+
+@pytest.mark.parametrize(
+    ("trusted", "outcome", "warnings"), [(None, "Processed", 1), (True, "Duplicate", 0), (False, "Processed", 0)]
+)
+async def test_the_option_decides_whether_a_resend_is_a_duplicate(caplog, trusted, outcome, warnings):
+    receiver = Receiver(trust_original_message_id=trusted)
+    await receiver.send({}, "d1")
+    assert [await receiver.send({}, id, properties=RESEND) for id in ("r1", "r2")] == [outcome] * 2
+    assert caplog.text.count("trust_original_message_id=True") == warnings
+
+
+async def test_no_warning_where_the_option_would_change_nothing(caplog):
+    receiver, first = Receiver(), Delivery(source="q", message_id="d1", body=b"{}")
+    await receiver.send({}, "d1", properties=RESEND)
+    await receiver.send({}, "resubmitted-1", properties=sent_again(first, "q", "c"))
+    await receiver.send(event(), "r1", properties=RESEND)
+    assert caplog.text == ""
+
+
+async def test_original_source_is_part_of_the_identity():
+    receiver = Receiver(trust_original_message_id=True)
+    await receiver.consumer.consume(Delivery(source="other", message_id="d1", body=b"{}"))
+    assert await receiver.send({}, "r1", properties=RESEND | {"originalSource": "other"}) == "Duplicate"
+    assert await receiver.send({}, "r2", properties=RESEND) == "Processed"
+
+
+@pytest.mark.parametrize("trusted", STATES)
+@pytest.mark.parametrize("marker_for", ["r1", "d1"], ids=["ac9d40a", "69464a0"])
+async def test_a_resend_with_a_marker_of_identity_version_1_stays_a_duplicate(trusted, marker_for):
+    receiver = Receiver(trust_original_message_id=trusted)
+    await receiver.send({}, marker_for)
+    (ended,) = [each for each in receiver.events if isinstance(each, DeliveryEnded)]
+    marker = await receiver.store.read("p", f"marker-{ended.key}")
+    body = json.loads(json.dumps(marker.whole).replace('"identityVersion": 2, ', ""))
+    assert body != marker.whole
+    await receiver.store.commit("p", [Replace(marker.id, body, marker.etag)])
+    assert await receiver.send({}, "r1", properties=RESEND) == "Duplicate"
+
+
+@pytest.mark.parametrize("trusted", STATES)
+async def test_a_resend_processed_before_the_option_was_set_stays_a_duplicate(trusted):
+    before = Receiver()
+    assert await before.send({}, "r1", properties=RESEND) == "Processed"
+    after = Receiver(store=before.store, trust_original_message_id=trusted)
+    assert await after.send({}, "r1", properties=RESEND) == "Duplicate"
+
+
+@pytest.mark.parametrize(
+    ("properties", "legacy_markers", "calls"), [({}, True, 1), (RESEND, True, 2), (RESEND, False, 1)]
+)
+async def test_only_a_resend_costs_an_extra_read(properties, legacy_markers, calls):
+    receiver = Receiver(trust_original_message_id=True, legacy_markers=legacy_markers)
+    assert await receiver.send({}, "r1", properties=properties) == "Processed"
+    assert receiver.store_calls == calls
+
+
+async def test_the_hook_gets_the_delivery_that_was_passed_in():
+    """Tracing and replay match outcomes to deliveries by object identity."""
+    receiver = Receiver(trust_original_message_id=True)
+    (resend,) = deliveries_in(Delivery(source="q", message_id="r1", body=b"{}", properties=RESEND))
+    await receiver.consumer.consume(resend)
+    assert receiver.processed[0] is resend
+
+
+@pytest.mark.parametrize("trusted", STATES)
+@pytest.mark.parametrize(
+    "properties",
+    [
+        RESEND,
+        RESEND | {"originalSource": "other"},
+        {"originalMessageId": "r1", "originalSource": "other"},
+        {"originalSource": "other"},
+    ],
+)
+async def test_prediction_and_repeated_resubmission_keep_the_identity(trusted, properties):
+    receiver = Receiver(trust_original_message_id=trusted)
+    await receiver.send({}, "r1", properties=properties)
+    dead = Delivery(source="q", message_id="r1", body=b"{}", properties=properties)
+    for new_id in ("resubmitted-1", "resubmitted-2"):
+        opened = replace(as_first_sent(dead), properties=producer_properties(dead.properties))
+        (prediction,) = await predict(receiver.consumer, [deliveries_in(opened)])
+        assert prediction.advice is Advice.DONE
+        dead = replace(dead, message_id=new_id, properties={**opened.properties, **sent_again(opened, "q", "c")})
+        assert await receiver.send({}, new_id, properties=dead.properties) == "Duplicate"
+
+
+@pytest.mark.parametrize(
+    ("decorator", "source"), [("on_queue", ["in"]), ("on_subscription", ["in", "s"]), ("on_event_hub", ["in"])]
+)
+@pytest.mark.parametrize("latest_state", [False, True])
+async def test_every_broker_decorator_has_the_option(decorator, source, latest_state):
+    async def create(delivery: Delivery, work: UnitOfWork) -> None:
+        work.create({"id": f"doc-{delivery.message_id}"})
+
+    def state(delivery: Delivery) -> State:
+        return State({"id": f"doc-{delivery.message_id}"}, 1)
+
+    app = IdempotentApp(database="d")
+    options = {"container": app.container("c", partition_key="/p"), "partition": lambda _: "p"}
+    declare = getattr(app, decorator)(*source, **options, latest_state=latest_state, trust_original_message_id=True)
+    declare(state if latest_state else create)
+    harness = Harness(app)
+    outcomes = [await harness.send("in", {}, message_id=id, properties=RESEND) for id in ("r1", "r2")]
+    assert [type(each).__name__ for each in outcomes] == ["Processed", "Stale" if latest_state else "Duplicate"]
+    assert await harness.get("c", "p", "doc-d1")
