@@ -1,6 +1,6 @@
-"""What operators' commands get at beside the consumers: dead letters, parked events, notes, and a way to send.
+"""The Azure clients that operator commands use to read failed messages, query documents and send messages.
 
-Nothing is opened before it is asked for, and the app closes it.
+Each client is opened on first use.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -20,7 +20,7 @@ from .relay.sender import Sender, SendingRefused
 
 
 class Desk:
-    """One operator's. Every way to it raises `TransientFailure` for settings that are not right."""
+    """One operator's access to the app's Azure resources. Methods raise `TransientFailure` if a setting is invalid."""
 
     def __init__(
         self,
@@ -30,9 +30,9 @@ class Desk:
         database: str,
         insights: str | None,
     ) -> None:
-        """`storage`: the way to parked events, which is closed with this. `database`: in Cosmos DB, by its name."""
+        """`storage` opens the storage account's clients, which `close` closes. `database` is the Cosmos DB database."""
         self.insights = insights
-        """Connection string of the Application Insights to which the app sends its telemetry, if it does."""
+        """The app's Application Insights connection string, or None if it has none."""
         self._brokers = brokers
         self._storage = storage
         self._cosmos = cosmos
@@ -42,34 +42,34 @@ class Desk:
         self._senders: dict[str, Sender] = {}
 
     def service_bus(self) -> ServiceBusClient:
-        """The SDK's client."""
+        """Return the shared Service Bus SDK client. The caller must not close it."""
         return self._brokers.service_bus().client()
 
     def administration(self) -> ServiceBusAdministrationClient:
-        """The SDK's client that tells what queues, topics and subscriptions were made with; to be closed."""
+        """Return an SDK client for reading the settings of queues, topics and subscriptions. The caller closes it."""
         return self._brokers.service_bus().administration()
 
     def event_hub(self, hub: str) -> EventHubProducerClient:
-        """The SDK's client that tells of a hub and its partitions; to be closed."""
+        """Return an SDK client for reading the properties of an event hub and its partitions. The caller closes it."""
         return self._brokers.event_hubs().client(hub)
 
     async def spans(self, hub: str) -> Mapping[str, tuple[int, int]]:
-        """As `EventHubs.spans`."""
+        """Return two sequence numbers for each partition: the one before its oldest retained event, and its latest."""
         return await self._brokers.event_hubs().spans(hub)
 
     def parked(self) -> ParkedRows:
-        """What was parked."""
+        """Return a reader for the parked events in the storage account."""
         return ParkedRows(self._clients())
 
     def table(self, name: str) -> TableClient:
-        """Another table beside that of parked events."""
+        """Return a client for a table in the storage account that holds the parked events."""
         if name not in self._tables:
-            beside = self._clients().table
-            self._tables[name] = TableClient(beside.url, name, credential=beside.credential)
+            parked_events = self._clients().table
+            self._tables[name] = TableClient(parked_events.url, name, credential=parked_events.credential)
         return self._tables[name]
 
     async def container(self, name: str) -> ContainerProxy:
-        """The SDK's client of a container, that of the leases included."""
+        """Return the SDK client of any container in the database, including the lease container."""
         return (await self._cosmos()).get_database_client(self._database).get_container_client(name)
 
     async def documents(
@@ -81,33 +81,35 @@ class Desk:
         partition: str | None = None,
         members: str = "*",
     ) -> AsyncIterator[Mapping[str, Any]]:
-        """All documents for which a condition of Cosmos DB's SQL holds, as they are stored; `c` is the document.
+        """Query a container with Cosmos DB SQL and yield the documents as stored. SDK exceptions are not caught.
 
-        `where`: the condition, and an order if there is to be one. `values`: of the parameters in it, `@id` by `id`.
-        `partition`: only in this one. `members`: only these of each. Raises what the SDK raises.
+        * `where`: the WHERE condition, optionally followed by ORDER BY. The document's alias is `c`.
+        * `values`: the query parameters, named without the `@`.
+        * `partition`: limits the query to one partition.
+        * `members`: the SELECT list.
         """
-        where_to: dict[str, Any] = {} if partition is None else {"partition_key": partition}
+        options: dict[str, Any] = {} if partition is None else {"partition_key": partition}
         found = (await self.container(container)).query_items(
-            f"SELECT {members} FROM c WHERE {where}",  # noqa: S608 - what varies in it are parameters
+            f"SELECT {members} FROM c WHERE {where}",  # noqa: S608 - values are passed as query parameters
             parameters=[{"name": f"@{name}", "value": value} for name, value in values.items()],
-            **where_to,
+            **options,
         )
         async for item in found:
             yield item
 
     async def send(self, destination: Destination, messages: Sequence[Outgoing]) -> None:
-        """Send messages in their order. Raises `TransientFailure` for whatever stands in the way of the rest."""
+        """Send messages in order. Raises `TransientFailure` if one cannot be sent; earlier ones may have been sent."""
         sender = self._senders.setdefault(destination.name, self._brokers.sender(destination))
-        left = list(messages)
+        remaining = list(messages)
         try:
-            while left:
-                sent = {message.message_id for message in await sender.send(left)}
-                left = [message for message in left if message.message_id not in sent]
+            while remaining:
+                sent = {message.message_id for message in await sender.send(remaining)}
+                remaining = [message for message in remaining if message.message_id not in sent]
         except SendingRefused as refusal:
             raise TransientFailure(str(refusal)) from refusal
 
     async def close(self) -> None:
-        """Give all connections back."""
+        """Close the senders and storage clients that this object opened."""
         for sender in self._senders.values():
             await sender.close()
         for table in self._tables.values():

@@ -36,7 +36,10 @@ _CONNECTIONS = (CosmosSettings, StorageSettings, ServiceBusSettings, EventHubsSe
 
 
 class AzureClients:
-    """Invalid settings raise `TransientFailure`, so messages wait while an operator fixes them."""
+    """Opens and owns the clients for Cosmos DB, Azure Storage, Service Bus and Event Hubs.
+
+    An invalid setting raises `TransientFailure`, so messages are retried until an operator fixes it.
+    """
 
     def __init__(self, declarations: Declarations, environment: Mapping[str, str], *, check_all: bool) -> None:
         self._declarations = declarations
@@ -52,7 +55,7 @@ class AzureClients:
         self._opened.push_async_callback(self.brokers.close)
 
     def check_settings(self) -> None:
-        """Validate every setting that the app uses. Raises one `SettingsError` that lists all faults."""
+        """Validate every setting that the app uses. Raises one `SettingsError` that lists all problems."""
         self._check_connections(
             *(partial(each.read, self._environment) for each in self._declarations.settings.values())
         )
@@ -63,7 +66,7 @@ class AzureClients:
             if self._unchecked:
                 with suppress(SettingsError):
                     self._check_connections()
-            if self._unchecked:  # a connection is invalid: report the faults of the app's own settings with it
+            if self._unchecked:  # A connection is invalid, so also list any invalid `app.setting` in the same error.
                 self.check_settings()
             return self._read(kind)
         except SettingsError as error:
@@ -86,8 +89,8 @@ class AzureClients:
         return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook)
 
     def open_table(self, table: Table, hook: Hook, clock: Clock) -> "TableStore":
-        """Return a table as a store. Nothing is sent yet."""
-        from ..stores.table import TableStore  # only apps with a table pay for importing its SDK
+        """Return a table as a store, without making a request."""
+        from ..stores.table import TableStore  # imported here so that apps without a table skip its SDK
 
         clients = self.storage(table=table.name)
         self._opened.push_async_callback(clients.close)

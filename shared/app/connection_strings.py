@@ -1,4 +1,4 @@
-"""URLs and connection strings as their services take them, told from those that would fail at the first request."""
+"""Syntax checks for URLs and connection strings, so that a bad setting is reported before the first request."""
 
 import base64
 import re
@@ -7,16 +7,17 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", re.IGNORECASE)
-"""A label of a host's name (RFC 1123, section 2.1; RFC 1035, section 2.3.4)."""
-_LONGEST_HOST = 253
-"""Characters of a host's name (RFC 1035, section 2.3.4: 255 octets with what frames it)."""
+"""One label of a host name, the text between two dots (RFC 1123, section 2.1; RFC 1035, section 2.3.4)."""
+_MAX_HOST_LENGTH = 253
+"""In characters. RFC 1035, section 2.3.4, allows 255 octets, which include the length prefix and the terminator."""
 _SCHEMES = frozenset({"https", "http"})
 
 
 def is_url(text: str) -> bool:
-    """Whether a client can go there: http(s), a host that has an address or may have one, a port, perhaps a path.
+    """Return whether `text` is an HTTP(S) URL with a valid host name or IP address, and an optional port and path.
 
-    No user and no query: keys are told apart from addresses, and an endpoint is where paths begin.
+    User info, a query and a fragment are not allowed: credentials do not belong in an endpoint, and clients append
+    paths to it.
     """
     if not is_clean(text) or set(text) & set("@?#\\"):
         return False
@@ -24,14 +25,14 @@ def is_url(text: str) -> bool:
         parts = urlsplit(text)
         usable_port = parts.port is None or parts.port > 0
         return parts.scheme in _SCHEMES and usable_port and _is_host(parts.hostname or "")
-    except ValueError:  # brackets that do not match, a port out of range, a host that IDNA cannot write
+    except ValueError:  # unmatched brackets, a port out of range, or a host that IDNA cannot encode
         return False
 
 
 def parts_of(text: str) -> Mapping[str, str] | None:
-    """The parts of a connection string, `name=value` with semicolons between them and perhaps one at the end.
+    """Parse a connection string: `name=value` pairs separated by semicolons, with an optional trailing semicolon.
 
-    None for anything else: white space, a part without name or value, a name that stands there twice in whatever case.
+    Returns None if the text contains white space, a name or value is empty, or a name is repeated (ignoring case).
     """
     pairs = [pair.partition("=") for pair in text.removesuffix(";").split(";")]
     if not is_clean(text) or not all(name and value for name, _, value in pairs):
@@ -42,7 +43,7 @@ def parts_of(text: str) -> Mapping[str, str] | None:
 
 
 def is_base64(text: str) -> bool:
-    """Whether it is a key as Azure writes them."""
+    """Return whether `text` is valid, non-empty base64, the format of Azure account keys."""
     try:
         return bool(base64.b64decode(text, validate=True))
     except ValueError:
@@ -50,13 +51,13 @@ def is_base64(text: str) -> bool:
 
 
 def is_clean(text: str) -> bool:
-    """Whether there is neither white space nor a control character: those of a setting came in by mistake."""
+    """Return whether `text` has no white space or control characters. In a setting, they are usually paste errors."""
     return text.isprintable() and not any(map(str.isspace, text))
 
 
 def _is_host(name: str) -> bool:
-    """Raises `ValueError` for some of what is none."""
+    """Check a host name or IPv6 address. Some invalid input raises `ValueError` instead of returning False."""
     if ":" in name:
         return bool(ip_address(name))
-    written = name.encode("idna").decode()  # as it is asked for
-    return len(written) <= _LONGEST_HOST and all(map(_LABEL.fullmatch, written.split(".")))
+    encoded = name.encode("idna").decode()  # the ASCII form that is sent to DNS
+    return len(encoded) <= _MAX_HOST_LENGTH and all(map(_LABEL.fullmatch, encoded.split(".")))

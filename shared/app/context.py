@@ -1,4 +1,4 @@
-"""Gives handlers the runtime that is calling them, so one app can run against Azure and in a test at the same time."""
+"""Tracks which runtime is calling a handler, so one app can run against Azure and in a test at the same time."""
 
 import functools
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
@@ -12,7 +12,7 @@ from ..stores.late import SearchedStore
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The part of a runtime that user code can reach."""
+    """The stores, settings and dependencies of one runtime, which handlers reach through `.store` and `.value`."""
 
     stores: Mapping[str, SearchedStore]
     environment: Mapping[str, str]
@@ -21,7 +21,7 @@ class Scope:
     dependencies: dict[Any, Any] = field(default_factory=dict)
 
     def bind[**P, R](self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
-        """Return `function`, running in this scope."""
+        """Wrap an async function so that this is the current scope while it runs."""
 
         @functools.wraps(function)
         async def bound(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -30,14 +30,14 @@ class Scope:
             try:
                 return await function(*args, **kwargs)
             finally:
-                # Not `reset`: an abandoned coroutine is closed in another context, where the token is invalid.
+                # Avoid `reset`: its token is invalid if an abandoned coroutine is closed in another context.
                 if _current.get() is self:
                     _current.set(outer)
 
         return bound
 
     def bind_generator[**P, R](self, function: Callable[P, AsyncGenerator[R]]) -> Callable[P, AsyncGenerator[R]]:
-        """Return the async generator function `function`, running each step in this scope."""
+        """Wrap an async generator function so that this is the current scope while it produces each item."""
 
         @self.bind
         async def start(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[R]:

@@ -30,9 +30,11 @@ class ConsumerApi(ABC):
     def _declare(self, addition: Declarations) -> None: ...
 
     def container(self, name: str, *, partition_key: str | Sequence[str], indexed: Sequence[str] = ()) -> Container:
-        """Declare a Cosmos DB container. `indexed` lists paths, such as `/day/?`, that your own queries need.
+        """Declare a Cosmos DB container for business documents and their deduplication markers.
 
-        `partition_key` is `/accountId`, `/hotel/code`, `/hotelId:number`, or a list of paths for a hierarchical key.
+        * `partition_key`: a path such as `/accountId` or `/hotel/code`, a numeric key such as `/hotelId:number`, or a
+          list of paths for a hierarchical key.
+        * `indexed`: the index paths that your own queries need, such as `/day/?`.
         """
         definition = partition_key if isinstance(partition_key, str) else ",".join(partition_key)
         container = Container(name, definition, tuple(indexed))
@@ -40,9 +42,10 @@ class ConsumerApi(ABC):
         return container
 
     def table(self, name: str, *, partition_key: str | Sequence[str]) -> Table:
-        """Declare a table in the app's storage account, to pass as `container=`. `partition_key` is as for a container.
+        """Declare a table in the app's storage account, which consumers can use as their `container=`.
 
-        Its consumers cannot have `publishes` or `effects`.
+        `partition_key` takes the same forms as in `container`. Consumers of a table cannot use `publishes` or
+        `effects`.
         """
         table = Table(name, partition_key if isinstance(partition_key, str) else ",".join(partition_key))
         self._declare(Declarations(containers={name: table}))
@@ -56,7 +59,14 @@ class ConsumerApi(ABC):
         when_refused: WhenRefused = WhenRefused.PARK,
         send_immediately: bool = False,
     ) -> Entity:
-        """Declare a Service Bus queue to publish to. With `sessions`, every message needs a session id."""
+        """Declare a Service Bus queue to publish to.
+
+        * `sessions`: the queue uses sessions, so every message needs a session id.
+        * `when_refused`: what happens to later messages if the broker permanently rejects one. By default the rejected
+          message is set aside (parked) for an operator, and later messages are sent.
+        * `send_immediately`: send right after the commit, without waiting for the change feed. Messages can then arrive
+          out of order, so it cannot be combined with `sessions` or `WhenRefused.KEY_WAITS`.
+        """
         return self._entity(
             Entity(name, DestinationKind.QUEUE, sessions, WhenRefused(when_refused), send_immediately=send_immediately)
         )
@@ -69,7 +79,7 @@ class ConsumerApi(ABC):
         when_refused: WhenRefused = WhenRefused.PARK,
         send_immediately: bool = False,
     ) -> Entity:
-        """Declare a Service Bus topic to publish to. With `sessions`, every message needs a session id."""
+        """Declare a Service Bus topic to publish to. The options are the same as for `queue`."""
         return self._entity(
             Entity(name, DestinationKind.TOPIC, sessions, WhenRefused(when_refused), send_immediately=send_immediately)
         )
@@ -77,7 +87,7 @@ class ConsumerApi(ABC):
     def event_hub(
         self, name: str, *, when_refused: WhenRefused = WhenRefused.PARK, send_immediately: bool = False
     ) -> Entity:
-        """Declare an event hub to publish to."""
+        """Declare an event hub to publish to. The options are the same as for `queue`."""
         return self._entity(
             Entity(
                 name,
@@ -90,7 +100,10 @@ class ConsumerApi(ABC):
     def setting(
         self, name: str, *, check: Callable[[str], object] | None = None, expected: str = "a valid value"
     ) -> Setting:
-        """Declare a required app setting. Handlers read its `value`, and the health check validates it."""
+        """Declare a required app setting. Handlers read its `value`, and the health check validates it.
+
+        `check` returns whether a value is valid. `expected` describes a valid value in the error message.
+        """
         setting = Setting(name, check, expected)
         self._declare(Declarations(settings={name: setting}))
         return setting
@@ -98,7 +111,10 @@ class ConsumerApi(ABC):
     def dependency[T](
         self, factory: Callable[[], T], *, close: Callable[[T], Awaitable[object]] | None = None
     ) -> Dependency[T]:
-        """Declare an object that handlers share through its `value`. It is created on the event loop, on first use."""
+        """Declare an object that handlers share, such as an HTTP client. Handlers read it through `.value`.
+
+        `factory` is called on the event loop, on first use. `close` is awaited with the object when the runtime closes.
+        """
         return Dependency(factory, close)
 
     def on_queue(self, queue: str | Entity, **options: Unpack[QueueOptions]) -> Decorator:
@@ -112,19 +128,22 @@ class ConsumerApi(ABC):
         return self._consumer(Trigger.SUBSCRIPTION, topic, subscription, options)
 
     def on_event_hub(self, hub: str | Entity, **options: Unpack[EventHubOptions]) -> Decorator:
-        """Consume an event hub, one event per handler call. Rejected events are parked."""
+        """Consume an event hub, with one handler call per event.
+
+        Event Hubs has no dead-letter queue, so rejected events are saved (parked) in the app's storage account.
+        """
         return self._consumer(Trigger.EVENT_HUB, hub, options.get("consumer_group") or "$Default", options)
 
     def on_http(self, route: str, **options: Unpack[HttpOptions]) -> Decorator:
-        """Process each `Idempotency-Key` once. A retry gets the first response again."""
+        """Serve an HTTP route that processes each `Idempotency-Key` once. A retry gets the stored first response."""
         return self._consumer(Trigger.HTTP, route, "", options)
 
     def on_webhook(self, route: str, **options: Unpack[WebhookOptions]) -> Decorator:
-        """Consume events that are pushed over HTTP. Rejected events are parked."""
+        """Consume events that are pushed over HTTP. Rejected events are saved (parked) in the app's storage account."""
         return self._consumer(Trigger.WEBHOOK, route, "", options)
 
     def on_timer(self, schedule: str, **options: Unpack[TimerOptions]) -> Decorator:
-        """Process each `Occurrence` of an NCRONTAB schedule once."""
+        """Run a handler on an NCRONTAB schedule. Each scheduled time, passed as an `Occurrence`, is processed once."""
         return self._consumer(Trigger.TIMER, schedule, "", options)
 
     def resource(
@@ -140,10 +159,16 @@ class ConsumerApi(ABC):
         created_by: str | None = None,
         auth_level: func.AuthLevel | None = None,
     ) -> None:
-        """Serve the `model` fields of the document whose id and partition are the route's `{id}`, as `get_<name>`.
+        """Serve documents of a container over HTTP, with a GET function named `get_<name>`.
 
-        `writable` adds a conditional PUT, `put_<name>`. So does `read`, which builds the document from id and body.
-        `created_by` names the consumer whose messages create these documents; a PUT then creates through it.
+        `route` has one parameter, `{id}`, which is both the document's id and its partition key value.
+
+        * `model`: the response contains only the fields of this model.
+        * `writable`: add a PUT function named `put_<name>`, which uses ETags for optimistic concurrency.
+        * `read`: a function that builds the document from the id and the body of a PUT. It implies `writable`.
+        * `is_name`: a function that returns whether an id is valid. An invalid id gets a 404 response.
+        * `created_by`: the name of the queue or subscription consumer that creates these documents. A PUT then creates
+          a new document through that consumer.
         """
         if ROUTE_PARAMETER.findall(route) != ["id"]:
             raise DeclarationError(f"The route of resource {name!r} needs exactly one parameter, named {{id}}.")

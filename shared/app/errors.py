@@ -2,7 +2,10 @@
 
 
 class DeclarationError(ValueError):
-    """A declaration is invalid. Raised at import, so the host does not start listening and messages wait."""
+    """A declaration is invalid.
+
+    It is raised while the app is imported, so no trigger starts and messages stay in the broker.
+    """
 
 
 class SettingsError(Exception):

@@ -17,12 +17,12 @@ from .errors import DeclarationError
 class _Parsed:
     fields: dict[str, object]
     unused: list[object]
-    """The message, until a handler gets it."""
+    """Holds the parsed message until it is passed to a handler, and is empty afterwards."""
     delivery: weakref.ref[Delivery]
 
 
 class MessageReader:
-    """Shares one parse of a body between field selectors and the handler."""
+    """Parses a body once, and uses the result both to read individual fields and to call the handler."""
 
     def __init__(self, parse: Callable[[Delivery], Any]) -> None:
         self._parse = parse
@@ -35,7 +35,7 @@ class MessageReader:
         return lambda delivery: self._read(delivery).fields[path]
 
     def parse(self, delivery: Delivery) -> Any:
-        """Return the message. A handler that runs again gets a new one, in case it modified the first."""
+        """Return the parsed message. Later calls parse the body again, because the handler may have modified it."""
         unused = self._read(delivery).unused if self._paths else None
         return unused.pop() if unused else self._parse(delivery)
 
@@ -57,7 +57,10 @@ def _value(message: object, path: str) -> object:
 
 
 def field_types(message_type: Any, path: str) -> list[Any]:
-    """Return the types that a field can have. Raises `DeclarationError` if it cannot identify a message."""
+    """Return the possible types of the field at a dotted path.
+
+    Raises `DeclarationError` if the field does not exist, or has a default factory and so could differ between copies.
+    """
     types = _alternatives(message_type)
     for name in path.split("."):
         types = [found for owner in types for found in _alternatives(_field_type(owner, name))]

@@ -12,7 +12,10 @@ from .errors import DeclarationError
 
 
 def check_included(include: Include, message_type: Any) -> None:
-    """Raise `DeclarationError` for an undeclared field: a misspelt one would let different messages pass as copies."""
+    """Raise `DeclarationError` if `include` names a field that the message type does not have.
+
+    A misspelt field would be left out of the fingerprint, so different messages could be mistaken for duplicates.
+    """
     for path in include.paths:
         types = [message_type]
         for name in path:
@@ -29,9 +32,9 @@ def check_included(include: Include, message_type: Any) -> None:
 
 
 def _owners(annotation: Any) -> list[Any]:
-    """The types that a path continues in. A path through an array applies to its elements."""
+    """Return the types in which to look up the next name of a path. For a list, these are its element types."""
     if isinstance(annotation, TypeAliasType):
-        return [Any]  # it may be recursive
+        return [Any]  # a type alias may be recursive, so do not expand it
     if get_origin(annotation) is Annotated:
         return [Any]  # a validator may reshape the input
     if get_origin(annotation) in (Union, UnionType, list) and get_args(annotation):
@@ -40,7 +43,7 @@ def _owners(annotation: Any) -> list[Any]:
 
 
 def _json_fields(owner: Any) -> Mapping[str, Any] | None:
-    """Field types by their names in the body; None if the type does not say which names the body has."""
+    """Return the field types by JSON name, or None if the JSON names cannot be determined from the type."""
     if isinstance(owner, type) and issubclass(owner, BaseModel):
         return _model_fields(owner)
     if hasattr(owner, "__pydantic_config__") or hasattr(owner, "__pydantic_fields__"):

@@ -15,7 +15,7 @@ from .parsing import encode_body
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """A Cosmos DB container that holds documents and their markers."""
+    """A Cosmos DB container that holds business documents and their deduplication markers."""
 
     name: str
     partition_key: str
@@ -30,7 +30,7 @@ class Container:
 
     @property
     def store(self) -> SearchedStore:
-        """The container, for reading other partitions in a handler. These reads are not part of the transaction."""
+        """The container's store, with which a handler can read other partitions, outside its transaction."""
         return current_scope().stores[self.name]
 
 
@@ -56,7 +56,7 @@ class MessageOptions(TypedDict, total=False):
 
 
 class Entity(Destination):
-    """A queue, topic or event hub."""
+    """A queue, topic or event hub, as returned by `app.queue`, `app.topic` and `app.event_hub`."""
 
     __slots__ = ()
 
@@ -78,11 +78,11 @@ class Setting:
     """Describes a valid value in errors."""
 
     def read(self, environment: Mapping[str, str]) -> str:
-        """Return the value in `environment`. Raises `SettingsError`."""
+        """Return the value from `environment`. Raises `SettingsError` if it is missing or invalid."""
         value = environment.get(self.name, "")
         try:
             valid = value.strip() and (self.check is None or self.check(value))
-        except ValueError:  # its message may quote the value
+        except ValueError:  # not passed on, because the exception's text may contain the value
             valid = False
         if not valid:
             missing = "" if value.strip() else ", but the setting is missing or empty"
@@ -91,7 +91,10 @@ class Setting:
 
     @property
     def value(self) -> str:
-        """The value, in a handler. Raises `TransientFailure` if it is missing or invalid, so the message waits."""
+        """The setting's value. Available only inside a handler.
+
+        Raises `TransientFailure` if the value is missing or invalid, so the message is retried.
+        """
         scope = current_scope()
         try:
             return self.read(scope.environment)
@@ -108,7 +111,7 @@ class Dependency[T]:
 
     @property
     def value(self) -> T:
-        """The object, in a handler."""
+        """The shared object. Available only inside a handler."""
         scope = current_scope()
         if self not in scope.dependencies:
             scope.dependencies[self] = self.factory()

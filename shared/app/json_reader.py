@@ -95,7 +95,10 @@ def _syntax_error(text: str, error: json.JSONDecodeError) -> tuple[int, str]:
 
 
 def _rejected_token(text: str, parse_float: Callable[[str], object], quote_names: bool) -> tuple[int, str]:
-    """The decoder's hooks get no position, so scan for the token. The syntax before it is known to be valid."""
+    """Return the offset and the cause of the duplicate field or invalid number that stopped the decoder.
+
+    The decoder does not give its hooks a position, so this scans the text. The syntax before that token is valid.
+    """
     objects: list[set[str]] = []
     for token in _TOKEN.finditer(text):
         if token[0] == "{":

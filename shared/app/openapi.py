@@ -30,16 +30,16 @@ _CONDITIONS = [
     {"name": "If-Match", "in": "header", "description": "The ETag of the version to replace.", "schema": _STRING},
     {"name": "If-None-Match", "in": "header", "description": "`*` to create only.", "schema": _STRING},
 ]
-_ALWAYS = (Problem.FAILED, Problem.UNAVAILABLE)
+_COMMON_PROBLEMS = (Problem.FAILED, Problem.UNAVAILABLE)
 _RAW = {str: "text/plain", bytes: "application/octet-stream", Delivery: "*/*"}
 _KEYWORDS = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
 _ARRAY_KEYWORDS = {"minLength": "minItems", "maxLength": "maxItems"}
 _DROPPED = frozenset({"decimal_places", "max_digits"})
-"""Pydantic leaves constraints untranslated on types that have a custom validator."""
+"""Constraints that pydantic leaves in the schema of a type with a custom validator, but that JSON Schema lacks."""
 
 
 def openapi_document(app: object) -> _Object:
-    """Return the OpenAPI 3.1 document of anything that `declarations_of` accepts."""
+    """Return the OpenAPI 3.1 document of an app, a blueprint, or anything else that `declarations_of` accepts."""
     declarations = declarations_of(app)
     schemas = _Schemas()
     paths: dict[str, _Object] = {}
@@ -84,8 +84,8 @@ class _Schemas:
         definitions = shared.get("$defs", {})
         arrays = {_SCHEMAS + name for name, schema in definitions.items() if schema.get("type") == "array"}
         for (index, _), schema in schemas.items():
-            self._placeholders[index].update(_standard(schema, arrays))
-        return {name: _standard(schema, arrays) for name, schema in definitions.items()}
+            self._placeholders[index].update(_to_standard_schema(schema, arrays))
+        return {name: _to_standard_schema(schema, arrays) for name, schema in definitions.items()}
 
 
 def _path(paths: dict[str, _Object], route: str) -> _Object:
@@ -152,7 +152,7 @@ def _security(level: func.AuthLevel | None) -> _Object:
 
 def _problems(problems: Iterable[Problem]) -> _Object:
     titles: dict[str, list[str]] = {}
-    for problem in dict.fromkeys([*problems, *_ALWAYS]):
+    for problem in dict.fromkeys([*problems, *_COMMON_PROBLEMS]):
         titles.setdefault(str(problem.status), []).append(problem.title)
     content = {"application/problem+json": {"schema": {"$ref": _SCHEMAS + "rfc9457.Problem"}}}
     return {status: {"description": " Or: ".join(each), "content": content} for status, each in titles.items()}
@@ -172,21 +172,21 @@ def _problem_schema() -> _Object:
     }
 
 
-def _standard(schema: Any, arrays: set[str]) -> Any:
-    """Replace pydantic's own keywords, and regular expression anchors that ECMA-262 lacks."""
+def _to_standard_schema(schema: Any, arrays: set[str]) -> Any:
+    """Convert pydantic's output to standard JSON Schema: replace its own keywords and Python-only regex anchors."""
     if isinstance(schema, list):
-        return [_standard(each, arrays) for each in schema]
+        return [_to_standard_schema(each, arrays) for each in schema]
     if not isinstance(schema, Mapping):
         return schema
     keywords = _KEYWORDS | (_ARRAY_KEYWORDS if schema.get("$ref") in arrays else {})
     result: _Object = {}
     for name, value in schema.items():
         if name == "properties":
-            result[name] = {field: _standard(each, arrays) for field, each in value.items()}
+            result[name] = {field: _to_standard_schema(each, arrays) for field, each in value.items()}
         elif name == "pattern":
             result[name] = value.replace("\\A", "^").replace("\\Z", "$")
         elif name in ("default", "const", "enum", "examples", "discriminator"):  # data, not schemas
             result[name] = value
         elif name not in _DROPPED:
-            result[keywords.get(name) or name] = _standard(value, arrays)
+            result[keywords.get(name) or name] = _to_standard_schema(value, arrays)
     return result

@@ -15,9 +15,9 @@ from .json_reader import InvalidJson, finite_float, read_json, read_text
 
 _MAX_ERRORS = 10
 _MAX_ERROR_LENGTH = 200
-"""Together these keep a description within the 4,096 characters of a dead-letter description."""
+"""These two limits keep an error within the 4,096 characters that a dead-letter description can hold."""
 _BUILT_IN = frozenset(get_args(ErrorType))
-_WITHOUT_CONTENT = {
+_SAFE_MESSAGES = {
     "value_error": "Input was rejected by a validator",
     "assertion_error": "Input was rejected by a validator",
     "union_tag_invalid": "Input should have one of the expected tags",
@@ -29,7 +29,7 @@ _WITHOUT_CONTENT = {
 
 
 class _Number(float):
-    """A float that keeps its digits: pydantic builds a `Decimal` from `str(value)`."""
+    """A float that keeps its exact digits from the JSON text, because pydantic builds a `Decimal` from `str(value)`."""
 
     text: str
 
@@ -87,7 +87,7 @@ def encode_body(value: object) -> tuple[bytes, str | None]:
 
 
 def describe(error: ValidationError, message_type: Any) -> str:
-    """List the invalid fields. Values, and names that the type does not declare, are content and are left out."""
+    """Describe each invalid field without revealing message content: values and undeclared names are left out."""
     errors = error.errors(include_url=False, include_input=False)
     names = _field_names(message_type)
     listed = "; ".join(_describe(each, names)[:_MAX_ERROR_LENGTH] for each in errors[:_MAX_ERRORS])
@@ -95,7 +95,7 @@ def describe(error: ValidationError, message_type: Any) -> str:
 
 
 def _describe(error: Mapping[str, Any], names: frozenset[str]) -> str:
-    location, message = error["loc"], _WITHOUT_CONTENT.get(error["type"], error["msg"])
+    location, message = error["loc"], _SAFE_MESSAGES.get(error["type"], error["msg"])
     if error["type"] == "extra_forbidden":
         location, message = location[:-1], "Unknown fields are not permitted"
     elif error["type"] in _BUILT_IN and (detail := error.get("ctx", {}).get("error")):
@@ -128,7 +128,7 @@ def _nodes(schema: object) -> Iterator[dict[str, Any]]:
 
 
 def _lossless(value: object) -> object:
-    """Pydantic's JSON mode reads numbers as floats, so pass those that a float would round as strings."""
+    """Replace numbers that a float would round with strings, because pydantic's JSON mode reads numbers as floats."""
     match value:
         case _Number() if Decimal(value.text) != Decimal(repr(value)):
             return value.text

@@ -13,19 +13,19 @@ _FIELDS = {
     "latest_state": {"version"},
     "entity_id": {"deleted"},
 }
-"""The top-level fields that the library writes because of an option. A partition key cannot share one."""
+"""For each consumer option, the top-level fields that the library writes. They cannot also be the partition key."""
 _ADD_DOCUMENTS = ("publishes", "effects", "versions", "sessions")
 _NEVER_A_KEY = (bool, bytes, list, dict)
 
 
 def stores_library_documents(declaration: ConsumerDeclaration) -> bool:
-    """Whether the consumer stores markers or other documents of the library beside the business documents."""
+    """Return whether the consumer writes separate library documents, such as markers, to its container."""
     options = declaration.options
     return not options.get("latest_state") and (not options.get("entity_id") or any(map(options.get, _ADD_DOCUMENTS)))
 
 
 def check_partitioning(declaration: ConsumerDeclaration) -> None:
-    """Raise `DeclarationError` if no message could be committed."""
+    """Raise `DeclarationError` if the options conflict with the partition key, so that every commit would fail."""
     key, options = PartitionKey.parse(declaration.container.partition_key), declaration.options
     container = f"Container {declaration.container.name!r} is partitioned by {key}"
     if key.includes_id and stores_library_documents(declaration):

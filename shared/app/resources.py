@@ -33,7 +33,7 @@ def document_reader(model: type[BaseModel], container: Container) -> Callable[[s
 
     def read(name: str, body: bytes) -> Body:
         document = dict(to_json(body_parser(model)(body)))
-        # An optional id or key that the client left out is None in the model.
+        # An optional id or partition key that the client omitted is None. Drop it so that the URL supplies it.
         own = {"id", *(level.names[0] for level in key.levels)}
         document = {field: value for field, value in document.items() if value is not None or field not in own}
         if document.setdefault("id", name) != name:

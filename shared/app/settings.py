@@ -1,4 +1,4 @@
-"""Connection settings, named as Azure Functions names them (Microsoft Learn, "Connections")."""
+"""Connection settings, which follow the naming rules of Azure Functions (Microsoft Learn, "Connections")."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -25,7 +25,11 @@ class Service(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Connections:
-    """The name of each service's connection: a setting with a connection string, or the prefix of keyless settings."""
+    """The name of each service's connection.
+
+    As in an Azure Functions binding, it is either the name of an app setting that holds a connection string, or the
+    prefix of the settings of an identity-based connection.
+    """
 
     cosmos: str = "CosmosConnection"
     storage: str = "AzureWebJobsStorage"
@@ -37,7 +41,7 @@ class Connections:
 
 
 def read_all(*readers: Callable[[], Any]) -> list[Any]:
-    """Call every reader. Raises one `SettingsError` with all their faults, so one deployment can fix them."""
+    """Call every reader and return the results. Raises one `SettingsError` that lists the problems of all readers."""
     results, faults = [], []
     for read in readers:
         try:
@@ -118,20 +122,20 @@ type StorageConnectionString = Annotated[SecretStr, AfterValidator(_storage_stri
 type StorageAccountName = Annotated[str, Field(pattern=r"^[a-z0-9]{3,24}$")]
 
 
-def _named(connection: str) -> ConfigDict:
+def _setting_names(connection: str) -> ConfigDict:
     suffixes = {"connection_string": "", "endpoint": "__accountEndpoint", "host": "__fullyQualifiedNamespace"}
     return ConfigDict(alias_generator=lambda field: connection + suffixes.get(field, f"__{to_camel(field)}"))
 
 
 class ConnectionSettings(BaseModel):
-    """A connection string, or an address and an identity."""
+    """The settings of one connection: either a connection string, or an endpoint for an identity-based connection."""
 
     model_config = ConfigDict(frozen=True)
     service: ClassVar[Service]
     keyless: ClassVar[tuple[tuple[str, ...], ...]]
-    """The alternative sets of suffixes that replace a connection string."""
+    """The setting suffixes of an identity-based connection. Any one complete group replaces the connection string."""
     address: ClassVar[str]
-    """Describes the first of them in errors."""
+    """How error messages describe the value of these settings, such as "a URL"."""
 
     connection_string: SecretStr | None = None
     credential: Annotated[Literal["managedidentity"], BeforeValidator(str.lower)] | None = None
@@ -140,7 +144,10 @@ class ConnectionSettings(BaseModel):
 
     @classmethod
     def read(cls, environment: Mapping[str, str], connection: str | None = None) -> Self:
-        """Read a connection's settings. As in the host, names ignore case. Raises `SettingsError` with every fault."""
+        """Read a connection's settings. Raises one `SettingsError` that lists every problem.
+
+        Setting names are case-insensitive, as they are in the Functions host.
+        """
         default = Connections()[cls.service]
         name = connection or default
         present = {key.casefold(): value for key, value in environment.items() if value.strip()}
@@ -181,7 +188,7 @@ class ConnectionSettings(BaseModel):
 class CosmosSettings(ConnectionSettings):
     """The connection to Cosmos DB."""
 
-    model_config = _named(Connections().cosmos)
+    model_config = _setting_names(Connections().cosmos)
     service = Service.COSMOS
     keyless = (("__accountEndpoint",),)
     address = "a URL"
@@ -193,7 +200,7 @@ class CosmosSettings(ConnectionSettings):
 class StorageSettings(ConnectionSettings):
     """The connection to the storage account that holds parked events."""
 
-    model_config = _named(Connections().storage)
+    model_config = _setting_names(Connections().storage)
     service = Service.STORAGE
     keyless = (("__accountName",), ("__blobServiceUri", "__tableServiceUri"))
     address = "an account's name"
@@ -217,12 +224,12 @@ class NamespaceSettings(ConnectionSettings):
 class ServiceBusSettings(NamespaceSettings):
     """The connection for queues and topics."""
 
-    model_config = _named(Connections().service_bus)
+    model_config = _setting_names(Connections().service_bus)
     service = Service.SERVICE_BUS
 
 
 class EventHubsSettings(NamespaceSettings):
     """The connection for event hubs."""
 
-    model_config = _named(Connections().event_hubs)
+    model_config = _setting_names(Connections().event_hubs)
     service = Service.EVENT_HUBS

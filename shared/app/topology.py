@@ -1,7 +1,7 @@
 """The queues, topics, event hubs and containers of the app, read from topology.json.
 
-The same file configures the local broker and the deployment, so retention windows follow the limits that the broker
-really has.
+The same file configures the local broker and the deployment, so marker TTLs are calculated from the settings that the
+broker really has.
 """
 
 import json
@@ -38,38 +38,40 @@ from .topology_limits import (
     covered,
 )
 
-_AS_WRITTEN = ConfigDict(alias_generator=to_camel, extra="forbid", strict=True)
-_LOCK = timedelta(minutes=1)
-_DELIVERIES = 10
-_DETECTION = timedelta(minutes=10)
-"""These three are the defaults of Service Bus."""
-_LIFETIME = timedelta(days=7)
-"""The longest retention of Event Hubs Standard. Also used for Service Bus, whose default is unlimited."""
-_RESUBMISSION = timedelta(days=14)
+_FILE_FORMAT = ConfigDict(alias_generator=to_camel, extra="forbid", strict=True)
+_DEFAULT_LOCK = timedelta(minutes=1)
+_DEFAULT_MAX_DELIVERIES = 10
+_DEFAULT_DETECTION_WINDOW = timedelta(minutes=10)
+"""The lock duration, delivery count and duplicate detection window above are the Service Bus defaults."""
+_DEFAULT_TTL = timedelta(days=7)
+"""The longest retention of Event Hubs Standard. Also used for Service Bus, where Azure's default TTL is unlimited."""
+_DEFAULT_RESUBMISSION = timedelta(days=14)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Queue:
     """A Service Bus queue. Durations are ISO 8601 in the file, as Azure Resource Manager writes them."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
-    lock_duration: LockDuration = _LOCK
-    """How long a delivery is locked before the broker delivers again, unless the lock is renewed."""
-    max_delivery_count: MaxDeliveryCount = _DELIVERIES
-    """Deliveries before the broker dead-letters by itself."""
-    default_message_time_to_live: TimeToLive = _LIFETIME
-    """How long a message waits to be taken."""
-    duplicate_detection_history_time_window: DetectionWindow = _DETECTION
+    lock_duration: LockDuration = _DEFAULT_LOCK
+    """How long a delivered message stays locked. Unless the lock is renewed, the broker then redelivers it."""
+    max_delivery_count: MaxDeliveryCount = _DEFAULT_MAX_DELIVERIES
+    """The number of deliveries after which the broker dead-letters a message."""
+    default_message_time_to_live: TimeToLive = _DEFAULT_TTL
+    """How long a message can stay in the queue before it expires."""
+    duplicate_detection_history_time_window: DetectionWindow = _DEFAULT_DETECTION_WINDOW
     """How long the broker drops messages that are sent again with the same id."""
-    dead_letter_resubmission_allowance: Duration = _RESUBMISSION
-    """How long operators may send a dead-lettered message again. Ours, not the broker's."""
+    dead_letter_resubmission_allowance: Duration = _DEFAULT_RESUBMISSION
+    """How long operators have to resubmit a dead-lettered message. It adds to the marker TTL; Azure ignores it."""
     requires_session: bool = False
-    """Whether every message names its session, and those of a session are delivered one after the other. Decided when
-    a queue is made."""
+    """Whether the queue uses sessions: every message needs a session id, and each session is delivered in order.
+
+    This cannot be changed after the queue is created.
+    """
 
     def retention(self) -> RetentionWindow:
-        """How long a marker must live to outlast every copy of a message."""
+        """Return the marker TTL that covers the latest time at which a duplicate of a message can arrive."""
         return RetentionWindow.covering(
             lock_duration=self.lock_duration,
             max_deliveries=self.max_delivery_count,
@@ -81,57 +83,51 @@ class Queue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CorrelationFilter:
-    """Takes a message whose properties are just these."""
+    """A Service Bus correlation filter that matches messages by their subject."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     label: Annotated[str, Field(min_length=1)]
-    """What the message is: `OutboxMessage.subject`."""
+    """The subject (label) to match. A publisher sets it with `OutboxMessage.subject`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """Lets messages into a subscription."""
+    """A subscription rule, which selects the messages that the subscription receives."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     correlation_filter: CorrelationFilter
-    """Which."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """One reader of a topic, with a copy of each message of its own."""
+    """A subscription of a Service Bus topic. Settings that `Queue` also has mean the same here."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
-    lock_duration: LockDuration = _LOCK
-    """As of a queue."""
-    max_delivery_count: MaxDeliveryCount = _DELIVERIES
-    """As of a queue."""
-    dead_letter_resubmission_allowance: Duration = _RESUBMISSION
-    """As of a queue."""
+    lock_duration: LockDuration = _DEFAULT_LOCK
+    max_delivery_count: MaxDeliveryCount = _DEFAULT_MAX_DELIVERIES
+    dead_letter_resubmission_allowance: Duration = _DEFAULT_RESUBMISSION
     rules: Rules[Rule] = field(default_factory=dict)
-    """By name. A message is delivered once if any rule matches. Without rules, every message is delivered."""
+    """The rules by name. A message is delivered once if any rule matches. Without rules, every message is delivered."""
     requires_session: bool = False
-    """As of a queue."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topic:
     """A Service Bus topic."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
-    default_message_time_to_live: TimeToLive = _LIFETIME
-    """How long a message waits in each subscription to be taken."""
-    duplicate_detection_history_time_window: DetectionWindow = _DETECTION
-    """As of a queue."""
+    default_message_time_to_live: TimeToLive = _DEFAULT_TTL
+    """How long a message can stay in a subscription before it expires."""
+    duplicate_detection_history_time_window: DetectionWindow = _DEFAULT_DETECTION_WINDOW
+    """How long the broker drops messages that are sent again with the same id."""
     subscriptions: ByName[SubscriptionName, Subscription] = field(default_factory=dict)
-    """By name."""
 
     def retention(self, subscription: str) -> RetentionWindow:
-        """How long a marker must live to outlast every copy that this subscription gets. Raises `LookupError`."""
+        """Return the marker TTL that covers a subscription's duplicates. Raises `LookupError` for an unknown name."""
         if subscription not in self.subscriptions:
             raise LookupError(f"topology.json has no subscription {subscription!r}, only {sorted(self.subscriptions)}.")
         reader = self.subscriptions[subscription]
@@ -144,7 +140,7 @@ class Topic:
         )
 
     def retentions(self) -> Sequence[RetentionWindow]:
-        """Of all subscriptions."""
+        """Return the marker TTL of each subscription."""
         return [self.retention(name) for name in self.subscriptions]
 
 
@@ -152,19 +148,19 @@ class Topic:
 class EventHub:
     """An event hub."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     partition_count: PartitionCount = 4
-    """How many ordered streams it has; cannot be changed later below the Premium tier."""
-    message_retention: EventRetention = _LIFETIME
-    """How long an event can be read, and read again."""
-    parked_event_resubmission_allowance: Duration = _RESUBMISSION
-    """How long operators may send a parked event again. Ours, not the broker's."""
+    """Below the Premium tier, the partition count cannot be changed after the event hub is created."""
+    message_retention: EventRetention = _DEFAULT_TTL
+    """How long the event hub keeps an event. Consumers can read it again during that time."""
+    parked_event_resubmission_allowance: Duration = _DEFAULT_RESUBMISSION
+    """How long operators have to resubmit a parked event. It adds to the marker TTL; Azure ignores it."""
     consumer_groups: ConsumerGroups = ()
-    """Those that the app reads through; none for a hub that it only publishes to."""
+    """The consumer groups that the app reads from. Empty if the app only publishes to this event hub."""
 
     def retention(self) -> RetentionWindow:
-        """How long a marker must live to outlast every reading of an event."""
+        """Return the marker TTL that covers the latest time at which an event can be read again or resubmitted."""
         return RetentionWindow.covering_stream(
             event_retention=self.message_retention, resubmission_allowance=self.parked_event_resubmission_allowance
         )
@@ -174,16 +170,16 @@ class EventHub:
 class Container:
     """A Cosmos DB container."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     partition_key_path: PartitionKeyPath
-    """`/orderId`, `/hotel/code`, `/hotelId:number`, or `/tenantId,/userId` for a hierarchical key."""
+    """For example `/orderId`, `/hotel/code`, `/hotelId:number`, or `/tenantId,/userId` for a hierarchical key."""
     indexed_paths: tuple[IndexedPath, ...] = ()
     """Index paths such as `/unsent/?`. Each adds to the cost of a write. Ids and partition keys are always indexed."""
 
     @property
     def partition_property(self) -> str:
-        """The property's name."""
+        """The partition key path without its leading slash."""
         return self.partition_key_path.removeprefix("/")
 
 
@@ -191,32 +187,28 @@ class Container:
 class Table:
     """A table in the app's storage account."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     partition_key_path: PartitionKeyPath
-    """As of a container."""
+    """Takes the same forms as `Container.partition_key_path`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topology:
-    """All of it."""
+    """The app's Azure resources and their settings, as topology.json describes them. Each dict is keyed by name."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _AS_WRITTEN
+    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     queues: ByName[QueueName, Annotated[Queue, covered(Queue.retention)]] = field(default_factory=dict)
-    """By name."""
     topics: ByName[QueueName, Annotated[Topic, covered(Topic.retentions)]] = field(default_factory=dict)
-    """Topics by name. A topic and a queue cannot share a name."""
+    """A topic and a queue cannot share a name."""
     event_hubs: ByName[HubName, Annotated[EventHub, covered(EventHub.retention)]] = field(default_factory=dict)
-    """By name."""
     database: DatabaseName = ""
-    """The Cosmos DB database of all containers; empty if the file leaves it to the app."""
+    """The Cosmos DB database of all containers. Empty if it is set only by `database=` in the code."""
     containers: dict[DatabaseName, Container] = field(default_factory=dict)
-    """By name."""
     tables: ByName[TableName, Table] = field(default_factory=dict)
-    """By name."""
     lease_container: DatabaseName = "leases"
-    """Where the host stores its change feed checkpoints."""
+    """The container in which the Functions host stores its change feed checkpoints."""
     deployment: dict[str, Any] = field(default_factory=dict)
     """Input for the Bicep templates. The app ignores it."""
 
@@ -250,40 +242,40 @@ class Topology:
         return topology
 
     def to_json(self) -> dict[str, Any]:
-        """The content of an equivalent topology file, with every default written out."""
+        """Return the content of an equivalent topology file, with every default written out."""
         unset = {name for name in ("database", "tables", "deployment") if not getattr(self, name)}
         return dict(_adapter().dump_python(self, mode="json", by_alias=True, exclude=unset))
 
     def queue(self, name: str) -> Queue:
-        """A queue by name. Raises `LookupError`."""
+        """Return the queue with this name. Raises `LookupError` if there is none."""
         if name not in self.queues:
             raise LookupError(f"topology.json has no queue {name!r}, only {sorted(self.queues)}.")
         return self.queues[name]
 
     def topic(self, name: str) -> Topic:
-        """A topic by name. Raises `LookupError`."""
+        """Return the topic with this name. Raises `LookupError` if there is none."""
         if name not in self.topics:
             raise LookupError(f"topology.json has no topic {name!r}, only {sorted(self.topics)}.")
         return self.topics[name]
 
     def event_hub(self, name: str) -> EventHub:
-        """An event hub by name. Raises `LookupError`."""
+        """Return the event hub with this name. Raises `LookupError` if there is none."""
         if name not in self.event_hubs:
             raise LookupError(f"topology.json has no event hub {name!r}, only {sorted(self.event_hubs)}.")
         return self.event_hubs[name]
 
     def container(self, name: str) -> Container:
-        """A container by name. Raises `LookupError`."""
+        """Return the container with this name. Raises `LookupError` if there is none."""
         if name not in self.containers:
             raise LookupError(f"topology.json has no container {name!r}, only {sorted(self.containers)}.")
         return self.containers[name]
 
     def indexes(self, name: str, path: str) -> bool:
-        """Whether a container indexes a path. A table indexes none."""
+        """Return whether the container `name` indexes `path`. Always False for a table."""
         return name not in self.tables and path in self.container(name).indexed_paths
 
     def destination(self, name: str, when_refused: WhenRefused = WhenRefused.PARK) -> Destination:
-        """A queue, topic or event hub to publish to. Raises `LookupError` if the name is unknown or ambiguous."""
+        """Return a queue, topic or event hub to publish to. Raises `LookupError` for an unknown or ambiguous name."""
         kinds: dict[DestinationKind, Mapping[str, object]] = {
             DestinationKind.QUEUE: self.queues,
             DestinationKind.TOPIC: self.topics,
@@ -295,7 +287,7 @@ class Topology:
         return Destination(name, found[0], self.requires_session(name, found[0]), when_refused)
 
     def requires_session(self, name: str, kind: DestinationKind) -> bool:
-        """Whether a message without a session id could reach no reader of this destination."""
+        """Return whether messages need a session id: the queue, or every subscription of the topic, uses sessions."""
         if kind is DestinationKind.TOPIC:
             subscriptions = self.topic(name).subscriptions.values()
             return bool(subscriptions) and all(each.requires_session for each in subscriptions)

@@ -1,9 +1,12 @@
-"""What a topology may say: durations and names as the services take them, within the services' own limits.
+"""Pydantic types that check the durations, counts and names in topology.json against Azure's limits.
 
-Sources: Microsoft Learn, "Service Bus quotas", "Message expiration", "Duplicate detection", and the .NET SDK's
-`AdministrationClientConstants` (queues); "Azure Event Hubs quotas and limits", Standard tier (event hubs); "Naming
-rules and restrictions for Azure resources" (names of both); "Azure Cosmos DB service quotas" and "Partitioning in Azure
-Cosmos DB" (databases and containers).
+Sources, from Microsoft Learn unless noted:
+
+* Queues: "Service Bus quotas", "Message expiration", "Duplicate detection", and `AdministrationClientConstants` in the
+  .NET SDK.
+* Event hubs: "Azure Event Hubs quotas and limits", Standard tier.
+* Names of queues and event hubs: "Naming rules and restrictions for Azure resources".
+* Databases and containers: "Azure Cosmos DB service quotas" and "Partitioning in Azure Cosmos DB".
 """
 
 import re
@@ -21,16 +24,16 @@ _DURATION = re.compile(
     r"P(?=[0-9]|T[0-9])(?:([0-9]{1,8})D)?"
     r"(?:T(?=[0-9])(?:([0-9]{1,9})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,9}(?:\.[0-9]{1,7})?)S)?)?"
 )
-"""ISO 8601 as Azure Resource Manager writes it. Months and years have no fixed length; none is a duration here."""
+"""An ISO 8601 duration as Azure Resource Manager writes it. Months and years vary in length, so are rejected."""
 _RESERVED = frozenset({"id", "ttl", "type", "marker", "_rid", "_self", "_etag", "_ts", "_attachments", "_lsn"})
-"""Members that the database or our markers give a meaning of their own."""
-_MOST_CONSUMER_GROUPS = 20
+"""Document fields that Cosmos DB or the library's markers use. Except for `id`, they cannot be partition keys."""
+_MAX_CONSUMER_GROUPS = 20
 _DEFAULT = "$Default"
-"""What the broker names the first rule of a subscription, and the first consumer group of a hub."""
+"""Azure's name for the default rule of a subscription and for the default consumer group of an event hub."""
 
 
 def _duration(value: object) -> timedelta:
-    """A number might be seconds or days; a text says which."""
+    """Parse an ISO 8601 duration. A bare number is rejected because its unit would be ambiguous."""
     match = _DURATION.fullmatch(value) if isinstance(value, str) else None
     if match is None:
         raise PydanticCustomError("duration", "Input should be an ISO 8601 duration like PT1M or P7D")
@@ -38,29 +41,29 @@ def _duration(value: object) -> timedelta:
     return timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
 
 
-def _within(least: timedelta, most: timedelta, told: str) -> AfterValidator:
+def _within(minimum: timedelta, maximum: timedelta, expected: str) -> AfterValidator:
     def check(duration: timedelta) -> timedelta:
-        if not least <= duration <= most:
-            raise PydanticCustomError("limits", f"Input should be {told}")
+        if not minimum <= duration <= maximum:
+            raise PydanticCustomError("limits", f"Input should be {expected}")
         return duration
 
     return AfterValidator(check)
 
 
 def _iso(duration: timedelta) -> str:
-    """Pydantic would write 365 days as a year, which Azure Resource Manager and `_duration` reject."""
+    """Format a duration. Pydantic would write 365 days as a year, which Resource Manager and `_duration` reject."""
     minutes, seconds = divmod(duration.seconds + duration.microseconds / 1e6, 60)
     parts = zip((*divmod(minutes, 60), seconds), "HMS", strict=True)
     time = "".join(f"{count:f}".rstrip("0").rstrip(".") + unit for count, unit in parts if count)
     return "P" + (f"{duration.days}D" if duration.days or not time else "") + (f"T{time}" if time else "")
 
 
-_LONGEST = timedelta(seconds=2**31 - 1)
+_MAX_TTL = timedelta(seconds=2**31 - 1)
 """The longest time to live of a Cosmos DB item, about 68 years."""
 
 
-def _coverable(time_to_live: timedelta) -> timedelta:
-    if time_to_live > _LONGEST:
+def _check_finite_ttl(time_to_live: timedelta) -> timedelta:
+    if time_to_live > _MAX_TTL:
         raise PydanticCustomError(
             "retention",
             "This time to live is too long for markers to cover (the Azure default is unlimited). "
@@ -74,7 +77,7 @@ type LockDuration = Annotated[
     Duration, _within(timedelta(seconds=5), timedelta(minutes=5), "5 seconds to 5 minutes: PT5S to PT5M")
 ]
 type TimeToLive = Annotated[
-    Duration, AfterValidator(_coverable), _within(timedelta(seconds=1), _LONGEST, "1 second or more: PT1S")
+    Duration, AfterValidator(_check_finite_ttl), _within(timedelta(seconds=1), _MAX_TTL, "1 second or more: PT1S")
 ]
 type DetectionWindow = Annotated[
     Duration, _within(timedelta(seconds=20), timedelta(days=7), "20 seconds to 7 days: PT20S to P7D")
@@ -82,17 +85,17 @@ type DetectionWindow = Annotated[
 type EventRetention = Annotated[
     Duration, _within(timedelta(hours=1), timedelta(days=7), "1 hour to 7 days, as in the Standard tier: PT1H to P7D")
 ]
-# strict: here, since what two kinds of entities share is not checked by the configuration of either.
+# These set `strict` themselves, because the `strict` setting of a class does not reach a shared type alias.
 type MaxDeliveryCount = Annotated[int, Field(strict=True, ge=1, le=2000)]
 type PartitionCount = Annotated[int, Field(strict=True, ge=1, le=32)]
 
 
-def _name(pattern: str, told: str) -> AfterValidator:
+def _name(pattern: str, expected: str) -> AfterValidator:
     usable = re.compile(pattern)
 
     def check(name: str) -> str:
         if not usable.fullmatch(name):
-            raise PydanticCustomError("name", f"Input should be {told}")
+            raise PydanticCustomError("name", f"Input should be {expected}")
         return name
 
     return AfterValidator(check)
@@ -125,7 +128,7 @@ type ConsumerGroup = Annotated[
     ),
 ]
 type RuleName = ConsumerGroup
-"""The same limits, and the same name for the first."""
+"""Rule names have the same limits as consumer group names, including the special name `$Default`."""
 type TableName = Annotated[
     str,
     _name(
@@ -143,7 +146,7 @@ type DatabaseName = Annotated[
 
 
 def _partition_key_path(path: str) -> str:
-    """As `PartitionKey.parse` reads it, with names that need no quotes in an indexing policy."""
+    """Accept the syntax of `PartitionKey.parse`, but only names that need no quotes in an indexing policy."""
     level = r"(/[A-Za-z_][A-Za-z0-9_]{0,99})+(:number)?"
     if not re.fullmatch(rf"{level}(,{level}){{0,2}}", path):
         raise PydanticCustomError(
@@ -160,7 +163,7 @@ type PartitionKeyPath = Annotated[str, AfterValidator(_partition_key_path)]
 
 
 def _indexed_path(path: str) -> str:
-    """One member with one value, at the document's top or one level below."""
+    """Accept only the index path of one scalar field, either top-level or nested one level deep."""
     if not re.fullmatch(r"(/[A-Za-z][A-Za-z0-9_]{0,99}){1,2}/\?", path):
         raise PydanticCustomError("path", "Input should be an index path like /field/? or /field/nested/?")
     return path
@@ -169,21 +172,24 @@ def _indexed_path(path: str) -> str:
 type IndexedPath = Annotated[str, AfterValidator(_indexed_path)]
 
 
-def _told_apart[C: (Mapping[str, Any], tuple[str, ...])](names: C) -> C:
+def _check_unique_ignoring_case[C: (Mapping[str, Any], tuple[str, ...])](names: C) -> C:
     if len({name.casefold() for name in names}) != len(names):
         raise PydanticCustomError("names", "Input should be names that differ in more than their case")
     return names
 
 
-type ByName[K, V] = Annotated[dict[K, V], AfterValidator(_told_apart)]
-"""By names that the service tells apart: those of queues and hubs have no case."""
+type ByName[K, V] = Annotated[dict[K, V], AfterValidator(_check_unique_ignoring_case)]
+"""A dict whose keys must differ by more than case, because Azure's entity names are case-insensitive."""
 type ConsumerGroups = Annotated[
-    tuple[ConsumerGroup, ...], Field(max_length=_MOST_CONSUMER_GROUPS), AfterValidator(_told_apart)
+    tuple[ConsumerGroup, ...], Field(max_length=_MAX_CONSUMER_GROUPS), AfterValidator(_check_unique_ignoring_case)
 ]
 
 
-def _in_place_of_the_brokers[M: Mapping[str, Any]](rules: M) -> M:
-    """The broker makes a rule with every subscription, and keeps it beside others."""
+def _check_default_rule[M: Mapping[str, Any]](rules: M) -> M:
+    """Require a rule named `$Default`, if there are any rules.
+
+    Service Bus creates a `$Default` rule that accepts every message. Unless it is replaced, other rules filter nothing.
+    """
     if rules and _DEFAULT not in rules:
         raise PydanticCustomError(
             "rules", f"Input should have a rule named {_DEFAULT}, to replace the default rule that accepts all messages"
@@ -191,11 +197,11 @@ def _in_place_of_the_brokers[M: Mapping[str, Any]](rules: M) -> M:
     return rules
 
 
-type Rules[R] = Annotated[ByName[RuleName, R], AfterValidator(_in_place_of_the_brokers)]
+type Rules[R] = Annotated[ByName[RuleName, R], AfterValidator(_check_default_rule)]
 
 
 def covered[T](retention: Callable[[T], object]) -> AfterValidator:
-    """What is said together has a retention window that a marker can have."""
+    """Return a validator that checks that an entity's settings give a valid marker TTL."""
 
     def check(value: T) -> T:
         try:
@@ -210,6 +216,6 @@ def covered[T](retention: Callable[[T], object]) -> AfterValidator:
 
 
 def without_repeats(text: bytes) -> bytes:
-    """A JSON text in which no name stands twice in one object. Raises `ValueError` for one in which any does."""
+    """Return the JSON text unchanged. Raises `ValueError` if it is invalid or an object has a duplicate field."""
     read_json(text, quote_names=True)
     return text

@@ -1,4 +1,4 @@
-"""Adds declared entities to the topology that the user wrote."""
+"""Adds the entities that the code declares to the topology from topology.json."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -14,7 +14,7 @@ _SECTIONS = {DestinationKind.QUEUE: "queues", DestinationKind.TOPIC: "topics", D
 
 
 class TopologyMerge:
-    """Works on the file's JSON form, so declarations are validated exactly as the file is.
+    """Edits the topology as JSON, so that declared entities are validated exactly like those in the file.
 
     Each method raises `DeclarationError` if a declaration contradicts the file.
     """

@@ -22,9 +22,9 @@ from .openapi import openapi_document
 from .runtime import Runtime
 
 FEED_POLL_MILLISECONDS = 500
-"""Published messages leave within a second."""
+"""Short enough for a published message to be sent within a second of its commit."""
 FEED_PAGE = 100
-"""Documents per invocation: about as many as a broker accepts in one request."""
+"""Change feed documents per invocation: about as many messages as a broker accepts in one request."""
 SWEEP_SCHEDULE = "0 * * * * *"
 RECONCILE_SCHEDULE = "30 * * * * *"
 PURGE_SCHEDULE = "45 */15 * * * *"
@@ -33,8 +33,8 @@ PURGE_SCHEDULE = "45 */15 * * * *"
 def functions_for(runtime: Runtime, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
     """Generate every function of an app.
 
-    `qualify_timers` adds a consumer's function name to the maintenance timers, so that independent
-    blueprints can share a plain `FunctionApp`.
+    `qualify_timers` appends a consumer's function name to the names of the maintenance timers, so that they stay
+    unique when independent blueprints share a plain `FunctionApp`.
     """
     declarations, functions = runtime.declarations, _Functions(runtime)
     consumers = declarations.consumers.values()
@@ -101,9 +101,9 @@ class _Functions:
             database_name=self._runtime.topology.database,
             container_name=container,
             lease_container_name=self._runtime.topology.lease_container,
-            lease_container_prefix=f"relay-{container}",  # functions with one prefix would compete for pages
+            lease_container_prefix=f"relay-{container}",  # functions that share a prefix would compete for leases
             create_lease_container_if_not_exists=False,
-            # There is no checkpoint before the first page, so "from now" would skip changes at each restart.
+            # No checkpoint exists until the first batch, so starting from "now" would miss changes during a restart.
             start_from_beginning=True,  # type: ignore[arg-type]  # the SDK's hint is a time; the host reads a boolean
             feed_poll_delay=FEED_POLL_MILLISECONDS,
             max_items_per_invocation=FEED_PAGE,
@@ -136,9 +136,9 @@ class _Functions:
         binding: dict[str, Any] = {
             "arg_name": "message",
             "connection": self._connections.service_bus,
-            # Otherwise the host decodes the body as text, and a body field `MessageId` replaces the message's own.
+            # Without BINARY, the host decodes the body as text, and a `MessageId` field in it replaces the real id.
             "data_type": func.DataType.BINARY,
-            # The function settles, whatever host.json says, so a rejected message is dead-lettered at once.
+            # Override host.json: the function settles each message itself, to dead-letter a rejected one at once.
             "auto_complete_messages": False,
             "is_sessions_enabled": True if subscribed.session_lock else None,
         }

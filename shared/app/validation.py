@@ -1,4 +1,4 @@
-"""Turns a decorator's arguments into a declaration, or explains how to fix them."""
+"""Validates a decorator's arguments and builds the consumer's declaration. Each error says how to fix it."""
 
 import inspect
 import re
@@ -42,7 +42,7 @@ _SELECTORS = {
     "entity_id": ("a string", (int, float, bool, bytes, list, dict)),
     "versions": ("an integer", (float, bool, bytes, list, dict)),
 }
-"""Options that can name a field: the type they need, and field types for which every message would be rejected."""
+"""Options that can name a message field, each with a description of the required type and the types to reject."""
 
 
 def declare(
@@ -171,13 +171,13 @@ def _handler_types(handler: Callable[..., Any], options: Mapping[str, Any]) -> t
     )
     try:
         result = _resolve(signature.return_annotation, handler)
-    except DeclarationError:  # only OpenAPI uses it
+    except DeclarationError:  # the return type is needed only for the OpenAPI document
         result = Any
     return _resolve(message, handler), result
 
 
 def _resolve(annotation: Any, handler: Callable[..., Any]) -> Any:
-    """Resolves one annotation at a time: the others may name types that are imported only for type checking."""
+    """Resolve a single annotation, because the handler's others may name types imported only for type checking."""
     if annotation is inspect.Signature.empty:
         return Any
     namespace = getattr(inspect.unwrap(getattr(handler, "func", handler)), "__globals__", {})

@@ -1,8 +1,8 @@
-"""Metrics, logs and traces. docs/reference/telemetry.md lists every name; start at `telemetry.py`.
+"""Metrics, logs and traces. The entry point is `telemetry.py`, and docs/reference/telemetry.md lists every name.
 
-Only OpenTelemetry's API is used here. Who listens is decided outside: with PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY
-the Functions worker configures Azure Monitor's distro before it loads the app, and configuring it again would send
-everything twice. Where nobody listens, the API does nothing.
+This package uses only the OpenTelemetry API and configures no exporter. With
+PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY, the Functions worker configures the Azure Monitor distro before it loads
+the app, and configuring it again would send everything twice. If no provider is configured, the API calls do nothing.
 """
 
 from .logs import quiet_sdks

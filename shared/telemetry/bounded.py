@@ -1,49 +1,49 @@
-"""Texts that come from outside, short enough to be told and in a form that can be sent.
+"""Limits the size of external text, such as message ids, before it goes into telemetry.
 
-A message id may have 128 characters over one protocol and a megabyte over another; a log line that quotes it whole
-costs money at each delivery and is cut, or dropped, by whoever collects it.
+A message id is at most 128 characters in one protocol, but can be a megabyte in another. Logging it in full would add
+ingestion cost for every delivery, and the log collector might truncate or drop the record.
 """
 
 from collections.abc import Mapping
 
 type Fields = Mapping[str, str | int | float | None]
-"""What a log line carries beside its sentence."""
+"""The structured fields of a log record."""
 
-_LONGEST_ID = 256
-"""Characters of an id: twice what Service Bus takes as a message id."""
-_LONGEST_TEXT = 1024
-"""Characters of a sentence for people: a description names at most ten faults."""
-_CUT = "…"
-_MOST_NAMES = 50
-"""Values of one attribute of metrics: more than an app declares of anything, and each a series that is paid for."""
+_MAX_ID_LENGTH = 256
+"""In characters: twice the Service Bus limit for a message id."""
+_MAX_TEXT_LENGTH = 1024
+"""In characters, for descriptions and error messages. A description lists at most ten validation errors."""
+_ELLIPSIS = "…"
+_MAX_NAMES = 50
+"""Distinct values of one metric attribute. Each is a billed time series, and a real app declares fewer than this."""
 _OTHERS = "others"
 
 
 def bounded_id(text: str | None) -> str | None:
-    """An id, cut where it is longer than any that a producer means to be read."""
-    return _bounded(text, _LONGEST_ID) if text is not None else None
+    """Truncate an id to 256 characters."""
+    return _bounded(text, _MAX_ID_LENGTH) if text is not None else None
 
 
 def bounded_text(text: str) -> str:
-    """What is wrong, cut where it goes on."""
-    return _bounded(text, _LONGEST_TEXT)
+    """Truncate a description or an error message to 1,024 characters."""
+    return _bounded(text, _MAX_TEXT_LENGTH)
 
 
 class FewNames:
-    """Names that may come from outside, as an attribute of metrics: any beyond the first fifty are told as `others`."""
+    """Limits the cardinality of a metric attribute: names after the first 50 distinct ones are reported as `others`."""
 
     def __init__(self) -> None:
         self._known: set[str] = set()
 
     def __call__(self, name: str) -> str:
-        """The name, or the one that stands for too many."""
-        shown = _bounded(name, _LONGEST_ID)
-        if len(self._known) < _MOST_NAMES:
+        """Return the truncated name, or `others` if the name is new and the limit has been reached."""
+        shown = _bounded(name, _MAX_ID_LENGTH)
+        if len(self._known) < _MAX_NAMES:
             self._known.add(shown)
         return shown if shown in self._known else _OTHERS
 
 
-def _bounded(text: str, longest: int) -> str:
-    """Half a surrogate pair, which no UTF-8 carries, is written as its escape."""
-    shown = text[: longest + 1].encode(errors="backslashreplace").decode()
-    return shown if len(shown) <= longest else shown[: longest - 1] + _CUT
+def _bounded(text: str, max_length: int) -> str:
+    """Truncate the text. Lone surrogates are escaped, because UTF-8 cannot encode them."""
+    shown = text[: max_length + 1].encode(errors="backslashreplace").decode()
+    return shown if len(shown) <= max_length else shown[: max_length - 1] + _ELLIPSIS

@@ -1,4 +1,4 @@
-"""Log lines of effects, and of claims that nobody has confirmed. docs/reference/telemetry.md lists the fields."""
+"""Log records for effects (external calls) and expired claims. docs/reference/telemetry.md lists the fields."""
 
 import json
 import logging
@@ -9,7 +9,7 @@ from .ends import waits_for
 
 type EffectEvent = EffectDone | ClaimLeft
 
-_TO_DO = {
+_NEXT_STEP = {
     "person": (
         "The outcome of an external call is unknown, or the call completed but its result was never committed."
         " Run `effects list` (docs/effects.md)."
@@ -19,7 +19,7 @@ _TO_DO = {
 
 
 def level(event: EffectEvent) -> int:
-    """An error is what no message that comes back will mend."""
+    """Return the log level. An expired claim is an error only if redelivering its message cannot resolve it."""
     match event:
         case EffectDone():
             return logging.INFO
@@ -28,18 +28,18 @@ def level(event: EffectEvent) -> int:
 
 
 def sentence(event: EffectEvent) -> str:
-    """Who and what; and what to do, where that may be a person's."""
+    """Return the log message. For an expired claim, it includes the operator's next step."""
     match event:
         case EffectDone():
             return f"{event.consumer}: effect {event.effect} {event.how} in {event.seconds:.2f} s (key {event.key})"
         case ClaimLeft():
             which, key = (json.dumps(bounded_id(text)) for text in (event.message_id, event.key))
             left = f"{which} (key {key}) started its effects and has been unfinished for {event.seconds:.0f} s"
-            return f"{event.consumer}: {left}. {_TO_DO[waits_for(event)]}"
+            return f"{event.consumer}: {left}. {_NEXT_STEP[waits_for(event)]}"
 
 
 def fields(event: EffectEvent) -> Fields:
-    """What the event itself knows."""
+    """Return the structured log fields of the event."""
     match event:
         case EffectDone():
             return {

@@ -1,4 +1,4 @@
-"""How a delivery ended, in one word that all signals share."""
+"""The outcome names and other attribute values that metrics, logs and traces share."""
 
 from enum import StrEnum
 
@@ -20,20 +20,20 @@ from ..idempotency import (
 
 
 class End(StrEnum):
-    """The values of `outcome`."""
+    """The values of the `outcome` attribute."""
 
     PROCESSED = "processed"
     DUPLICATE = "duplicate"
     STALE = "stale"
     BUSY = "busy"
-    """Another worker has claimed it, and it comes again."""
+    """Another worker has claimed the message, so it will be redelivered."""
     REJECTED = "rejected"
     FAILED = "failed"
-    """An exception ended it, and the broker delivers again."""
+    """The delivery ended with an exception, so the message will be redelivered."""
 
 
 def end_in(event: DeliveryEnded) -> End:
-    """Its outcome, or the lack of one."""
+    """Return the `outcome` attribute of a delivery: `failed` if it raised an exception."""
     match event.outcome:
         case Processed():
             return End.PROCESSED
@@ -50,33 +50,33 @@ def end_in(event: DeliveryEnded) -> End:
 
 
 def reason_in(event: DeliveryEnded) -> Reason | None:
-    """Why it was rejected; None when it was not."""
+    """Return the reason for the rejection, or None if the delivery was not rejected."""
     return event.outcome.reason if isinstance(event.outcome, Rejected) else None
 
 
 def cause_of(event: Retrying | RelayRetrying) -> str:
-    """Why it waits: the transient failure's class, or one word each for refusals and for programming errors."""
+    """Return the `cause` attribute of a retry: a transient failure's class, `SendingRefused` or `ProgrammingError`."""
     if isinstance(event, RelayRetrying) and event.refusal:
         return "SendingRefused"
     return type(event.cause).__name__ if isinstance(event.cause, TransientFailure) else "ProgrammingError"
 
 
 def fault_in(event: Held) -> str:
-    """Whose fault it seems to be: of the message, where the same code gets others through, else of the code."""
+    """Return the likely cause of a repeated failure: `message` if other messages have succeeded since, else `code`."""
     return "message" if event.others_got_through else "code"
 
 
 def waits_for(event: ClaimLeft) -> str:
-    """What lets the message go on: a person who says what became of an effect, or its own next delivery."""
+    """Return what an expired claim needs: `person` if an operator must resolve it, or `message` for a redelivery."""
     return "person" if event.needs_a_person else "message"
 
 
 def those_behind(event: LineBroken) -> str:
-    """What becomes of the messages behind one that was refused."""
+    """Return what the later messages of a session do after a rejection: `wait` if it is blocked, otherwise `goOn`."""
     return "wait" if event.stopped else "goOn"
 
 
 def text_of(error: Exception) -> str:
-    """The class, with the text where the text is ours: that of a programming error may quote the message."""
+    """Return the exception's class name, plus its text for a `TransientFailure`. Other texts may quote the message."""
     kind = type(error).__name__
     return f"{kind}: {error}" if isinstance(error, TransientFailure) else kind

@@ -1,4 +1,4 @@
-"""Telemetry that fails is left out, and nothing else happens."""
+"""Keeps a failure in telemetry from failing a delivery."""
 
 import logging
 from collections.abc import Callable
@@ -8,10 +8,10 @@ _logger = logging.getLogger("idempotency.telemetry")
 
 
 def harmless[**P, T](tell: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
-    """What the call returns; None when it failed, which is logged if that is possible."""
+    """Call `tell` and return its result. If it raises an exception, try to log it and return None."""
     try:
         return tell(*args, **kwargs)
     except Exception:
-        with suppress(Exception):  # it may be logging that fails
+        with suppress(Exception):  # logging itself may be what failed
             _logger.exception("Telemetry failed; the delivery is not affected.")
         return None

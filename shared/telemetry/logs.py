@@ -1,8 +1,8 @@
 """Turns events into log records: a message, and the fields that docs/reference/telemetry.md lists.
 
-The fields are attributes of the log record: Application Insights shows them as `customDimensions`. Nothing of a
-message's content is ever in them, and no text is longer than people read. Exceptions that travel on to the host appear
-by class alone: the host logs them in full.
+The fields are attributes of the log record, which Application Insights shows as `customDimensions`. They never contain
+message bodies, and long text is truncated. An exception that propagates to the Functions host is logged here only by
+its class name, because the host logs it in full.
 """
 
 import json
@@ -34,26 +34,26 @@ _SDK_LOGGERS = tuple(
 
 
 def quiet_sdks() -> None:
-    """Keep the SDKs' own records of every request, headers and all, out of the log; warnings stay."""
+    """Set the Azure SDKs' loggers to WARNING. At INFO, they log every request with its headers."""
     for name in _SDK_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
 
 
 def tell(event: Event) -> None:
-    """A `Hook`."""
+    """Log an event. This function is a `Hook`."""
     level = _level(event)
     if _logger.isEnabledFor(level):
         invocation = underway()
-        # What is true of an invocation is true of its delivery's end, which says all of it.
-        known = _of_invocation(invocation) if invocation and not isinstance(event, DeliveryEnded) else {}
+        # Add the invocation's fields for context. A `DeliveryEnded` event already has all of them.
+        known = _invocation_fields(invocation) if invocation and not isinstance(event, DeliveryEnded) else {}
         fields = {"event": type(event).__name__, **known, **_fields(event, invocation)}
-        _logger.log(level, "%s", _sentence(event, fields), extra=_without_empty(fields))
+        _logger.log(level, "%s", _message(event, fields), extra=_without_empty(fields))
 
 
 def _level(event: Event) -> int:
     match event:
         case StoreCall():
-            return logging.DEBUG  # one or more for each message: for looking closely
+            return logging.DEBUG  # at least one per message, too many for the default level
         case DeliveryEnded(error=BaseException()) | Held() | LineBroken(stopped=True):
             return logging.ERROR
         case DeliveryEnded(outcome=Rejected()) | Retrying() | SettlementFailed() | Parked() | LineBroken():
@@ -66,8 +66,8 @@ def _level(event: Event) -> int:
             return outbox_lines.level(event)
 
 
-def _sentence(event: Event, fields: Fields) -> str:
-    """What a console shows: who, what, which message. Whatever a producer wrote is quoted, line breaks and all."""
+def _message(event: Event, fields: Fields) -> str:
+    """Return the log message. Text from a producer is JSON-quoted, so a line break cannot forge another log line."""
     marks = ", ".join(f"{name} {fields[name]}" for name in ("key", "attempt") if fields.get(name))
     which = json.dumps(fields.get("messageId")) + (f" ({marks})" if marks else "")
     why = json.dumps(fields.get("description") or fields.get("error"))
@@ -100,12 +100,12 @@ def _sentence(event: Event, fields: Fields) -> str:
 
 
 def _fields(event: Event, invocation: Underway | None) -> Fields:
-    """What the event itself knows."""
+    """Return the structured log fields of the event."""
     match event:
         case DeliveryEnded():
             return {
                 "consumer": event.consumer,
-                **_of_delivery(event.delivery, event.key),
+                **_delivery_fields(event.delivery, event.key),
                 "attemptId": event.attempt_id,
                 "outcome": end_in(event).value,
                 "seconds": round(event.seconds, 4),
@@ -114,7 +114,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
         case Retrying():
             return {
                 "consumer": event.consumer,
-                **_of_delivery(event.delivery, event.key),
+                **_delivery_fields(event.delivery, event.key),
                 "cause": cause_of(event),
                 "delay": round(event.delay, 4),
                 "error": bounded_text(text_of(event.cause)),
@@ -122,7 +122,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
         case Held():
             return {
                 "consumer": event.consumer,
-                **_of_delivery(event.delivery, event.key),
+                **_delivery_fields(event.delivery, event.key),
                 "fault": fault_in(event),
                 "calls": event.calls,
                 "seconds": round(event.seconds, 4),
@@ -131,7 +131,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
         case LineBroken():
             return {
                 "consumer": event.consumer,
-                **_of_delivery(event.delivery, event.key),
+                **_delivery_fields(event.delivery, event.key),
                 "reason": event.reason.value,
                 "thoseBehind": those_behind(event),
             }
@@ -147,7 +147,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
             end = invocation.end_of(event.delivery) if invocation else None
             return {
                 "consumer": event.consumer,
-                **_of_delivery(event.delivery, end.key if end else None),
+                **_delivery_fields(event.delivery, end.key if end else None),
                 "outcome": end_in(end).value if end else None,
                 "reason": event.reason.value,
             }
@@ -165,17 +165,17 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
             return outbox_lines.fields(event)
 
 
-def _of_invocation(invocation: Underway) -> Fields:
-    """What is true of every line of an invocation: all that is said of its delivery, where it has one alone."""
+def _invocation_fields(invocation: Underway) -> Fields:
+    """Return the fields that all records of an invocation share. If it has one delivery, they identify that too."""
     delivery = invocation.only
     if delivery is None:
         return {"consumer": invocation.consumer}
     end = invocation.end_of(delivery)
-    known = {"consumer": invocation.consumer, **_of_delivery(delivery, end.key if end else None)}
+    known = {"consumer": invocation.consumer, **_delivery_fields(delivery, end.key if end else None)}
     return {**known, "outcome": end_in(end).value} if end else known
 
 
-def _of_delivery(delivery: Delivery, key: str | None) -> Fields:
+def _delivery_fields(delivery: Delivery, key: str | None) -> Fields:
     return {
         "key": key,
         "messageId": bounded_id(delivery.message_id),

@@ -1,4 +1,4 @@
-"""Hooks to metrics. Attributes have few values, known in advance: no id, key or partition is ever one of them."""
+"""Turns events into metrics. To keep cardinality low, no attribute holds a message id, key or partition."""
 
 from collections.abc import Sequence
 
@@ -29,10 +29,10 @@ from .ends import End, cause_of, end_in, fault_in, reason_in, those_behind, wait
 
 
 class Metrics:
-    """The instruments; docs/reference/telemetry.md says what each means."""
+    """Owns the OpenTelemetry counters and histograms. docs/reference/telemetry.md describes each one."""
 
     def __init__(self, meter: Meter, clock: Clock) -> None:
-        """`clock` tells how old things are."""
+        """`clock` is used to calculate event lag and the age of duplicates."""
         self._clock = clock
         self._deliveries = meter.create_counter("idempotency.deliveries")
         self._duration = meter.create_histogram("idempotency.delivery.duration", "s")
@@ -54,10 +54,10 @@ class Metrics:
         self._outbox_retries = meter.create_counter("idempotency.outbox.retries")
         self._outbox_lag = meter.create_histogram("idempotency.outbox.lag", "s")
         self._outbox_oldest = meter.create_histogram("idempotency.outbox.oldest", "s")
-        self._destination = FewNames()  # a relay reads them from documents
+        self._destination = FewNames()  # the relay reads destination names from documents, so they could be anything
 
     def tell(self, event: Event) -> None:
-        """A `Hook`."""
+        """Record the metrics for an event. This method is a `Hook`."""
         match event:
             case DeliveryEnded():
                 self.record_deliveries((event,))
@@ -86,9 +86,9 @@ class Metrics:
             case OutboxWaiting():
                 self._outbox_oldest.record(event.oldest, {"container": event.container})
             case OutboxSent() | OutboxParked() | RelayRetrying():
-                self._tell_relay(event)
+                self._record_relay(event)
 
-    def _tell_relay(self, event: OutboxSent | OutboxParked | RelayRetrying) -> None:
+    def _record_relay(self, event: OutboxSent | OutboxParked | RelayRetrying) -> None:
         where = {"container": event.container}
         if event.destination:
             where["destination"] = self._destination(event.destination)
@@ -104,7 +104,7 @@ class Metrics:
                 self._outbox_retries.add(1, {**where, "cause": cause_of(event)})
 
     def record_deliveries(self, events: Sequence[DeliveryEnded]) -> None:
-        """Record one invocation: for each outcome the exact count, the longest duration and the greatest lag."""
+        """Record an invocation's deliveries: the count, the longest duration and the greatest lag of each outcome."""
         groups: dict[tuple[str, End, Reason | None], list[DeliveryEnded]] = {}
         for event in events:
             groups.setdefault((event.consumer, end_in(event), reason_in(event)), []).append(event)
@@ -114,9 +114,9 @@ class Metrics:
             how = {"consumer": consumer, "outcome": end.value}
             self._deliveries.add(len(group), {**how, "reason": reason.value} if reason else how)
             self._duration.record(max([event.seconds for event in group]), how)
-            # Other machines wrote the times that are compared with ours: a negative age is no age.
+            # These timestamps come from other machines. Clock skew could make an age negative, so clamp it to zero.
             if enqueued := [event.delivery.enqueued_at for event in group if event.delivery.enqueued_at]:
                 self._lag.record(max(0.0, (now - min(enqueued)).total_seconds()), who)
             for event in group:
-                if isinstance(event.outcome, Duplicate):  # one each: the workbook counts these
+                if isinstance(event.outcome, Duplicate):  # one sample each, because the workbook counts the samples
                     self._duplicate_age.record(max(0.0, (now - event.outcome.processed_at).total_seconds()), who)

@@ -1,4 +1,4 @@
-"""Log lines of what is published, sent and refused. docs/reference/telemetry.md lists the fields."""
+"""Log records for the outbox and its relay. docs/reference/telemetry.md lists the fields."""
 
 import json
 import logging
@@ -17,33 +17,35 @@ from .ends import cause_of, text_of
 
 type OutboxEvent = OutboxStaged | OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying
 
-_TO_DO = {
+_NEXT_STEP = {
     SendRefusal.TOO_LARGE: "Publish a smaller message, or a reference to the content.",
     SendRefusal.UNSENDABLE: "Fix the code that publishes it.",
     SendRefusal.NO_SUCH_DESTINATION: "Deploy the destination, or declare it in the app.",
     SendRefusal.NOT_ALLOWED: "Grant the app's identity the Data Sender role on the destination.",
     SendRefusal.REFUSED: "Fix the cause that the broker reports.",
 }
-"""What a person does about it."""
+"""The operator's next step for each reason that a broker can reject a message."""
 _SEND_AGAIN = "Then resend it with the `outbox` command (docs/outbox.md)."
-_COMES_BY_ITSELF = "It is retried every minute. Later messages from its partition to this destination wait for it."
+_RETRIED_AUTOMATICALLY = (
+    "It is retried every minute. Later messages from its partition to this destination wait for it."
+)
 
 
 def level(event: OutboxEvent) -> int:
-    """Errors are what no retry will mend."""
+    """Return the log level. ERROR is used for failures that a retry cannot fix."""
     match event:
         case OutboxStaged() | OutboxSent():
-            return logging.DEBUG  # for looking closely: whoever consumes the message has a line of it, too
+            return logging.DEBUG  # the consumer of the message logs it too
         case OutboxParked():
             return logging.ERROR
         case OutboxWaiting():
             return logging.WARNING if event.oldest else logging.DEBUG
         case RelayRetrying():
-            return logging.WARNING if _may_pass(event) else logging.ERROR
+            return logging.WARNING if _may_be_temporary(event) else logging.ERROR
 
 
 def sentence(event: OutboxEvent) -> str:
-    """Who, what, where to; and what to do, where that is a person's."""
+    """Return the log message. For a failure, it includes the operator's next step."""
     match event:
         case OutboxStaged():
             return f"{event.consumer}: published {_quoted(event.message_id)} to {_quoted(event.destination)}"
@@ -53,8 +55,8 @@ def sentence(event: OutboxEvent) -> str:
         case OutboxParked():
             what = f"{_quoted(event.destination)} permanently rejected {_quoted(event.document)}"
             why = f"{event.reason}, {json.dumps(bounded_text(event.description))}"
-            next = _COMES_BY_ITSELF if event.key_waits else _SEND_AGAIN
-            return f"{event.container}: {what}: {why}. {_TO_DO[event.reason]} {next}"
+            next = _RETRIED_AUTOMATICALLY if event.key_waits else _SEND_AGAIN
+            return f"{event.container}: {what}: {why}. {_NEXT_STEP[event.reason]} {next}"
         case OutboxWaiting(oldest=0.0):
             return f"{event.container}: no outgoing message is overdue"
         case OutboxWaiting():
@@ -67,7 +69,7 @@ def sentence(event: OutboxEvent) -> str:
 
 
 def fields(event: OutboxEvent) -> Fields:
-    """What the event itself knows."""
+    """Return the structured log fields of the event."""
     match event:
         case OutboxStaged():
             return {
@@ -108,23 +110,23 @@ def fields(event: OutboxEvent) -> Fields:
             }
 
 
-def _may_pass(event: RelayRetrying) -> bool:
+def _may_be_temporary(event: RelayRetrying) -> bool:
     return isinstance(event.cause, TransientFailure) or event.refusal is not None
 
 
 def _advice(event: RelayRetrying) -> str:
     if event.refusal:
-        return f"{_TO_DO[event.refusal]} If the error persists, the messages are parked."
-    if _may_pass(event):
+        return f"{_NEXT_STEP[event.refusal]} If the error persists, the messages are parked."
+    if _may_be_temporary(event):
         return "Nothing is lost. No action is needed unless the error persists."
     return "This is a bug: fix it and redeploy. Nothing is lost."
 
 
 def _error(event: RelayRetrying) -> str:
-    """With its text where that is ours."""
+    """Describe the cause of a retry. The exception's text is included only for a refusal or a `TransientFailure`."""
     return bounded_text(str(event.cause) if event.refusal else text_of(event.cause))
 
 
 def _quoted(text: str) -> str:
-    """Documents can be written by others than the outbox: line breaks and all."""
+    """Truncate and JSON-quote a value. Other programs can write outbox documents, so it may contain line breaks."""
     return json.dumps(bounded_id(text))

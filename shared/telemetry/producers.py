@@ -1,4 +1,4 @@
-"""The trace that a message's producer was in when it sent it (W3C, "Trace Context")."""
+"""Reads the producer's trace context from the properties of a message (W3C, "Trace Context")."""
 
 from collections.abc import Iterable, Mapping
 
@@ -9,19 +9,19 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from ..idempotency import Delivery, Property
 
 _PARENTS = ("traceparent", "Diagnostic-Id")
-"""How producers name the property: W3C's own name, and that of the Azure SDKs. Both may be there; then they agree."""
+"""The W3C name and the Azure SDKs' name of the trace context property. If both are present, they are equal."""
 _STATE = "tracestate"
 _FORMAT = TraceContextTextMapPropagator()
 
 
 def producers_of(messages: Iterable[Mapping[str, Property]]) -> list[SpanContext]:
-    """The producers' contexts by the messages' properties, each once, in their order. What is none is passed over."""
+    """Return the distinct trace contexts in the messages' properties, in order. Invalid contexts are skipped."""
     found = [context for properties in messages if (context := _producer_of(properties))]
     return list({(context.trace_id, context.span_id): context for context in found}.values())
 
 
 def traceparent_for(delivery: Delivery) -> str | None:
-    """Where a message that this one causes comes from: the span at work, or the producer's where there is none."""
+    """Return the `traceparent` for outgoing messages: that of the current span, or else the delivery's producer."""
     here = get_current_span().get_span_context()
     context = here if here.is_valid else _producer_of(delivery.properties)
     if context is None:

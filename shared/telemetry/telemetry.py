@@ -1,4 +1,4 @@
-"""Everything that is told of one worker's deliveries, in one object: a `Hook`, and what transports observe with."""
+"""The `Telemetry` class, which receives a worker's events and wraps its function invocations in spans."""
 
 import os
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from .underway import underway
 
 LOG_EVERY_EVENT = "IDEMPOTENCY_LOG_EVERY_EVENT"
 _SCOPE = "idempotency"
-"""Whose metrics and spans these are (OpenTelemetry, "Instrumentation scope")."""
+"""The name under which metrics and spans are reported (OpenTelemetry, "Instrumentation scope")."""
 
 
 class Telemetry:
@@ -38,7 +38,7 @@ class Telemetry:
         return cls(metrics.get_meter(_SCOPE), trace.get_tracer(_SCOPE), log_every_event=every_event)
 
     def hook(self, event: Event) -> None:
-        """A `Hook`."""
+        """Record an event in metrics, traces and logs. Pass this method wherever a `Hook` is expected."""
         if not isinstance(event, DeliveryEnded):
             for tell in (self._metrics.tell, self._traces.tell, tracebacks.tell, logs.tell):
                 harmless(tell, event)
@@ -51,22 +51,24 @@ class Telemetry:
             harmless(logs.tell, event)
 
     def message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
-        """Observe one message of a Service Bus queue, with all the deliveries it brings."""
+        """Return a context manager that traces one Service Bus message, which may contain several deliveries."""
         return self._traces.message(consumer, queue, deliveries)
 
     def batch(self, consumer: str, hub: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
-        """Observe one batch of an event hub."""
+        """Return a context manager that traces one Event Hubs batch."""
         return self._traces.batch(consumer, hub, deliveries)
 
     def request(self, consumer: str, route: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
-        """Observe one HTTP request, with all the deliveries it brings."""
+        """Return a context manager that traces one HTTP request, which may contain several deliveries."""
         return self._traces.request(consumer, route, deliveries)
 
     def page(self, container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:
-        """Observe a relay that sends and marks what one page of its feed has brought."""
+        """Return a context manager that traces the relay while it sends the outbox messages of a change feed page."""
         return self._traces.page(container, entries)
 
     def traceparent(self, delivery: Delivery) -> str | None:
-        """The trace that whatever this delivery causes belongs to (W3C, "Trace Context"): that of the span in which it
-        is processed, or its producer's where there is no span; None where there is neither."""
+        """Return the W3C `traceparent` for the messages that this delivery publishes.
+
+        It identifies the current span or, if there is none, the producer's span. Returns None if neither exists.
+        """
         return harmless(traceparent_for, delivery)

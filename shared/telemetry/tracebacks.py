@@ -17,7 +17,7 @@ _logger = logging.getLogger("idempotency")
 
 
 def tell(event: Event) -> None:
-    """A `Hook`."""
+    """Log the traceback if the event reports an unexpected exception. This function is a `Hook`."""
     if not isinstance(event, Retrying | Held) or os.environ.get(SETTING, "").lower() != "true":
         return
     error = event.cause if isinstance(event, Retrying) else event.error

@@ -1,4 +1,4 @@
-"""Invocations and database requests as spans. docs/reference/telemetry.md lists their names and attributes."""
+"""Creates spans for invocations, database requests and effects. docs/reference/telemetry.md lists them."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -20,11 +20,11 @@ type Attributes = Mapping[str, str | int | float]
 
 _NANOSECONDS = 1_000_000_000
 _FIRST_ERROR = 400
-"""From this status code on, a request was not granted (RFC 9110). 0 means that there was no answer."""
+"""The lowest HTTP error status (RFC 9110). Status 0, which means that there was no response, is an error too."""
 
 
 class Traces:
-    """One span an invocation that has something to do; beneath it one a request to the database, and one an effect."""
+    """Creates a span for each invocation, with a child span for each database request and each effect."""
 
     def __init__(self, tracer: trace.Tracer, on_end: Callable[[Sequence[DeliveryEnded]], None] | None = None) -> None:
         """`on_end` receives the deliveries of each invocation when it returns or raises."""
@@ -32,24 +32,27 @@ class Traces:
         self._on_end = on_end
 
     def message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
-        """A span that continues the trace of the message's producer."""
-        return self._within(partial(self._start_message, consumer, queue, deliveries), Underway(consumer, deliveries))
+        """Trace a Service Bus message in a span that continues its producer's trace."""
+        return self._in_span(partial(self._start_message, consumer, queue, deliveries), Underway(consumer, deliveries))
 
     def batch(self, consumer: str, hub: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
-        """A span that links to the traces of the events' producers, for it can continue only one."""
-        return self._within(partial(self._start_batch, consumer, hub, deliveries), Underway(consumer, deliveries))
+        """Trace an Event Hubs batch. A span can have only one parent, so it links to the producers' traces instead."""
+        return self._in_span(partial(self._start_batch, consumer, hub, deliveries), Underway(consumer, deliveries))
 
     def request(self, consumer: str, route: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
-        """A span that continues the client's trace."""
-        return self._within(partial(self._start_request, consumer, route, deliveries), Underway(consumer, deliveries))
+        """Trace an HTTP request in a span that continues the client's trace."""
+        return self._in_span(partial(self._start_request, consumer, route, deliveries), Underway(consumer, deliveries))
 
     def page(self, container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:
-        """A span that links to whatever published the messages. None for a page without any: most have none."""
-        return self._within(partial(self._start_page, container, entries)) if entries else nullcontext()
+        """Trace a change feed page, with links to the spans that published its messages.
+
+        Most pages contain no outbox messages, and those get no span.
+        """
+        return self._in_span(partial(self._start_page, container, entries)) if entries else nullcontext()
 
     def tell(self, event: Event) -> None:
-        """A `Hook`: requests to the database and effects, told when they are over, become spans of their own."""
-        if not isinstance(event, StoreCall | EffectDone) or _is_left_out():
+        """Create a span for a database request or an effect that has just finished. This method is a `Hook`."""
+        if not isinstance(event, StoreCall | EffectDone) or _is_unsampled():
             return
         match event:
             case StoreCall():
@@ -67,18 +70,20 @@ class Traces:
                     span.set_status(StatusCode.ERROR)
                 span.end(began + int(event.seconds * _NANOSECONDS))
             case EffectDone():
-                over = time_ns()
-                began = over - int(event.seconds * _NANOSECONDS)
+                finished = time_ns()
+                began = finished - int(event.seconds * _NANOSECONDS)
                 attributes = {"effect": event.effect, "how": event.how}
                 name = f"effect {event.effect}"
-                self._tracer.start_span(name, kind=SpanKind.CLIENT, attributes=attributes, start_time=began).end(over)
+                self._tracer.start_span(name, kind=SpanKind.CLIENT, attributes=attributes, start_time=began).end(
+                    finished
+                )
 
     def _start_message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> Span:
-        parent, links = _continuing(deliveries)
+        parent, links = _parent_and_links(deliveries)
         return self._start("servicebus", queue, {"consumer": consumer}, parent, links)
 
     def _start_request(self, consumer: str, route: str, deliveries: Sequence[Delivery]) -> Span:
-        parent, links = _continuing(deliveries)
+        parent, links = _parent_and_links(deliveries)
         # OpenTelemetry, "Semantic conventions for HTTP spans".
         attributes: Attributes = {"consumer": consumer, "http.route": route}
         return self._tracer.start_span(f"process {route}", parent, SpanKind.SERVER, attributes, links)
@@ -96,7 +101,7 @@ class Traces:
     def _start(
         self, system: str, source: str, attributes: Attributes, parent: context.Context, links: Sequence[Link]
     ) -> Span:
-        # Names are OpenTelemetry's, "Semantic conventions for messaging spans".
+        # The attribute names are from OpenTelemetry, "Semantic conventions for messaging spans".
         attributes = {
             "messaging.system": system,
             "messaging.operation.type": "process",
@@ -106,8 +111,8 @@ class Traces:
         return self._tracer.start_span(f"process {source}", parent, SpanKind.CONSUMER, attributes, links)
 
     @contextmanager
-    def _within(self, start: Callable[[], Span], invocation: Underway | None = None) -> Iterator[None]:
-        """Run the block in a span of its own, as part of an invocation if it is one."""
+    def _in_span(self, start: Callable[[], Span], invocation: Underway | None = None) -> Iterator[None]:
+        """Run the block in a new span, with `invocation` as the current invocation."""
         before = UNDERWAY.set(invocation)
         span = harmless(start) or trace.get_current_span()
         here = context.attach(trace.set_span_in_context(span))
@@ -134,8 +139,8 @@ def _linked(span: Span, messages: Iterable[Mapping[str, Property]]) -> Span:
     return span
 
 
-def _is_left_out() -> bool:
-    """Whether the sampler dropped the span of this invocation or relay page, and so all spans beneath it."""
+def _is_unsampled() -> bool:
+    """Return whether the sampler dropped the span of this invocation or relay page, and so all its child spans."""
     span = trace.get_current_span()
     if span.is_recording():
         return False
@@ -143,8 +148,12 @@ def _is_left_out() -> bool:
     return underway() is not None or (parent.is_valid and not parent.is_remote and not parent.trace_flags.sampled)
 
 
-def _continuing(deliveries: Sequence[Delivery]) -> tuple[context.Context, list[Link]]:
-    """Beneath what: the producer's span, with a link to the host's, or the host's where that has continued it."""
+def _parent_and_links(deliveries: Sequence[Delivery]) -> tuple[context.Context, list[Link]]:
+    """Choose the parent and the links for the span of a message or request.
+
+    The parent is the producer's span, and the Functions host's span becomes a link. If there is no producer context, or
+    the host has already continued the producer's trace, the parent is the host's span.
+    """
     parent = context.get_current()
     host = trace.get_current_span(parent).get_span_context()
     for producer in producers_of(delivery.properties for delivery in deliveries)[:1]:
@@ -155,16 +164,16 @@ def _continuing(deliveries: Sequence[Delivery]) -> tuple[context.Context, list[L
 
 
 def _end(span: Span, invocation: Underway | None, error: BaseException | None) -> None:
-    """Exceptions are not recorded: their text may quote the message, and the host logs them."""
+    """End the span. Only an exception's class is recorded: its text may quote the message, and the host logs it."""
     if invocation and span.is_recording():
-        span.set_attributes(_of_the_only(invocation) if invocation.only else _counts(invocation))
+        span.set_attributes(_delivery_attributes(invocation) if invocation.only else _outcome_counts(invocation))
     if error:
         span.set_attribute("error", type(error).__name__)
         span.set_status(StatusCode.ERROR, type(error).__name__)
     span.end()
 
 
-def _of_the_only(invocation: Underway) -> Attributes:
+def _delivery_attributes(invocation: Underway) -> Attributes:
     [delivery] = invocation.deliveries
     attributes = {
         "messageId": bounded_id(delivery.message_id),
@@ -182,5 +191,5 @@ def _of_the_only(invocation: Underway) -> Attributes:
     return {name: value for name, value in attributes.items() if value is not None}
 
 
-def _counts(invocation: Underway) -> Attributes:
+def _outcome_counts(invocation: Underway) -> Attributes:
     return Counter(end_in(end).value for end in invocation.ended)

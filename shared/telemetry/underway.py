@@ -1,4 +1,4 @@
-"""The invocation that the running code belongs to: what it brought, and what has become of it so far."""
+"""Tracks the current function invocation: its deliveries, and their outcomes so far."""
 
 from collections.abc import Sequence
 from contextvars import ContextVar
@@ -12,28 +12,27 @@ class Underway:
     """One invocation of a trigger."""
 
     consumer: str
-    """The consumer's name."""
     deliveries: Sequence[Delivery]
-    """What came."""
+    """The deliveries that the invocation received."""
     ended: list[DeliveryEnded] = field(default_factory=list)
-    """What has been told of their ends; grows."""
+    """One event for each delivery that has ended so far."""
     finished: bool = False
     """Whether the trigger has returned. A task that it started may still be running."""
 
     @property
     def only(self) -> Delivery | None:
-        """The delivery, where it is one: what belongs to the invocation then belongs to it."""
+        """The invocation's delivery if it has exactly one, otherwise None."""
         return self.deliveries[0] if len(self.deliveries) == 1 else None
 
     def end_of(self, delivery: Delivery) -> DeliveryEnded | None:
-        """How a delivery ended; None while that is open."""
+        """Return the event that ended a delivery, or None if it is still being processed."""
         return next((end for end in self.ended if end.delivery is delivery), None)
 
 
 UNDERWAY: ContextVar[Underway | None] = ContextVar("underway", default=None)
-"""The invocation at work. Each invocation is a task of its own, and the tasks that it starts see the same."""
+"""The current invocation. Each invocation runs in its own task, and the tasks that it starts inherit the value."""
 
 
 def underway() -> Underway | None:
-    """The invocation at work; None outside of any."""
+    """Return the current invocation, or None outside an invocation."""
     return UNDERWAY.get()

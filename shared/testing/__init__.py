@@ -1,4 +1,4 @@
-"""Test an app in memory: `Harness` runs scenarios, and `verify` searches for a schedule that breaks a handler."""
+"""Test an app in memory. `Harness` runs scenarios; `verify` searches for races and faults that break a handler."""
 
 from .harness import Harness
 from .messages import EffectCall, Message, PublishedMessage, RejectedMessage, Request, Response, Tick

@@ -1,4 +1,4 @@
-"""Invocations of the app's functions, and the calls at which a schedule can pause them."""
+"""Records function invocations, and the outgoing calls at which `verify` can pause them or inject a fault."""
 
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
@@ -47,14 +47,14 @@ class Invocation:
     outcomes: list[Outcome] = field(default_factory=list)
     response: Response | None = None
     error: Exception | None = None
-    """The exception that ended it, including one that an HTTP route turned into a 5xx response."""
+    """The exception that ended the invocation, including one that an HTTP route turned into a 5xx response."""
     reached_handler: bool = False
     retrying: bool = False
-    """Whether it has waited for a transient failure to pass."""
+    """Whether the invocation has waited to retry after a transient failure."""
     skipped_steps: set[str] = field(default_factory=set)
-    """Steps that `work.completed_effect` found."""
+    """The effects that `work.completed_effect` reported as completed by an earlier run of the handler."""
     compensating_steps: set[str] = field(default_factory=set)
-    """Steps that the handler requested after such a find."""
+    """The effects that the handler requested after `work.completed_effect` had found one, such as a refund."""
     partitions: set[Partition] = field(default_factory=set)
 
 
@@ -62,7 +62,7 @@ INVOCATION: ContextVar[Invocation] = ContextVar("invocation")
 
 
 def from_user_code(error: Exception) -> Exception:
-    """The exception, without the library's frames above the user's first."""
+    """Return the exception with the library's leading frames removed, so its traceback starts in the user's code."""
     traceback = error.__traceback__
     while traceback and any(map(Path(traceback.tb_frame.f_code.co_filename).is_relative_to, _LIBRARY)):
         traceback = traceback.tb_next

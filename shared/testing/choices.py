@@ -1,25 +1,25 @@
-"""Numbers that decide everything: the same numbers, the same run."""
+"""The source of every scheduling decision in a run. Replaying the same choices reproduces the run."""
 
 from collections.abc import Sequence
 from random import Random
 
 FAULT_RATE = 0.12
-"""How often a random schedule lets something go wrong, at a point where something may."""
+"""The probability that a random schedule injects a fault at a step where one is possible."""
 
 
 class Choices:
-    """Picks by number: first as given, then at random, or always the first option when there is no randomness."""
+    """Picks options by index: first the `given` ones, then random ones, or always option 0 if `random` is None."""
 
     def __init__(self, given: Sequence[int] = (), random: Random | None = None) -> None:
         self._given = given
         self._random = random
         self.picked: list[int] = []
-        """What was picked, position by position."""
+        """The index that was picked at each decision."""
         self.counts: list[int] = []
-        """Of how many options."""
+        """The number of options that each decision had."""
 
     def pick(self, count: int, faults: int = 0) -> int:
-        """One of `count` options, the last `faults` of which are faults. A single option is no choice and no number."""
+        """Pick one of `count` options, of which the last `faults` inject a fault. A sole option is not recorded."""
         if count == 1:
             return 0
         position = len(self.picked)
@@ -37,7 +37,7 @@ class Choices:
 
     @property
     def short(self) -> tuple[int, ...]:
-        """What was picked, without the zeros at the end: they are what is picked anyway."""
+        """The picked indexes without trailing zeros, which a replay picks by default."""
         end = len(self.picked)
         while end and not self.picked[end - 1]:
             end -= 1
@@ -45,5 +45,5 @@ class Choices:
 
 
 def seeded(*parts: object) -> Random:
-    """Randomness that is the same for the same parts, on every machine and in every process."""
-    return Random(" ".join(map(str, parts)))  # noqa: S311 - for searching, not for secrets
+    """Return a random generator that is seeded from `parts`, with the same sequence on every machine and process."""
+    return Random(" ".join(map(str, parts)))  # noqa: S311 - not used for security

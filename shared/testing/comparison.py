@@ -9,8 +9,8 @@ from typing import Any
 from ..idempotency.work.outbox import CAUSATION_ID
 from .messages import PublishedMessage
 
-_LONGEST_VALUE = 160
-"""Characters of a value in a report."""
+_MAX_VALUE_LENGTH = 160
+"""A value in a report is truncated to this many characters."""
 _MISSING = object()
 
 
@@ -23,7 +23,7 @@ class Fact:
     canonical: str
     value: Any = field(compare=False)
     subject: str = field(compare=False)
-    """Its name in a report."""
+    """How a report refers to this document or message."""
 
     @classmethod
     def of(cls, place: str, subject: str, value: object, ignore: Collection[str]) -> "Fact":
@@ -40,7 +40,7 @@ def document_fact(container: str, partition: str, document: Mapping[str, Any], i
 
 
 def message_fact(message: PublishedMessage, ignore: Collection[str]) -> Fact:
-    """The id, the cause and the due time are left out: the library derives them."""
+    """Return the comparable form of a message, without the id, causation id and due time, which the library sets."""
     try:
         body = message.json()
     except ValueError:
@@ -70,7 +70,7 @@ def _without(value: object, ignore: Collection[str], path: str = "") -> object:
 
 
 def differences(actual: Facts, expected: Facts) -> list[str]:
-    """One sentence for each difference."""
+    """Return one sentence for each difference between the actual and the expected results."""
     lines, missing = [], list((expected - actual).elements())
     for fact in (actual - expected).elements():
         candidates = {
@@ -94,6 +94,6 @@ def _changes(actual: object, expected: object, path: str) -> Iterator[str]:
 
 
 def show(value: object) -> str:
-    """A value on one bounded line, with control characters escaped."""
+    """Format a value as one line of JSON, truncated if it is long."""
     text = "absent" if value is _MISSING else json.dumps(value, default=repr)
-    return text if len(text) <= _LONGEST_VALUE else text[:_LONGEST_VALUE] + "..."
+    return text if len(text) <= _MAX_VALUE_LENGTH else text[:_MAX_VALUE_LENGTH] + "..."

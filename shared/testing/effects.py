@@ -18,8 +18,12 @@ class FakeEffects:
     """Responds to every call and look-up, and records which calls took effect."""
 
     def __init__(self, fakes: Mapping[str, object], *, real: bool = False, repeatable: bool = False) -> None:
-        """`real`: effects without a fake run as declared. `repeatable`: a key gets the same response in every run, and
-        an in-doubt call is always resolved truthfully, as an operator would."""
+        """`fakes` maps effect names to their fake responses.
+
+        * `real`: an effect without a fake runs the handler's own callable.
+        * `repeatable`: an idempotency key gets the same response in every run. A call whose outcome is unknown can
+          always be looked up, which simulates an operator who resolves it correctly.
+        """
         self.fakes = fakes
         self.calls: list[EffectCall] = []
         self._real = real
@@ -32,11 +36,11 @@ class FakeEffects:
         self.calls, self._performed, self._results = [], [], {}
 
     def performed_by(self, invocations: Collection[Invocation]) -> list[EffectCall]:
-        """The calls that took effect, without repetitions that the provider recognised by their key."""
+        """Return the calls that took effect, without repeats that the provider deduplicated by idempotency key."""
         return [call for invocation, call in self._performed if invocation in invocations]
 
     def install(self, consumer: IdempotentConsumer[Any], gate: Gate) -> IdempotentConsumer[Any]:
-        """The consumer with its calls and look-ups redirected here."""
+        """Return a copy of the consumer whose effect calls and look-ups go to this object."""
         declared = {effect.name: effect for effect in consumer.effects}
 
         async def handler(message: object, work: UnitOfWork) -> Any:
@@ -63,7 +67,7 @@ class FakeEffects:
                     invocation.skipped_steps.add(step_id(name, key))
                 return done
 
-            # Behind the public methods, so that their checks apply as in production.
+            # Patch the private methods, so that the public ones still run their checks as in production.
             work._effect = effect  # type: ignore[method-assign]
             work._completed_effect = completed_effect  # type: ignore[method-assign]
             try:
@@ -117,7 +121,7 @@ class FakeEffects:
 
 
 def _placeholder(shape: object, text: str) -> object:
-    """A value of the declared `result_shape`."""
+    """Build a dummy value that matches the effect's `result_shape`."""
     if isinstance(shape, Mapping):
         return {name: _placeholder(each, text) for name, each in shape.items()}
     if isinstance(shape, list):

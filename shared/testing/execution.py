@@ -1,8 +1,8 @@
-"""One run of a list of messages under one schedule.
+"""Runs a list of messages under one schedule, which is a sequence of choices.
 
 Every delivery runs until it calls the store, an external service or the broker. The schedule then picks what happens
-next. Option 0 continues the delivery that ran last, so a schedule of zeros processes the messages one at a time, and
-each other number is one race or one fault.
+next. Option 0 continues the delivery that ran last, so a schedule of zeros processes the messages one at a time. Every
+other choice introduces one race or one fault.
 """
 
 import asyncio
@@ -22,15 +22,15 @@ from .routing import Envelope
 from .sandbox import Sandbox
 
 MAX_JOBS = 100
-"""Messages in one run, including published ones. More suggests handlers that publish to each other in a cycle."""
+"""The limit on messages in one run, including published ones. Exceeding it suggests a publishing cycle."""
 _MAX_FAULTS = 3
-"""In one run: enough for a fault during the recovery from another."""
+"""The limit on faults in one run. It allows a fault during the recovery from another fault."""
 _MAX_DELIVERIES = 10
 """Service Bus's default `MaxDeliveryCount`."""
 _MAX_STEPS = 20_000
-"""Ends a run in which a handler polls for ever."""
+"""Stops a run in which a handler polls forever."""
 _REDELIVERY_SECONDS = 60.0
-"""Before a failed delivery returns: Service Bus's default lock duration."""
+"""The delay before a failed message is redelivered. It equals the default lock duration of Service Bus."""
 
 type Option = Callable[[], None]
 
@@ -64,16 +64,16 @@ _PHRASES = {
 
 @dataclass(slots=True, eq=False)
 class Job:
-    """One message for one consumer, over all its deliveries."""
+    """One message addressed to one consumer, with all its delivery attempts."""
 
     label: str
     envelope: Envelope
     ancestors: tuple["Job", ...] = ()
-    """The job that published it, the one that published that, and so on."""
+    """The job that published this message, followed by that job's own ancestors."""
     index: int = 0
-    """Its position among the messages that its parent published."""
+    """The position of this message among those that its parent job published."""
     delayed: bool = False
-    """Whether it, or a message that caused it, was published with a delay."""
+    """Whether this message, or one of its ancestors, was published with a delay."""
     deliveries: list["Attempt"] = field(default_factory=list)
     published: list[PublishedMessage] = field(default_factory=list)
     last_read: int = 0
@@ -81,7 +81,7 @@ class Job:
 
     @property
     def decided_at(self) -> int:
-        """The step that most likely gives its place in an equivalent serial order."""
+        """The step of the job's last commit, or else its last read. Sorting by it gives the likeliest serial order."""
         return self.last_commit or self.last_read
 
     @property
@@ -104,7 +104,7 @@ class Attempt(Invocation):
     task: asyncio.Task[None] = field(init=False)
     pending: list[tuple[Call, asyncio.Future[Fault | None]]] = field(default_factory=list)
     disturbed: bool = False
-    """Whether one of its calls was made to fail."""
+    """Whether a fault was injected into one of this delivery's calls."""
     ended: bool = False
 
 
@@ -122,7 +122,7 @@ class Execution:
         self._queued: list[tuple[Job, int]] = []
         """Jobs that wait for delivery, each with its delivery count."""
         self._running: list[Attempt] = []
-        """The one that ran last comes first."""
+        """The deliveries in progress, starting with the one that ran most recently."""
         self._violation: Violation | None = None
         sandbox.gate = self._gate
 
@@ -170,7 +170,8 @@ class Execution:
             if lane is None or lane not in busy:
                 deliveries.append(partial(self._dequeue, entry))
                 busy.add(lane)
-        # Calls take no time, and a delivery that waits for another message does not time out before that one arrives.
+        # Do not advance time while a call is pending, or while a retrying delivery may depend on a queued message.
+        # Otherwise that delivery could time out before the message arrives.
         waits = deliveries and any(each.retrying and not each.disturbed for each in self._running)
         timer = self._sandbox.loop.next_timer()
         if calls or waits or timer is None or not self._running:
@@ -200,7 +201,7 @@ class Execution:
 
     def _collect_published(self) -> None:
         for attempt, message in self._sandbox.take_published():
-            assert isinstance(attempt, Attempt)  # noqa: S101 - every invocation here is one
+            assert isinstance(attempt, Attempt)  # noqa: S101 - an Execution creates only Attempts
             parent = attempt.job
             parent.published.append(message)
             # A handler that reschedules itself would never end, so only one delay in a chain is followed.

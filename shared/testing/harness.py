@@ -13,11 +13,11 @@ from .routing import Envelope, known
 from .sandbox import START, Sandbox
 
 _MAX_CHAIN = 1_000
-"""Published messages routed without time passing. More suggests handlers that publish to each other in a cycle."""
+"""The limit on published messages that are routed at one virtual time. Exceeding it suggests a publishing cycle."""
 _MAX_WAIT = timedelta(days=1)
-"""Virtual time for one invocation: far beyond any function timeout."""
+"""The limit on virtual time for one invocation, far longer than any function timeout."""
 _STUCK_SECONDS = 5.0
-"""Real time for which a handler may wait for the test itself, such as for an `asyncio.Event`."""
+"""How long, in real time, a handler may wait for the test, for example on an `asyncio.Event`."""
 _POLL_SECONDS = 0.001
 __tracebackhide__ = True  # pytest shows the test and the handler only
 
@@ -51,11 +51,15 @@ class Harness:
         route: bool = True,
         now: datetime = START,
     ) -> None:
-        """`effects`: by name, a result, an exception, or a function of the `EffectCall`. Other effects return a
-        placeholder string, or run the handler's own callable if `real_effects` is true.
+        """Create a harness with empty containers.
 
-        `dependencies`: replacements for `app.dependency` objects. `settings`: values for `app.setting`.
-        `route`: whether published messages are delivered to the app's own consumers. `now`: where the clock starts.
+        * `effects`: fakes by effect name. Each is a result, an exception, or a function that takes the `EffectCall`.
+        * `real_effects`: if true, an effect without a fake runs the handler's own callable. Otherwise it returns a
+          placeholder: a string, or a value of its `result_shape`.
+        * `dependencies`: maps the result of `app.dependency` to the object to use instead.
+        * `settings`: values for `app.setting`, by name.
+        * `route`: whether published messages are delivered to the app's own consumers.
+        * `now`: the time at which the virtual clock starts.
         """
         fakes = FakeEffects(effects or {}, real=real_effects)
         self._sandbox = Sandbox(app, fakes, dependencies, settings, now)
@@ -103,7 +107,10 @@ class Harness:
         return invocation.response
 
     async def run_timer(self, name: str, due: datetime | None = None) -> list[Outcome]:
-        """Run a timer for `due`: by default the latest time of its `every=`, or else now. Returns each outcome."""
+        """Run the timer `name` for the scheduled time `due`, and return the outcome of each occurrence.
+
+        `due` defaults to the latest scheduled time according to the timer's `every=`, or to now if it has none.
+        """
         tick = Tick(name, due)
         if due and due > self.now:
             await self.advance(due - self.now)
@@ -111,7 +118,10 @@ class Harness:
         return invocation.outcomes
 
     async def advance(self, duration: timedelta) -> None:
-        """Let time pass: markers and documents expire, and delayed messages arrive. Timers need `run_timer`."""
+        """Move the clock forward: markers and documents expire, and delayed messages arrive. Timers do not run.
+
+        To run a timer, call `run_timer`.
+        """
         if duration < timedelta():
             raise ValueError(f"Time only moves forward, but the duration is {duration}.")
         end = self.now + duration
@@ -126,33 +136,33 @@ class Harness:
             self._sandbox.store(container).seed(partition, document)
 
     async def get(self, container: str, partition: object, id: str) -> Any:
-        """The document as a dict, or None."""
+        """Return a document as a dict, or None if it does not exist."""
         return next((each for each in await self.documents(container, partition) if each["id"] == id), None)
 
     async def documents(self, container: str, partition: object = None) -> list[dict[str, Any]]:
-        """The documents of a container or of one partition, without the library's own, such as markers."""
+        """Return the documents of a container or of one partition, without the library's own, such as markers."""
         store = self._sandbox.store(container)
         partitions = store.partitions if partition is None else [partition]
         return [document for each in partitions for document in store.documents(each)]
 
     def published(self, destination: str | None = None) -> list[PublishedMessage]:
-        """The messages that handlers committed, in order, including delayed ones that are not due yet."""
+        """Return the messages that handlers committed, in order, including delayed ones that are not due yet."""
         if destination is not None:
             known("destination", destination, self._sandbox.destinations)
         return [each for each in self._published if destination in (None, each.destination)]
 
     def rejected(self) -> list[RejectedMessage]:
-        """Every rejected delivery, in order."""
+        """Return every rejected delivery, in order."""
         return list(self._sandbox.rejected)
 
     def calls(self, effect: str | None = None) -> list[EffectCall]:
-        """Every call of an effect, in order, including those that failed."""
+        """Return the calls of one effect, or of all effects, in order. Failed calls are included."""
         if effect is not None:
             known("effect", effect, self._sandbox.effect_names)
         return [each for each in self._sandbox.effects.calls if effect in (None, each.name)]
 
     async def close(self) -> None:
-        """Close the dependencies that handlers created. Not needed for other apps."""
+        """Close the `app.dependency` objects that handlers created. An app without dependencies does not need this."""
         self._sandbox.close()
 
     async def _submit(self, sent: Input) -> list[Invocation]:
@@ -197,7 +207,7 @@ class Harness:
     async def _drive(self, tasks: Sequence[asyncio.Task[Invocation]]) -> None:
         loop, deadline, idle = self._sandbox.loop, self.now + _MAX_WAIT, 0.0
         while True:
-            await asyncio.sleep(0)  # calls that the test awaits together all start before any of them runs
+            await asyncio.sleep(0)  # lets all calls in a test's `asyncio.gather` start before any of them runs
             loop.run_until_idle()
             if all(task.done() for task in tasks):
                 return

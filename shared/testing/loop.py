@@ -1,7 +1,7 @@
 """A deterministic event loop with virtual time.
 
-The standard loop decides what runs next by the wall clock and by sockets. This one runs ready callbacks in order until
-none is left, and then stops: its driver decides which pending call completes, and when time passes.
+In the standard loop, real time and socket activity decide what runs next. This loop runs ready callbacks in order until
+none is left, and then stops. The caller decides which pending call completes, and when time passes.
 """
 
 import asyncio
@@ -121,7 +121,7 @@ class Loop(asyncio.AbstractEventLoop):
         return asyncio._get_running_loop() is self
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Stay silent: the tasks of a crashed worker are abandoned on purpose."""
+        """Ignore the error, because simulated crashes abandon tasks on purpose."""
 
     def _refuse(self, *_args: Any, **_options: Any) -> NoReturn:
         raise RealIOError(

@@ -18,7 +18,7 @@ class Message:
     """A Service Bus message or an Event Hubs event."""
 
     source: str
-    """A queue, topic or event hub. `topic/subscription`, `hub/group` or a consumer's name selects one consumer."""
+    """The queue, topic or event hub. To reach only one consumer, use `topic/subscription`, `hub/group` or its name."""
     body: object
     """`bytes` and `str` are sent as they are; a dict, list, dataclass or pydantic model is sent as JSON."""
     _: KW_ONLY
@@ -31,7 +31,7 @@ class Message:
     content_type: str | None = None
     properties: Mapping[str, Property] = field(default_factory=dict)
     system_properties: Mapping[str, Property] = field(default_factory=dict)
-    """Of an Event Hubs event, such as `iothub-connection-device-id`."""
+    """The system properties of an Event Hubs event, such as `iothub-connection-device-id`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ class Request:
 
     method: str
     path: str
-    """With or without the `/api/` prefix. May include a query string."""
+    """The URL path, with or without the `/api/` prefix. It may include a query string."""
     body: object = b""
     """Encoded like `Message.body`."""
     _: KW_ONLY
@@ -56,7 +56,10 @@ class Tick:
     name: str
     """The `name` given to `on_timer`."""
     due: datetime | None = None
-    """The scheduled time; by default the latest one of `every=`, or else now. The clock moves forward to it."""
+    """The scheduled time, to which the clock moves forward.
+
+    It defaults to the latest scheduled time according to the timer's `every=`, or to now if it has none.
+    """
 
     def __post_init__(self) -> None:
         if self.due and self.due.utcoffset() is None:
@@ -75,7 +78,7 @@ class Response:
     body: bytes
 
     def json(self) -> Any:
-        """The body, parsed."""
+        """Parse the body as JSON."""
         return json.loads(self.body)
 
 
@@ -86,11 +89,11 @@ class PublishedMessage(Outgoing):
     destination: str
 
     def json(self) -> Any:
-        """The body, parsed."""
+        """Parse the body as JSON."""
         return json.loads(self.body)
 
     def as_input(self) -> Message:
-        """The message as a subscriber receives it."""
+        """Return this message as a subscriber receives it."""
         return Message(
             self.destination,
             self.body,
@@ -127,16 +130,16 @@ class EffectCall:
     """The handler's first argument."""
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
-    """With `args`, the arguments bound by `functools.partial`. Both are empty for other callables."""
+    """`args` and `kwargs` hold the arguments bound by `functools.partial`. Both are empty for other callables."""
 
     @property
     def step(self) -> str:
-        """The name, followed by the key in brackets if there is one."""
+        """The effect's name, followed by its `key` in brackets if it has one."""
         return step_id(self.name, self.key)
 
 
 def unbatched(sent: Input) -> list[Input]:
-    """One input for each event of a list of CloudEvents; any other input as it is."""
+    """Split a batch of CloudEvents into one input per event. Any other input is returned as a list of one."""
     if isinstance(sent, Tick) or not isinstance(sent.body, list) or encode(sent.body)[1] != _BATCH:
         return [sent]
     return [replace(sent, body=[event]) for event in sent.body]

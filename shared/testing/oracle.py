@@ -1,7 +1,7 @@
-"""Judges a run by comparing it with the same messages, processed once each and one at a time.
+"""Checks that the result of a run equals that of processing the same messages once each, one at a time.
 
-A handler works in one partition, so messages of different partitions commute. Each group of messages that share a
-partition is therefore compared on its own, which keeps the number of serial orders small.
+A handler works in one partition, so the order of messages in different partitions does not matter. Each group of
+messages that share a partition is therefore compared on its own, which keeps the number of serial orders small.
 """
 
 from collections import Counter
@@ -18,7 +18,7 @@ from .report import Violation
 from .sandbox import Sandbox
 
 _MAX_ORDERS = 720
-"""Serial orders tried for one group: all orders of six messages. The likeliest come first."""
+"""The limit on serial orders tried for one group, likeliest first. 720 covers every order of six messages."""
 
 _IGNORE = 'If a field is a generated id or a timestamp, pass ignore=["field"].'
 _NOT_REPEATABLE = (
@@ -55,11 +55,11 @@ class _Group:
 class _Result:
     facts: Facts
     steps: Mapping[str, set[str]]
-    """The effects that each job performed, by label. They need not match: a race can add a call and its reversal."""
+    """The effects of each job, by its label. They may differ between runs: a race can add a call and its reversal."""
 
 
 class Oracle:
-    """Remembers the result of each serial order that it has run."""
+    """Compares runs with serial orders of the same messages, and caches the result of each order."""
 
     def __init__(self, sandbox: Sandbox, ignore: Collection[str]) -> None:
         self.runs = 0
@@ -68,9 +68,9 @@ class Oracle:
         self._results: dict[Hashable, _Result | None] = {}
 
     def check(self, execution: Execution, *, undisturbed: bool) -> None:
-        """Judge the run that the sandbox has just finished. Raises `Violation`."""
+        """Check the run that the sandbox has just finished. Raises `Violation` if its result is wrong."""
         self._check_effects(execution.jobs)
-        # A serial run resets the sandbox, so everything is read first.
+        # Read all results first, because replaying a serial order resets the sandbox.
         observed = [(group, self._result(group.jobs, group.partitions)) for group in _groups(execution.jobs)]
         for group, actual in observed:
             if (details := self._mismatch(group, actual)) is None:
@@ -96,9 +96,9 @@ class Oracle:
                 raise Violation("An effect is unaccounted for.", [detail], advice)
 
     def _mismatch(self, group: _Group, actual: _Result) -> list[str] | None:
-        """How the result differs from the closest serial order; None if one matches.
+        """Describe how the result differs from the closest serial order, or return None if an order matches.
 
-        Raises `Violation` if every order that matches leaves a call unexplained.
+        Raises `Violation` if the only orders that match leave out an effect call that the run made and did not reverse.
         """
         tried: dict[tuple[Job, ...], _Result | None] = {}
         unreversed: list[str] = []
@@ -121,7 +121,7 @@ class Oracle:
         ]
 
     def _serial(self, order: Sequence[Job], partitions: set[Partition]) -> _Result | None:
-        """The result of one order; None if it cannot be completed."""
+        """Return the result of processing the jobs in this order, or None if that fails."""
         jobs = tuple((job.label, None if _parent(job, order) else job.envelope.identity) for job in order)
         key = (jobs, frozenset(partitions))
         if key not in self._results:
@@ -135,7 +135,7 @@ class Oracle:
         replayed: dict[Job, Job] = {}
         for job in order:
             envelope = job.envelope
-            # The parent may have generated other ids this time, and its message refers to those.
+            # The parent may have generated different ids in this replay, so use the message that it published now.
             if (parent := _parent(job, order)) and job.index < len(published := replayed[parent].published):
                 envelope = replace(envelope, input=published[job.index].as_input())
             replayed[job] = Job(job.label, envelope)
@@ -160,7 +160,7 @@ class Oracle:
 
 
 def _unreversed(jobs: Sequence[Job], actual: _Result, serial: _Result) -> Iterator[str]:
-    """Calls that only a race caused, and that the handler acknowledged without making a further call."""
+    """Describe the extra effect calls that a handler found with `work.completed_effect` but did not compensate."""
     for job in jobs:
         extra = actual.steps[job.label] - serial.steps[job.label]
         if not any(extra & each.compensating_steps for each in job.deliveries):
@@ -169,7 +169,7 @@ def _unreversed(jobs: Sequence[Job], actual: _Result, serial: _Result) -> Iterat
 
 
 def _is_blocked(job: Job) -> bool:
-    """Whether it only waits, unprocessed, behind a rejected message of its session."""
+    """Return whether the job never reached its handler because a rejected message blocked its session."""
     return not any(each.reached_handler for each in job.deliveries) and any(
         isinstance(each, Rejected) and each.reason is Reason.BLOCKED for each in job.outcomes
     )
@@ -180,7 +180,7 @@ def _parent(job: Job, among: Collection[Job]) -> Job | None:
 
 
 def _orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
-    """The order in which the jobs were decided, then that order with one job moved, then all others."""
+    """Yield serial orders, likeliest first: sorted by `decided_at`, then with one job moved, then all the others."""
     likely = sorted(jobs, key=lambda job: job.decided_at)
     rests = ((job, [each for each in likely if each is not job]) for job in likely)
     moved = ((*rest[:to], job, *rest[to:]) for job, rest in rests for to in range(len(likely)))
@@ -193,7 +193,7 @@ def _orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
 
 
 def _causal_orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
-    """Every order in which a message follows the one that published it, starting with the closest to `jobs`."""
+    """Yield every order in which each job comes after the job that published it, starting closest to `jobs`."""
     if not jobs:
         yield ()
     for first in jobs:
@@ -203,7 +203,10 @@ def _causal_orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
 
 
 def _groups(jobs: Sequence[Job]) -> list[_Group]:
-    """Jobs that share a partition, together with any chain of messages that leaves the partition and returns."""
+    """Group the jobs that share a partition.
+
+    If a chain of published messages leaves a partition and returns to it, the partitions in between join the group.
+    """
     groups: list[_Group] = []
     for job in jobs:
         partitions = job.partitions

@@ -1,4 +1,4 @@
-"""The text of a failed verification."""
+"""Formats the report of a failed `verify`."""
 
 import json
 import textwrap
@@ -14,13 +14,13 @@ from .store import business_fields
 
 _MAX_STEPS = 60
 _MAX_DETAILS = 12
-"""Lines of each kind in a report: together about one screen."""
+"""These two limits on the lines of a report keep it to about one screen."""
 _WIDTH = 100
 _NOT_EXECUTED = object()
 
 
 class Violation(Exception):
-    """A run broke the guarantee. Two violations with one headline are the same kind of failure."""
+    """A run broke the processing guarantee. Violations with the same headline count as the same kind of failure."""
 
     def __init__(
         self, headline: str, details: Sequence[str], advice: str = "", *, cause: Exception | None = None
@@ -40,7 +40,7 @@ class Violation(Exception):
 
 @dataclass(slots=True)
 class Step:
-    """One line of a schedule. It is only put into words for the run that is reported."""
+    """One step of a schedule. Its text is built lazily, because only a failing run is reported."""
 
     actor: str
     phrase: str
@@ -69,7 +69,7 @@ class Step:
 
 
 def report(violation: Violation, inputs: Mapping[str, Input], steps: Sequence[Step], seed: int) -> str:
-    """What is wrong, the messages and the schedule that show it, and the likely fix."""
+    """Format a failure: what went wrong, the messages and schedule that reproduce it, and the likely fix."""
     schedule = [f"{number:2}. {step}" for number, step in enumerate(steps, 1)]
     sections = [
         _section(violation.headline, _shortened(violation.details, _MAX_DETAILS)),

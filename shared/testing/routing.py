@@ -21,11 +21,11 @@ class Target:
     name: str
     source: str
     trigger: Trigger | None = None
-    """None if it is not a consumer."""
+    """None if the target is not a consumer."""
     methods: Collection[str] = ()
     group: str = ""
     subjects: Collection[str] = ()
-    """What the subscription's rules accept; empty for everything."""
+    """The subjects that the subscription's rules accept. Empty if it accepts every message."""
     sessions: bool = False
     catches_up: bool = False
     every: Every | None = None
@@ -33,19 +33,19 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """An input on its way to one function. Its body is encoded and its id is set, so every copy is the same."""
+    """An input addressed to one function. Its body is already encoded and its id is set, so every copy is identical."""
 
     target: Target
     input: Input
     sent_at: datetime
     sequence_number: int = 0
     lane: Hashable = None
-    """Envelopes of one lane (a session, or a partition key of an event hub) are delivered in order, one at a time."""
+    """The session or Event Hubs partition key. Envelopes in the same lane are delivered one at a time, in order."""
     route_params: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def identity(self) -> Hashable:
-        """Equal for envelopes that a handler cannot tell apart."""
+        """A key that is equal for envelopes that look identical to a handler."""
         return self.target.name, repr(self.input), self.sent_at, self.sequence_number
 
 
@@ -56,7 +56,7 @@ class Router:
         self._numbers = itertools.count(1)
 
     def address(self, sent: Input, now: datetime) -> Sequence[Envelope]:
-        """One envelope for each receiver of a test's input. Raises `LookupError` if there is none."""
+        """Return one envelope for each function that receives a test's input. Raises `LookupError` if there is none."""
         number = next(self._numbers)
         match sent:
             case Message():
@@ -70,7 +70,7 @@ class Router:
                 return [Envelope(timer, Tick(sent.name, due), max(now, due))]
 
     def subscribers(self, message: Message, now: datetime) -> Sequence[Envelope]:
-        """One envelope for each of the app's own receivers of a published message."""
+        """Return one envelope for each of the app's own consumers that receives a published message."""
         return _envelopes([each for each in self._receivers if each.source == message.source], message, now, 0)
 
     def _message(self, message: Message, now: datetime, number: int) -> Sequence[Envelope]:

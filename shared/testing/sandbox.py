@@ -1,4 +1,4 @@
-"""An app's runtime with every service replaced. `Harness` and `verify` both run in one."""
+"""An app's runtime with every Azure service replaced by an in-memory fake. `Harness` and `verify` both use it."""
 
 import asyncio
 import logging
@@ -38,7 +38,7 @@ from .triggers import http_request, trigger
 START = datetime(2026, 1, 1, 12, tzinfo=UTC)
 """Where virtual time starts by default. It is fixed so that tests give the same result every day."""
 _FAIL_FAST = Holding(seconds=0, tries=sys.maxsize, longest=timedelta.max)
-"""A bug is raised at once, and never turned into a rejection."""
+"""A retry policy that raises a handler's unexpected exception at once and never rejects the message for it."""
 
 
 class Sandbox:
@@ -53,7 +53,7 @@ class Sandbox:
         documents: Sequence[tuple[str, object, object]] = (),
         expire: bool = True,
     ) -> None:
-        """`documents` exist after each reset. Without `expire`, time stands still for stores and signatures."""
+        """`documents` are seeded at each reset. If `expire` is false, documents and signatures never expire."""
         if now.utcoffset() is None:
             raise ValueError("now= needs a time zone. Pass tzinfo=UTC.")
         if not all(isinstance(each, tuple | list) and len(each) == 3 for each in documents):
@@ -121,7 +121,7 @@ class Sandbox:
         try:
             if envelope.target.trigger:
                 declared = self._runtime.consumers[envelope.target.name]
-                # A copy remembers nothing, like a consumer on another instance.
+                # Copy the consumer to drop its in-memory state, as if each delivery reached a different instance.
                 response = await trigger(replace(declared, consumer=replace(declared.consumer)), envelope, count)
             else:
                 response = await self._functions[envelope.target.name](http_request(envelope))
@@ -189,9 +189,9 @@ class Sandbox:
 
 
 class _Sink:
-    """A parking lot and a sender that keep nothing: the sandbox records rejections and messages at their source."""
+    """Discards parked events and outgoing messages. The sandbox has already recorded them from hooks and commits."""
 
-    async def park(self, event: object) -> bool:  # noqa: ARG002 - the port's signature
+    async def park(self, event: object) -> bool:  # noqa: ARG002 - required by the interface
         return True
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
@@ -208,7 +208,7 @@ async def _in_turn(call: Call) -> Any:
 
 
 def _capture_http_error(record: logging.LogRecord) -> bool:
-    """A route logs a bug and responds with 500. In a sandbox, the test gets the exception instead."""
+    """A log filter that captures the exception behind a 500 response, so that the test raises it instead."""
     invocation = INVOCATION.get(None)
     if invocation and record.exc_info and isinstance(error := record.exc_info[1], Exception):
         invocation.error = error

@@ -1,24 +1,24 @@
-"""From numbers that fail to the fewest and smallest that still do."""
+"""Shrinks a failing sequence of choices to a shorter and simpler one that still fails."""
 
 from collections.abc import Callable, Iterator
 
 type Numbers = tuple[int, ...]
 type Fails = Callable[[Numbers, Numbers], bool]
-"""Whether a plan under a schedule shows a violation."""
+"""Runs a plan under a schedule, and returns whether the run fails."""
 
-_MOST_TRIES = 3_000
-"""Runs spent on it."""
+_MAX_TRIES = 3_000
+"""The limit on candidates that one call of `shortest` tries."""
 
 
 def shortest(plan: Numbers, schedule: Numbers, fails: Fails) -> tuple[Numbers, Numbers]:
-    """The shortest plan and schedule found that fail: fewer numbers first, then smaller ones."""
+    """Return the simplest failing plan and schedule found. Removing numbers is tried before lowering them."""
     tries, better = 0, True
     while better:
         better = False
         candidates = [(plan, each) for each in _smaller(schedule)] + [(each, schedule) for each in _smaller(plan)]
         for candidate in candidates:
             tries += 1
-            if tries > _MOST_TRIES:
+            if tries > _MAX_TRIES:
                 return plan, schedule
             if fails(*candidate):
                 (plan, schedule), better = candidate, True
@@ -27,7 +27,7 @@ def shortest(plan: Numbers, schedule: Numbers, fails: Fails) -> tuple[Numbers, N
 
 
 def _smaller(numbers: Numbers) -> Iterator[Numbers]:
-    """Without a part of them, or with one of them smaller."""
+    """Yield simpler variants: first with a slice removed, then with one number lowered."""
     size = len(numbers)
     while size:
         for start in range(0, len(numbers) - size + 1, size):

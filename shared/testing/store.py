@@ -1,4 +1,4 @@
-"""An in-memory container whose calls pass through a gate, and whose contents a test can inspect."""
+"""An in-memory container that a test can inspect. Its calls go through a `Gate`, which can delay or fail them."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import fields
@@ -23,7 +23,7 @@ from .comparison import show
 from .messages import PublishedMessage
 
 _BOOKKEEPING = ("version", "line")
-"""Types of the library's documents for versions and sessions."""
+"""The `type` values of the documents in which the library tracks versions and sessions."""
 
 
 class GatedStore:
@@ -52,14 +52,18 @@ class GatedStore:
         if not isinstance(body, dict) or "id" not in body:
             raise ValueError(f"A document for {self._name!r} must be a dict or a model with an id field.")
         id = document_id(body["id"])
-        if (stored := _now(self._memory.read(text, id))) and FIELD in stored.body and not is_tombstone(stored.body):
+        if (
+            (stored := _run_sync(self._memory.read(text, id)))
+            and FIELD in stored.body
+            and not is_tombstone(stored.body)
+        ):
             body = {**body, FIELD: stored.body[FIELD]}
-        _now(self._commit(text, [Upsert(id, body)]))
+        _run_sync(self._commit(text, [Upsert(id, body)]))
 
     def documents(self, partition: object) -> list[dict[str, Any]]:
         """The business documents of a partition, ordered by id."""
         text = self._key.text(partition)
-        stored = (_now(self._memory.read(text, id)) for id in sorted(self._ids.get(text, ())))
+        stored = (_run_sync(self._memory.read(text, id)) for id in sorted(self._ids.get(text, ())))
         return [body for document in stored if document and (body := business_fields(document))]
 
     async def read(self, partition: str, id: str, **options: Any) -> Document | None:
@@ -135,7 +139,7 @@ class GatedStore:
 
 
 class GatedTable(Unindexed, GatedStore):
-    """Refuses what Table storage refuses."""
+    """A `GatedStore` with the size limits and query restrictions of Table storage."""
 
     _limits = table_rows.LIMITS
 
@@ -161,8 +165,8 @@ def _name(id: str) -> str:
     return "its marker" if id.startswith(MARKER_PREFIX) else repr(id)
 
 
-def _now[R](call: Coroutine[Any, Any, R]) -> R:
-    """The result of a `MemoryStore` call, which never suspends."""
+def _run_sync[R](call: Coroutine[Any, Any, R]) -> R:
+    """Run a `MemoryStore` coroutine synchronously. This works because those coroutines never suspend."""
     try:
         call.send(None)
     except StopIteration as end:

@@ -1,4 +1,4 @@
-"""Hands an envelope to the real transport, in the form in which the Functions worker would."""
+"""Builds the trigger objects that the Functions worker would, and passes them to the library's real trigger code."""
 
 import base64
 import json
@@ -20,7 +20,7 @@ from .routing import Envelope
 
 
 class _Settlement:
-    """Accepts every settlement: the outcomes already say what became of the message."""
+    """Ignores complete, abandon and dead-letter calls. Tests check the outcome of each delivery instead."""
 
     async def _accept(self, *_args: object, **_options: object) -> None:
         pass
@@ -47,7 +47,7 @@ async def trigger(declared: Declared, envelope: Envelope, count: int) -> func.Ht
             with suppress(timer.OccurrenceRejected):
                 await timer.consume(declared, TimerRequest(past_due=count > 1, schedule_status=status))
         case timer.CatchUpConsumer(due=due) if isinstance(sent, Tick):
-            moment = sent.due or envelope.sent_at  # the same for every copy, however long the recovery took
+            moment = sent.due or envelope.sent_at  # fixed, so that a redelivery catches up to the same time
             with suppress(timer.OccurrenceRejected):
                 await timer.catch_up(replace(declared, due=lambda _: due(moment)))
         case _:
@@ -108,5 +108,5 @@ def _event(message: Message, envelope: Envelope) -> func.EventHubEvent:
 
 
 def _base64(value: bytes) -> str:
-    """How the host's JSON carries a binary property."""
+    """Encode a binary property as the Functions host does in its JSON metadata."""
     return base64.b64encode(value).decode()

@@ -1,4 +1,4 @@
-"""`verify`: searches the schedules of a few messages for one that breaks the guarantee."""
+"""`verify`: runs a few messages under many orderings and faults, and reports any run with a wrong result."""
 
 import asyncio
 from collections import Counter
@@ -20,16 +20,16 @@ from .sandbox import START, Sandbox
 from .shrink import Numbers, shortest
 
 _LABELS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
-"""Name the messages in a report, and limit their number. Races rarely need more than three."""
+"""The labels of the messages in a report. They also cap the number of messages; a race rarely needs more than three."""
 _MAX_SYSTEMATIC = 2_000
-"""Schedules with one race or fault: all of them for about ten messages, and a seeded sample beyond that."""
+"""The limit on schedules with exactly one race or fault. It covers about ten messages; beyond that they are sampled."""
 _SHRINK_RUNS = 1_000
-"""Spent on shortening a failure."""
+"""The limit on runs for each of the two stages of shrinking a failure."""
 _UNUSABLE = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
 _REUSED_ID = (Reason.FINGERPRINT_MISMATCH, Reason.IDENTITY_MISMATCH)
 
 type _Plan = Mapping[str, Mapping[str, Envelope]]
-"""For the label of each message, the labels and envelopes of its jobs."""
+"""Maps each message's label to the envelopes of its jobs, which are keyed by job label."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,10 +37,11 @@ class Verification:
     """What a successful `verify` covered."""
 
     schedules: int
+    """The number of schedules that were run."""
     faults: Mapping[str, int]
     """How often each kind of fault was injected."""
     outcomes: Mapping[str, int]
-    """Deliveries in all schedules, by outcome (`Processed`, `Duplicate`) or rejection reason (`Refused`)."""
+    """Delivery counts over all schedules, by outcome (such as `Processed`) or rejection reason (such as `Refused`)."""
 
 
 async def verify(
@@ -58,14 +59,20 @@ async def verify(
 ) -> Verification:
     """Run the app's handlers under duplicates, concurrent delivery, crashes and lost responses.
 
-    Raises `AssertionError`, with the shortest failing schedule found, if the documents and published messages match
-    no serial order, an effect is doubled or unaccounted for, or a handler raises. A declared effect's call and look-up
-    are never made.
+    Each run follows a schedule: one ordering of the handlers' calls, with the faults to inject. Effects are always
+    faked, so neither their calls nor their look-ups reach a real service.
 
-    `messages`: at most 26; a tuple is `(source, body)`. `documents`: `(container, partition, document)` for each
-    document that exists at the start. `ignore`: names or dotted paths of fields that may differ between runs.
-    `schedules`: how many random schedules follow those with a single race or fault; `seed` selects them.
-    The other arguments are those of `Harness`.
+    Raises `AssertionError`, with the shortest failing schedule found, if a handler raises an exception, if an effect is
+    repeated or made without a matching commit, or if the documents and published messages could not have resulted from
+    processing each message once, one at a time.
+
+    * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
+    * `documents`: a `(container, partition, document)` tuple for each document that exists at the start.
+    * `ignore`: names or dotted paths of fields that may differ between runs, such as timestamps.
+    * `schedules`: the number of random schedules to run after those with a single race or fault.
+    * `seed`: the seed for the random schedules.
+
+    The other arguments are the same as for `Harness`.
     """
     __tracebackhide__ = True
     inputs = [_input(each) for each in messages]
@@ -100,7 +107,7 @@ def _input(given: object) -> Input:
 
 
 def _address(sandbox: Sandbox, label: str, sent: Input, now: datetime) -> Iterator[tuple[str, Envelope]]:
-    """A batch is not one transaction, so its events are verified as messages that keep their order."""
+    """Yield the labelled envelopes of an input. A batch is not one transaction, so it is split into ordered events."""
     parts = unbatched(sent)
     for index, part in enumerate(parts):
         envelopes = sandbox.router.address(part, now)
@@ -121,7 +128,10 @@ class _Failure:
     faults: int
 
     def improves_on(self, other: "_Failure") -> bool:
-        """Whether it is a simpler case of the same failure, and not a new one caused by leaving out a message."""
+        """Return whether this is the same kind of failure as `other`, and no more complex.
+
+        Leaving out a message can cause a different failure, which must not replace the original.
+        """
         same = self.violation.headline == other.violation.headline and bool(self.schedule) == bool(other.schedule)
         return same and self._size <= other._size
 
@@ -140,7 +150,7 @@ class _Search:
         self._seed = seed
 
     def explore(self, plan: _Plan, schedules: int) -> Iterator[_Failure | None]:
-        """The undisturbed schedule, each one that departs from it once, and then random ones."""
+        """Run the schedule without races or faults, then each schedule with exactly one, and then random schedules."""
         plain = Choices()
         yield (failure := self._run(plan, plain))
         if failure:
@@ -154,7 +164,7 @@ class _Search:
             yield self._run(plan, Choices(random=seeded(self._seed, number)))
 
     async def shorten(self, best: _Failure) -> _Failure:
-        """Leave out messages, and then choices, for as long as the same failure remains."""
+        """Shrink a failure by removing messages, and then choices, as long as it still fails in the same way."""
         limit = self._spent + _SHRINK_RUNS
         for left_out in [*reversed(list(best.plan)), None]:
             plan = {label: each for label, each in best.plan.items() if label != left_out}
@@ -204,7 +214,10 @@ class _Search:
 
 
 def _phases(plan: _Plan) -> Iterator[list[Job]]:
-    """Jobs that may overlap. A catch-up timer makes many commits, so it runs alone, at its position in the list."""
+    """Yield groups of jobs that may run concurrently.
+
+    A catch-up timer makes many commits, so it runs alone, after the messages listed before it.
+    """
     phases: list[list[Job]] = [[]]
     for envelopes in plan.values():
         for label, envelope in envelopes.items():
@@ -234,7 +247,7 @@ def _check_published(jobs: Sequence[Job]) -> None:
 
 
 def _check_usable(jobs: Sequence[Job]) -> None:
-    """A typo in a test's message must not make the test pass."""
+    """Fail if an input was too invalid to reach its handler. Otherwise a typo in a test would make it pass."""
     for job in jobs:
         if any(each.reached_handler for each in job.deliveries):
             continue
