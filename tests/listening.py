@@ -1,4 +1,4 @@
-"""Somebody who listens: `Telemetry` with OpenTelemetry's in-memory exporters. And examples of what is told."""
+"""Helpers for telemetry tests: a `Telemetry` with in-memory exporters, and an example of each event."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -64,14 +64,14 @@ class Point:
 
 @dataclass
 class Listener:
-    """Hears all that one `Telemetry` tells."""
+    """Captures the metrics and spans that its `telemetry` emits."""
 
     clock: ManualClock = field(default_factory=ManualClock)
 
     def __post_init__(self) -> None:
         self._metrics = InMemoryMetricReader()
         self._spans = InMemorySpanExporter()
-        # Otherwise both would stay until the process ends, for their own exit handlers.
+        # Without shutdown_on_exit=False, exit handlers would keep both providers alive until the process ends.
         meters = MeterProvider([self._metrics], shutdown_on_exit=False)
         tracers = TracerProvider(shutdown_on_exit=False)
         tracers.add_span_processor(SimpleSpanProcessor(self._spans))
@@ -79,7 +79,7 @@ class Listener:
         self.telemetry = Telemetry(meters.get_meter("test"), self.tracer, self.clock)
 
     def metrics(self) -> dict[str, list[Point]]:
-        """Every series by metric."""
+        """Return the time series of each metric, by metric name."""
         data = self._metrics.get_metrics_data()
         return {
             metric.name: [_point(point) for point in metric.data.data_points]
@@ -89,7 +89,7 @@ class Listener:
         }
 
     def units(self) -> dict[str, tuple[str, str]]:
-        """Kind and unit by metric."""
+        """Return the kind and unit of each metric, by metric name."""
         data = self._metrics.get_metrics_data()
         return {
             metric.name: ("counter" if hasattr(metric.data, "is_monotonic") else "histogram", metric.unit)
@@ -99,12 +99,11 @@ class Listener:
         }
 
     def spans(self) -> list[ReadableSpan]:
-        """Every span that is over, in the order of their ends."""
+        """Return the finished spans in the order in which they ended."""
         return list(self._spans.get_finished_spans())
 
 
 def ended(outcome: Outcome | None = None, error: Exception | None = None, **changes: Any) -> DeliveryEnded:
-    """The end of a delivery."""
     parts: dict[str, Any] = {
         "consumer": "place_order",
         "delivery": examples.delivery(b"secret body", attempt=2, correlation_id="c-9", enqueued_at=NOON),
@@ -118,14 +117,13 @@ def ended(outcome: Outcome | None = None, error: Exception | None = None, **chan
 
 
 def retrying(delivery: Delivery | None = None) -> Retrying:
-    """A delivery that waits."""
+    """The event for a delivery that is retried after a transient failure."""
     delivery = delivery or examples.delivery(b"secret body", attempt=2, correlation_id="c-9")
     cause = TransientFailure("503")
     return Retrying(consumer="place_order", delivery=delivery, key=KEY, cause=cause, delay=0.5)
 
 
 def store_call(operation: str = "commit", status: int = 200, seconds: float = 0.004) -> StoreCall:
-    """A request to the database."""
     return StoreCall(
         operation=operation,
         container="orders",
@@ -137,7 +135,7 @@ def store_call(operation: str = "commit", status: int = 200, seconds: float = 0.
 
 
 def settlement_failed() -> SettlementFailed:
-    """A broker that could not be told."""
+    """The event for a Service Bus message that could not be completed."""
     return SettlementFailed(
         consumer="place_order",
         source="orders",
@@ -148,13 +146,13 @@ def settlement_failed() -> SettlementFailed:
 
 
 def parked(delivery: Delivery | None = None) -> Parked:
-    """An event in the parking lot."""
+    """The event for a malformed message that was parked."""
     delivery = delivery or examples.delivery(b"secret body", attempt=2, correlation_id="c-9")
     return Parked(consumer="place_order", delivery=delivery, reason=Reason.MALFORMED)
 
 
 def held(*, others_got_through: bool = False) -> Held:
-    """A message that a bug gives back."""
+    """The event for a message that will be redelivered because its handler keeps raising an exception."""
     return Held(
         consumer="place_order",
         delivery=examples.delivery(b"secret body", attempt=2, correlation_id="c-9"),
@@ -167,18 +165,18 @@ def held(*, others_got_through: bool = False) -> Held:
 
 
 def line_broken(*, stopped: bool = True) -> LineBroken:
-    """A refused message that others build on."""
+    """The event for a rejected message in a session. `stopped` means that it blocks the session."""
     delivery = examples.delivery(b"secret body", attempt=2, correlation_id="c-9")
     return LineBroken(consumer="place_order", delivery=delivery, key=KEY, reason=Reason.REFUSED, stopped=stopped)
 
 
 def effect_done(how: str = "performed") -> EffectDone:
-    """A call outside the database that was made, or was found to have been."""
+    """The event for an external call that was made (`performed`) or confirmed by a look-up (`found`)."""
     return EffectDone(consumer="place_order", key=KEY, effect="charge", how=how, seconds=0.5)
 
 
 def claim_left(*, needs_a_person: bool = False, seconds: float = 400.0) -> ClaimLeft:
-    """A message that was begun and has not come back."""
+    """The event for a message whose claim expired before it was committed."""
     return ClaimLeft(
         consumer="place_order",
         source="orders",
@@ -190,12 +188,12 @@ def claim_left(*, needs_a_person: bool = False, seconds: float = 400.0) -> Claim
 
 
 def staged() -> OutboxStaged:
-    """A message that was published."""
+    """The event for an outgoing message that was committed to the outbox."""
     return OutboxStaged(consumer="place_order", key=KEY, destination="order-events", message_id=OUTBOX_ID)
 
 
 def sent(*, again: bool = False, by: str = "feed") -> OutboxSent:
-    """One that its destination has taken."""
+    """The event for an outbox message that the broker accepted."""
     return OutboxSent(
         container="orders",
         key=KEY,
@@ -208,7 +206,7 @@ def sent(*, again: bool = False, by: str = "feed") -> OutboxSent:
 
 
 def refused(reason: SendRefusal = SendRefusal.TOO_LARGE, *, key_waits: bool = False) -> OutboxParked:
-    """One that its destination refuses for good."""
+    """The event for an outbox message that the broker rejected permanently."""
     return OutboxParked(
         container="orders",
         key=KEY,
@@ -221,7 +219,7 @@ def refused(reason: SendRefusal = SendRefusal.TOO_LARGE, *, key_waits: bool = Fa
 
 
 def unsent_members(traceparent: str | None = None) -> dict[str, Any]:
-    """A message that was published in this trace, as it is stored."""
+    """Return the stored outbox document of a message that was published with this `traceparent`."""
     delivery = examples.delivery(b"secret body")
     key = DeduplicationKey.of("place_order", "orders", delivery.message_id)
     origin = Origin(key=key, partition="1001", delivery=delivery, traceparent=traceparent, at=NOON)
@@ -230,27 +228,27 @@ def unsent_members(traceparent: str | None = None) -> dict[str, Any]:
 
 
 def unsent(traceparent: str | None = None) -> Unsent:
-    """The same as a relay reads it."""
+    """Return the document from `unsent_members`, parsed as the relay parses it."""
     entry = Unsent.read(unsent_members(traceparent), partition="1001", etag="1")
     assert entry is not None
     return entry
 
 
 def waiting(oldest: float = 0.0) -> OutboxWaiting:
-    """What a sweep has found."""
+    """The event in which a sweep reports the age of the oldest unsent message."""
     return OutboxWaiting(container="orders", oldest=oldest)
 
 
 def relay_retrying(
     cause: Exception | None = None, refusal: SendRefusal | None = None, destination: str | None = "order-events"
 ) -> RelayRetrying:
-    """Messages that could not be sent."""
+    """The event for outbox messages that could not be sent and will be retried."""
     cause = cause or TransientFailure("connection refused")
     return RelayRetrying(container="orders", destination=destination, waiting=3, cause=cause, refusal=refusal)
 
 
 def everything() -> list[Event]:
-    """Every kind of event, with every kind of outcome."""
+    """Return an example of every event type and every outcome."""
     return [
         ended(Processed({"secret": "result"})),
         ended(Duplicate(None, NOON)),

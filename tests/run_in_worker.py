@@ -1,9 +1,8 @@
-"""Runs in a process of its own: the app of its folder in Microsoft's worker library, as the Functions host would start
-it.
+"""A subprocess that loads the app in the current directory with Microsoft's Python worker library.
 
-`python -m tests.run_in_worker [--host H --port P] [--invoke NAME [--message-id ID]]` writes one JSON object: the
-indexed functions with their bindings and retry policies or the worker's error, what was imported until then, and how
-the invocation ended. Host and port are read by the app, as in a worker.
+`python -m tests.run_in_worker [--host H --port P] [--invoke NAME [--message-id ID]]` prints one JSON object. It holds
+either the indexing error, or the functions' bindings and retry policies, the imported modules and the result of the
+invocation. As in a real worker, the app reads the host and port from the command line.
 """
 
 import argparse
@@ -48,7 +47,7 @@ async def main(invoked: str | None, message_id: str | None) -> dict[str, Any]:
 
 
 def message(message_id: str | None, function: wire.Function) -> wire.Invoke:
-    """A placed order. Without a message id the app can settle it without any setting or database."""
+    """Build the invocation for an order. Without a message id, it is dead-lettered with no need for a database."""
     named = {"MessageId": wire.TypedData(string=message_id)} if message_id else {}
     return wire.Invoke(
         invocation_id="1",
@@ -91,13 +90,13 @@ def on_the_wire(datum: Datum) -> wire.TypedData:
 
 
 def health_request(function: wire.Function) -> wire.Invoke:
-    """GET /api/health."""
+    """Build the invocation for GET /api/health."""
     http = wire.HttpData(wire.TypedData(), {}, "GET", "http://127.0.0.1/api/health")
     return wire.Invoke("1", function.function_id, "request", wire.TypedData(http=http), {}, "")
 
 
 REQUESTS = {"health": health_request, "record_movement": keyless_event}
-"""What a function is invoked with; the others get a message."""
+"""The invocation builder for each function name. Other functions get a Service Bus message."""
 
 
 if __name__ == "__main__":

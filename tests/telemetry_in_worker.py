@@ -1,7 +1,7 @@
-"""Runs in a process of its own: the app in Microsoft's worker library, with somebody who listens to OpenTelemetry.
+"""A subprocess that runs the app in Microsoft's Python worker library and captures its OpenTelemetry output.
 
-`python -m tests.telemetry_in_worker --host H --port P` invokes the triggers as `INVOCATIONS` says and writes one JSON
-object: the invocations' errors, and all spans, metrics and log records. Host and port are read by the app.
+`python -m tests.telemetry_in_worker --host H --port P` runs `INVOCATIONS` and prints one JSON object with their errors
+and all spans, metrics and log records. The app reads the host and port to reach the settlement service.
 """
 
 import asyncio
@@ -32,19 +32,19 @@ from .event_batches import Sent
 APP = Path(__file__).parents[1]
 """The folder of the app."""
 PRODUCERS = [f"00-{n:032x}-{n:016x}-01" for n in (1, 2, 3)]
-"""Traces in which messages are sent."""
-HOSTS = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+"""The `traceparent` values of three producers."""
+HOST_TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 """The trace context that the host gives every invocation."""
 
 
 def movement(movement_id: str, sku: str, *, producer: str | None = None) -> Sent:
-    """A stock movement, sent in a producer's trace."""
+    """Build a stock movement event. `producer` is its `traceparent`."""
     sent = event_batches.movement(movement_id, sku)
     return replace(sent, properties={"traceparent": producer} if producer else {})
 
 
 def message(attempt: int = 1, message_id: str | None = "1001/placed", lock: str = examples.LOCK_TOKEN) -> wire.Invoke:
-    """A placed order, sent in a producer's trace."""
+    """Build the invocation for an order message that carries the first producer's trace context."""
     properties = wire.TypedData(json=json.dumps({"Diagnostic-Id": PRODUCERS[0]}))
     metadata = {
         "UserProperties": properties,
@@ -57,14 +57,14 @@ def message(attempt: int = 1, message_id: str | None = "1001/placed", lock: str 
     if message_id:
         metadata["MessageId"] = wire.TypedData(string=message_id)
     body = wire.TypedData(binary=examples.place_order_body())
-    return wire.Invoke("1", "place_order", "message", body, metadata, HOSTS)
+    return wire.Invoke("1", "place_order", "message", body, metadata, HOST_TRACEPARENT)
 
 
 def batch(*sent: Sent) -> wire.Invoke:
-    """Stock movements as the host hands them over."""
+    """Build the invocation for a batch of stock movements, as the Functions host sends it."""
     metadata = {name: _typed(value) for name, value in event_batches.metadata(sent).items()}
     bodies = wire.TypedData(binaries=tuple(event.body for event in sent))
-    return wire.Invoke("2", "record_movement", "events", bodies, metadata, HOSTS, wire.RetryContext(0, -1))
+    return wire.Invoke("2", "record_movement", "events", bodies, metadata, HOST_TRACEPARENT, wire.RetryContext(0, -1))
 
 
 def _typed(value: Datum) -> wire.TypedData:
@@ -89,7 +89,9 @@ INVOCATIONS = [
     ),
     batch(movement("m-4", "sku-1"), Sent(body=b"not JSON", message_id="m-5", key="sku-1")),
 ]
-"""Processed; a copy that cannot be settled; without a key; a batch; one with an event that cannot be parked."""
+"""In order: a new message, a duplicate whose settlement fails, a message without an id, a valid batch, and a batch with
+a malformed event that cannot be parked.
+"""
 
 
 async def main() -> dict[str, Any]:
@@ -107,7 +109,7 @@ async def main() -> dict[str, Any]:
     errors = []
     for invocation in INVOCATIONS:
         known = replace(invocation, function_id=ids[invocation.function_id])
-        # As in the worker: each invocation is a task of its own.
+        # Run each invocation in its own task, as the worker does.
         errors.append((await asyncio.create_task(runtime.invoke(known))).error)
     measured = meters.get_metrics_data()
     return {
@@ -119,12 +121,12 @@ async def main() -> dict[str, Any]:
 
 
 def _span(span: ReadableSpan) -> dict[str, Any]:
-    """As `to_json` tells it, with ids as numbers that compare."""
-    told: dict[str, Any] = json.loads(span.to_json())
-    told["links"] = [[link.context.trace_id, link.context.span_id] for link in span.links]
-    told["id"] = [span.context.trace_id, span.context.span_id]
-    told["parent"] = [span.parent.trace_id, span.parent.span_id] if span.parent else None
-    return told
+    """Return the span as JSON data, with its ids as integers so that tests can compare them."""
+    data: dict[str, Any] = json.loads(span.to_json())
+    data["links"] = [[link.context.trace_id, link.context.span_id] for link in span.links]
+    data["id"] = [span.context.trace_id, span.context.span_id]
+    data["parent"] = [span.parent.trace_id, span.parent.span_id] if span.parent else None
+    return data
 
 
 if __name__ == "__main__":

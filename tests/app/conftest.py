@@ -9,6 +9,6 @@ def app():
 
 
 @pytest.fixture
-def home(app):
-    """The two required options."""
+def required_options(app):
+    """The `container=` and `partition=` options, which every consumer decorator requires."""
     return {"container": app.container("accounts", partition_key="/accountId"), "partition": "account_id"}

@@ -1,4 +1,4 @@
-"""Declarations generate the right functions, or fail at import with the fix."""
+"""Valid declarations generate the right functions. Invalid ones fail at import, with an error that names the fix."""
 
 from datetime import timedelta
 from uuid import UUID, uuid4
@@ -57,54 +57,60 @@ async def tick(message: Occurrence, work): ...
         (state, {"latest_state": True, "versions": "revision"}, "Remove versions"),
     ],
 )
-def test_a_wrong_declaration_fails_at_the_decorator(app, home, handler, options, fix):
+def test_a_wrong_declaration_fails_at_the_decorator(app, required_options, handler, options, fix):
     with pytest.raises(DeclarationError, match=fix):
-        app.on_queue("deposits", **home | options)(handler)
+        app.on_queue("deposits", **required_options | options)(handler)
     assert not app.declarations.consumers
 
 
 @pytest.mark.parametrize(
     ("mistake", "fix"),
     [
-        (lambda app, home: app.on_queue("deposits", **home)(postponed), "another name="),
-        (lambda app, home: app.on_queue("Deposits", name="x", **home)(postponed), "its own queue"),
-        (lambda app, home: app.on_queue("other", **home)(deposit), "pass function_name="),
-        (lambda app, home: app.on_queue("a b", **home)(postponed), "queues.a b: .*letters"),
-        (lambda app, home: app.on_queue(app.topic("t"), **home)(postponed), "decorator for the topic"),
-        (lambda app, home: app.on_queue(postponed), "Call the decorator with its source"),
-        (lambda app, home: app.on_http("/a", **home)(postponed), "without a leading slash"),
-        (lambda app, home: app.on_timer("0 0 * * * *", **home)(tick), "Pass name="),
-        (lambda app, home: app.on_timer("hourly", name="t", **home)(tick), "NCRONTAB"),
-        (lambda app, home: app.container("accounts", partition_key="/other"), "Declare it once"),
-        (lambda app, home: app.topic("deposits"), "cannot share a name"),
-        (lambda app, home: app.register_functions(IdempotentBlueprint(database="other")), "database="),
-        (lambda app, home: IdempotentApp().container("c", partition_key="/p"), "Pass database="),
-        (lambda app, home: (app.get_functions(), app.health()), "already started"),
+        (lambda app, required_options: app.on_queue("deposits", **required_options)(postponed), "another name="),
+        (
+            lambda app, required_options: app.on_queue("Deposits", name="x", **required_options)(postponed),
+            "its own queue",
+        ),
+        (lambda app, required_options: app.on_queue("other", **required_options)(deposit), "pass function_name="),
+        (lambda app, required_options: app.on_queue("a b", **required_options)(postponed), "queues.a b: .*letters"),
+        (
+            lambda app, required_options: app.on_queue(app.topic("t"), **required_options)(postponed),
+            "decorator for the topic",
+        ),
+        (lambda app, required_options: app.on_queue(postponed), "Call the decorator with its source"),
+        (lambda app, required_options: app.on_http("/a", **required_options)(postponed), "without a leading slash"),
+        (lambda app, required_options: app.on_timer("0 0 * * * *", **required_options)(tick), "Pass name="),
+        (lambda app, required_options: app.on_timer("hourly", name="t", **required_options)(tick), "NCRONTAB"),
+        (lambda app, required_options: app.container("accounts", partition_key="/other"), "Declare it once"),
+        (lambda app, required_options: app.topic("deposits"), "cannot share a name"),
+        (lambda app, required_options: app.register_functions(IdempotentBlueprint(database="other")), "database="),
+        (lambda app, required_options: IdempotentApp().container("c", partition_key="/p"), "Pass database="),
+        (lambda app, required_options: (app.get_functions(), app.health()), "already started"),
     ],
 )
-def test_conflicts_and_invalid_sources_fail(app, home, mistake, fix):
-    app.on_queue("deposits", **home)(deposit)
+def test_conflicts_and_invalid_sources_fail(app, required_options, mistake, fix):
+    app.on_queue("deposits", **required_options)(deposit)
     with pytest.raises(DeclarationError, match=fix):
-        mistake(app, home)
+        mistake(app, required_options)
 
 
-def test_names_come_from_the_source_and_handlers_are_returned_unchanged(app, home):
-    """These names are part of stored keys."""
-    assert app.on_queue("q", **home)(postponed) is postponed
-    app.on_subscription("t", "s", function_name="a", **home)(deposit)
-    app.on_event_hub("h", function_name="b", **home)(deposit)
-    app.on_event_hub("h", consumer_group="g", function_name="c", **home)(deposit)
-    app.on_http("r/{id}", function_name="d", **home)(deposit)
+def test_names_come_from_the_source_and_handlers_are_returned_unchanged(app, required_options):
+    """Consumer names are part of the stored deduplication keys, so the defaults must never change."""
+    assert app.on_queue("q", **required_options)(postponed) is postponed
+    app.on_subscription("t", "s", function_name="a", **required_options)(deposit)
+    app.on_event_hub("h", function_name="b", **required_options)(deposit)
+    app.on_event_hub("h", consumer_group="g", function_name="c", **required_options)(deposit)
+    app.on_http("r/{id}", function_name="d", **required_options)(deposit)
     assert list(app.declarations.consumers) == ["q", "t/s", "h/$Default", "h/g", "r/{id}"]
     assert triggers(app)["c"]["consumerGroup"] == "g"
     assert set(triggers(app)) == {"postponed", *"abcd"}
 
 
-def test_publishes_and_effects_register_their_background_functions(home):
+def test_publishes_and_effects_register_their_background_functions(required_options):
     app = IdempotentApp(database="bank", connections=Connections(cosmos="Db", service_bus="Bus"))
-    app.on_subscription("t", "s", sessions=True, publishes=[app.topic("e")], effects=[Effect(name="e")], **home)(
-        deposit
-    )
+    app.on_subscription(
+        "t", "s", sessions=True, publishes=[app.topic("e")], effects=[Effect(name="e")], **required_options
+    )(deposit)
     found = triggers(app)
     assert set(found) == {"deposit", "relay_accounts_outbox", "sweep_outbox", "reconcile_effects"}
     assert (
@@ -117,13 +123,15 @@ def test_publishes_and_effects_register_their_background_functions(home):
 
 def publisher(name, container):
     blueprint = IdempotentBlueprint(database="bank")
-    home = {"container": blueprint.container(container, partition_key="/p"), "partition": "account_id"}
-    blueprint.on_queue(name, function_name=name, publishes=[blueprint.topic(f"from-{name}")], **home)(deposit)
+    required_options = {"container": blueprint.container(container, partition_key="/p"), "partition": "account_id"}
+    blueprint.on_queue(name, function_name=name, publishes=[blueprint.topic(f"from-{name}")], **required_options)(
+        deposit
+    )
     return blueprint
 
 
 @pytest.mark.parametrize("parent", [IdempotentApp, func.FunctionApp])
-def test_a_blueprint_brings_its_ordinary_functions_and_is_closed_by_registration(parent):
+def test_registering_a_blueprint_adds_its_ordinary_functions_and_blocks_later_declarations(parent):
     app, blueprint = parent(), publisher("a", "c")
 
     @blueprint.route("echo")

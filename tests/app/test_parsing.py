@@ -1,4 +1,4 @@
-"""The handler's annotation parses the body; errors give the cause and position, and no content."""
+"""Bodies are parsed as the handler's annotated type. Errors give the cause and position, but never quote the body."""
 
 from dataclasses import dataclass
 from datetime import date
@@ -43,7 +43,7 @@ def test_a_decimal_keeps_every_digit_and_other_numbers_stay_numbers(model):
 
 
 @pytest.mark.parametrize(("kind", "parsed"), [(dict, {"é": 1.5}), (str, '{"é":1.5}'), (bytes, '{"é":1.5}'.encode())])
-def test_plain_types(kind, parsed):
+def test_dict_str_and_bytes_bodies_are_parsed_without_a_model(kind, parsed):
     assert body_parser(kind)('{"é":1.5}'.encode()) == parsed
 
 
@@ -67,7 +67,7 @@ def test_plain_types(kind, parsed):
         ),
     ],
 )
-def test_invalid_json(body, error):
+def test_invalid_json_is_reported_with_its_position_and_cause(body, error):
     with pytest.raises(Malformed) as raised:
         body_parser(dict)(body)
     assert raised.value.description == f"Invalid JSON at {error}."

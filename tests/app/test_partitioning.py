@@ -1,4 +1,4 @@
-"""Partition keys through the decorators."""
+"""Nested, numeric and hierarchical partition keys, declared through the decorators."""
 
 import pytest
 from pydantic import BaseModel
@@ -60,7 +60,7 @@ def test_a_key_that_cannot_work_is_refused_at_import(key, options, remedy):
         app_with(key, **options)
 
 
-async def test_a_resource_on_a_numeric_key():
+async def test_a_resource_with_a_numeric_partition_key_requires_a_matching_numeric_id():
     app = IdempotentApp(database="d")
     container = app.container("c", partition_key="/floor:number")
     app.resource("floors/{id}", name="floor", container=container, model=Room, writable=True)

@@ -1,4 +1,4 @@
-"""Declared consumers at work."""
+"""How declared consumers behave at run time."""
 
 import asyncio
 import gc
@@ -27,10 +27,10 @@ def delivery(id="m1", **changes):
     return Delivery(source="q", message_id=id, body=json.dumps(BODY | changes).encode())
 
 
-async def test_a_new_message_costs_one_request_and_only_used_settings_are_required(home, tmp_path):
+async def test_a_new_message_costs_one_request_and_only_used_settings_are_required(required_options, tmp_path):
     app = IdempotentApp(database="bank", connections=Connections(cosmos="Db"))
 
-    @app.on_http("q", **home)
+    @app.on_http("q", **required_options)
     async def keep(message: Deposit, work):
         work.create(Balance(amount=message.amount))
 
@@ -46,9 +46,9 @@ async def test_a_new_message_costs_one_request_and_only_used_settings_are_requir
         assert [entry.operation for entry in cosmos.requests.entries()] == ["Batch"]
 
 
-async def test_a_missing_app_setting_stops_consumers_but_not_maintenance(app, home, tmp_path):
+async def test_a_missing_app_setting_stops_consumers_but_not_maintenance(app, required_options, tmp_path):
     app.setting("Url")
-    app.on_queue("q", **home, publishes=[app.topic("events")], effects=[Effect(name="charge")])(deposit)
+    app.on_queue("q", **required_options, publishes=[app.topic("events")], effects=[Effect(name="charge")])(deposit)
     (file := tmp_path / "topology.json").write_text(json.dumps(app.declarations.topology.to_json()))
     async with Cosmos.serving(topology=file) as cosmos, ServiceBus.serving(file) as bus:
         settings = {"CosmosConnection": cosmos.connection_string, "ServiceBusConnection": bus.connection_string}
@@ -63,14 +63,14 @@ async def test_a_missing_app_setting_stops_consumers_but_not_maintenance(app, ho
 
 
 @pytest.mark.parametrize("batch", [1, 5])
-async def test_each_body_is_parsed_once_and_then_released(app, home, batch):
+async def test_each_body_is_parsed_once_and_then_released(app, required_options, batch):
     parsed = []
 
     class Counted(Deposit):
         def model_post_init(self, context):
             parsed.append(weakref.ref(self))
 
-    @app.on_event_hub("h", name="q", entity_id="account_id", versions="revision", **home)
+    @app.on_event_hub("h", name="q", entity_id="account_id", versions="revision", **required_options)
     async def create(message: Counted, work):
         work.create({"id": message.account_id})
 
@@ -83,8 +83,8 @@ async def test_each_body_is_parsed_once_and_then_released(app, home, batch):
     assert [message() for message in parsed] == [None] * 2 * batch
 
 
-async def test_a_handler_that_runs_again_gets_an_unmodified_message(app, home):
-    @app.on_queue("q", **home)
+async def test_a_handler_that_runs_again_gets_an_unmodified_message(app, required_options):
+    @app.on_queue("q", **required_options)
     async def double(message: Deposit, work):
         message.amount *= 2
         return await deposit(message, work)
@@ -94,8 +94,8 @@ async def test_a_handler_that_runs_again_gets_an_unmodified_message(app, home):
     assert (await harness.get("accounts", "a", "balance"))["amount"] == "0.60"
 
 
-async def test_a_model_result_is_replayed_and_an_id_is_scoped_to_its_partition(app, home):
-    app.on_queue("q", **home)(deposit)
+async def test_a_model_result_is_replayed_and_an_id_is_scoped_to_its_partition(app, required_options):
+    app.on_queue("q", **required_options)(deposit)
     consume = Runtime(app, {}, MEMORY).consumers["q"].consumer.consume
     result = {"id": "balance", "amount": "0.10"}
     assert await consume(delivery()) == Processed(result)
@@ -105,8 +105,8 @@ async def test_a_model_result_is_replayed_and_an_id_is_scoped_to_its_partition(a
     assert (await consume(delivery(account_id=None))).reason is Reason.MALFORMED
 
 
-async def test_a_validation_error_in_a_custom_parser_is_malformed(app, home):
-    app.on_queue("q", parse=lambda delivery: Deposit.model_validate_json(delivery.body), **home)(deposit)
+async def test_a_validation_error_in_a_custom_parser_is_malformed(app, required_options):
+    app.on_queue("q", parse=lambda delivery: Deposit.model_validate_json(delivery.body), **required_options)(deposit)
     outcome = await Harness(app).send("q", {"account_id": "a"})
     assert (outcome.reason, outcome.description) == (Reason.MALFORMED, "amount: Field required")
 
@@ -120,8 +120,8 @@ class Nested(BaseModel):
 
 
 @pytest.mark.parametrize("kind", [Nested, dict])
-async def test_a_nested_partition_field(app, home, kind):
-    @app.on_queue("q", **home | {"partition": "account.id"})
+async def test_the_partition_can_come_from_a_nested_field(app, required_options, kind):
+    @app.on_queue("q", **required_options | {"partition": "account.id"})
     async def where(message: kind, work):
         return work.origin.partition
 
@@ -130,10 +130,10 @@ async def test_a_nested_partition_field(app, home, kind):
     assert (await harness.send("q", {"account": None})).reason is Reason.NO_STABLE_KEY
 
 
-async def test_versions_and_latest_state_drop_older_messages(app, home):
-    app.on_queue("versioned", versions="revision", **home)(deposit)
+async def test_versions_and_latest_state_drop_older_messages(app, required_options):
+    app.on_queue("versioned", versions="revision", **required_options)(deposit)
 
-    @app.on_queue("states", latest_state=True, **home)
+    @app.on_queue("states", latest_state=True, **required_options)
     def state(message: Deposit) -> State:
         return State(Balance(id="state", amount=message.amount), message.revision)
 
@@ -143,12 +143,12 @@ async def test_versions_and_latest_state_drop_older_messages(app, home):
     assert (await harness.get("accounts", "a", "state"))["amount"] == "0.10"
 
 
-async def test_each_runtime_has_its_own_settings_and_dependencies(app, home):
+async def test_each_runtime_has_its_own_settings_and_dependencies(app, required_options):
     closed = asyncio.Queue()
     url = app.setting("Url")
     client = app.dependency(lambda: url.value, close=closed.put)
 
-    @app.on_queue("q", **home)
+    @app.on_queue("q", **required_options)
     async def call(message: Deposit, work):
         await asyncio.sleep(0)
         return client.value + client.value
@@ -164,8 +164,8 @@ async def test_each_runtime_has_its_own_settings_and_dependencies(app, home):
         _ = url.value
 
 
-async def test_the_health_check_logs_its_cause_without_values(app, home, caplog):
-    app.on_queue("q", **home)(deposit)
+async def test_the_health_check_logs_its_cause_without_values(app, required_options, caplog):
+    app.on_queue("q", **required_options)(deposit)
     app.setting("Limit", check=int, expected="a number")
     assert await Runtime(app, {"CosmosConnection": "hunter2", "Limit": "hunter2"}).ailment() == "SettingsError"
     for cause in ("CosmosConnection: Expected", "ServiceBusConnection: Expected", "Limit: Expected a number"):
@@ -174,16 +174,16 @@ async def test_the_health_check_logs_its_cause_without_values(app, home, caplog)
         assert absent not in caplog.text
 
 
-async def test_a_resource_shows_only_its_model_and_keeps_its_id(app, home):
-    app.resource("balances/{id}", name="balance", container=home["container"], model=Balance, writable=True)
+async def test_a_resource_shows_only_its_model_and_keeps_its_id(app, required_options):
+    app.resource("balances/{id}", name="balance", container=required_options["container"], model=Balance, writable=True)
     harness = Harness(app)
     assert (await harness.request("PUT", "balances/a", Balance(id="b"))).status_code == 400
     assert (await harness.request("PUT", "balances/a", Balance(id="a", amount=Decimal("1.10")))).status_code == 201
     assert (await harness.request("GET", "balances/a")).json() == {"id": "a", "amount": "1.10"}
 
 
-def test_openapi_follows_the_declarations(app, home):
-    app.on_http("accounts/{account_id:alpha}/deposits", methods=["put"], status=202, **home)(deposit)
+def test_openapi_follows_the_declarations(app, required_options):
+    app.on_http("accounts/{account_id:alpha}/deposits", methods=["put"], status=202, **required_options)(deposit)
     document = openapi_document(app)
     path = document["paths"]["/accounts/{account_id}/deposits"]
     assert [each["name"] for each in path["parameters"] + path["put"]["parameters"]] == [

@@ -1,4 +1,4 @@
-"""Settings: read once, every fault told, no secret told."""
+"""Connection settings are validated when they are read. Errors list every problem and never contain a secret."""
 
 import pytest
 from hypothesis import given
@@ -12,12 +12,14 @@ KEY = "c2VjcmV0LWtleQ=="
 CONNECTION = f"AccountEndpoint=http://127.0.0.1:8081/;AccountKey={KEY};"
 NAMESPACE = f"Endpoint=sb://shop.example/;SharedAccessKeyName=app;SharedAccessKey={KEY}"
 URL = "https://shop.documents.azure.com:443/"
-PLACES = f"AccountName=shop;AccountKey={KEY};TableEndpoint=http://127.0.0.1:1/shop;BlobEndpoint=http://127.0.0.1:1/shop"
+WITH_ENDPOINTS = (
+    f"AccountName=shop;AccountKey={KEY};TableEndpoint=http://127.0.0.1:1/shop;BlobEndpoint=http://127.0.0.1:1/shop"
+)
 STORAGE = f"DefaultEndpointsProtocol=https;AccountName=shop;AccountKey={KEY};EndpointSuffix=core.windows.net"
 
 
 def clients(connection_string: str) -> object:
-    """What will be used, made by the SDK."""
+    """Build the storage SDK's clients, which runs its own connection string parser."""
     return connect(KeyedAccount(connection_string))
 
 
@@ -41,20 +43,20 @@ def check_all(environment: dict[str, str]) -> None:
 
 
 def test_a_connection_string_is_enough() -> None:
-    """Other settings of the process are none of our business."""
+    """Unrelated environment variables are ignored."""
     settings = cosmos({"CosmosConnection": CONNECTION, "PATH": "/bin", "OtherConnection": "x"})
     assert settings.connection_string is not None
     assert settings.connection_string.get_secret_value() == CONNECTION
 
 
 def test_an_endpoint_without_a_key_is_enough() -> None:
-    """Keyless: the app's identity opens the account."""
+    """Without a key, the app authenticates with its identity."""
     settings = cosmos({"CosmosConnection__accountEndpoint": URL})
     assert (settings.endpoint, settings.connection_string, settings.client_id) == (URL, None, None)
 
 
 def test_a_user_assigned_identity_is_named_by_its_client_id() -> None:
-    """As Functions spells identity-based connections."""
+    """The setting names are those of identity-based connections in Azure Functions."""
     settings = cosmos(
         {
             "CosmosConnection__accountEndpoint": URL,
@@ -65,8 +67,8 @@ def test_a_user_assigned_identity_is_named_by_its_client_id() -> None:
     assert settings.client_id == "11111111-2222-3333-4444-555555555555"
 
 
-def test_all_faults_are_told_at_once() -> None:
-    """Those of every service: one deployment is enough to mend them all."""
+def test_one_error_lists_the_invalid_settings_of_every_service() -> None:
+    """An operator can then fix them all in one deployment."""
     with pytest.raises(SettingsError) as fault:
         check_all(
             {
@@ -79,21 +81,20 @@ def test_all_faults_are_told_at_once() -> None:
                 "EventHubConnection__fullyQualifiedNamespace": "https://shop",
             }
         )
-    told = str(fault.value)
-    assert "CosmosConnection, CosmosConnection__accountEndpoint: Expected one of them, not both." in told
-    assert "CosmosConnection: Expected AccountEndpoint=<URL>;AccountKey=<key in base64>;." in told
-    assert "CosmosConnection__accountEndpoint: Expected a URL" in told
-    assert "CosmosConnection__credential: Expected managedidentity" in told
-    assert "AzureWebJobsStorage: Expected AccountName=<name>;AccountKey=<key in base64>;." in told
-    assert "ServiceBusConnection: Expected Endpoint=sb://<host>/;" in told
-    assert "EventHubConnection__fullyQualifiedNamespace: " in told
-    assert "AzureWebJobsStorage__credential: Expected managedidentity" in told
-    assert "secret" not in told
+    error_text = str(fault.value)
+    assert "CosmosConnection, CosmosConnection__accountEndpoint: Expected one of them, not both." in error_text
+    assert "CosmosConnection: Expected AccountEndpoint=<URL>;AccountKey=<key in base64>;." in error_text
+    assert "CosmosConnection__accountEndpoint: Expected a URL" in error_text
+    assert "CosmosConnection__credential: Expected managedidentity" in error_text
+    assert "AzureWebJobsStorage: Expected AccountName=<name>;AccountKey=<key in base64>;." in error_text
+    assert "ServiceBusConnection: Expected Endpoint=sb://<host>/;" in error_text
+    assert "EventHubConnection__fullyQualifiedNamespace: " in error_text
+    assert "AzureWebJobsStorage__credential: Expected managedidentity" in error_text
+    assert "secret" not in error_text
 
 
 @pytest.mark.parametrize("environment", [{}, {"CosmosConnection": " "}])
-def test_what_is_missing_is_named(environment: dict[str, str]) -> None:
-    """Empty counts as missing."""
+def test_a_missing_or_blank_connection_is_named_in_the_error(environment: dict[str, str]) -> None:
     with pytest.raises(SettingsError, match="CosmosConnection: Expected a connection string"):
         cosmos(environment)
 
@@ -108,8 +109,7 @@ def test_what_is_missing_is_named(environment: dict[str, str]) -> None:
         "AccountEndpoint=https://shop/;SharedAccessKey=hunter2;",
     ],
 )
-def test_no_secret_is_told(connection: str) -> None:
-    """Neither in the error nor in the chain behind it, whatever is wrong with the value."""
+def test_neither_the_error_nor_its_chained_exceptions_contain_the_secret(connection: str) -> None:
     with pytest.raises(SettingsError) as fault:
         cosmos({"CosmosConnection": connection})
     assert "hunter2" not in str(fault.value)
@@ -117,21 +117,18 @@ def test_no_secret_is_told(connection: str) -> None:
     assert fault.value.__suppress_context__ or fault.value.__context__ is None
 
 
-def test_settings_do_not_show_the_key() -> None:
-    """Not when they are printed either."""
+def test_the_repr_of_settings_hides_the_key() -> None:
     assert KEY not in repr(cosmos({"CosmosConnection": CONNECTION}))
 
 
-@pytest.mark.parametrize("text", [STORAGE, STORAGE + ";", PLACES, "UseDevelopmentStorage=true"])
-def test_storage_is_reached_with_a_connection_string(text: str) -> None:
-    """The account's own, or the emulator's short one."""
+@pytest.mark.parametrize("text", [STORAGE, STORAGE + ";", WITH_ENDPOINTS, "UseDevelopmentStorage=true"])
+def test_storage_accepts_an_account_or_emulator_connection_string(text: str) -> None:
     settings = storage({"AzureWebJobsStorage": text})
     assert settings.connection_string is not None
     assert settings.connection_string.get_secret_value() == text
 
 
-def test_storage_is_reached_without_a_key() -> None:
-    """By the account's name and an identity, as Functions spells it."""
+def test_storage_accepts_an_account_name_with_a_managed_identity() -> None:
     settings = storage(
         {
             "AzureWebJobsStorage__accountName": "shop",
@@ -144,7 +141,7 @@ def test_storage_is_reached_without_a_key() -> None:
 
 
 @pytest.mark.parametrize(
-    ("environment", "told"),
+    ("environment", "error_text"),
     [
         ({}, "AzureWebJobsStorage: Expected a connection string, or an account's name in"),
         ({"AzureWebJobsStorage": STORAGE, "AzureWebJobsStorage__accountName": "shop"}, "one of them, not both"),
@@ -154,15 +151,16 @@ def test_storage_is_reached_without_a_key() -> None:
         ({"AzureWebJobsStorage__accountName": "shop", "AzureWebJobsStorage__clientId": "hunter2"}, "__credential: "),
     ],
 )
-def test_what_is_wrong_with_storage_is_told_without_values(environment: dict[str, str], told: str) -> None:
-    """Which setting, and what is expected of it."""
+def test_a_storage_error_names_the_setting_and_expected_format_but_not_the_value(
+    environment: dict[str, str], error_text: str
+) -> None:
     with pytest.raises(SettingsError) as fault:
         storage(environment)
-    assert told in str(fault.value)
+    assert error_text in str(fault.value)
     assert "hunter2" not in str(fault.value)
 
 
-NO_HOSTS = [
+INVALID_HOSTS = [
     "shop..documents.azure.com",
     ".documents.azure.com",
     "shop.documents.azure.com.",
@@ -187,13 +185,13 @@ NO_HOSTS = [
 ]
 
 
-@pytest.mark.parametrize("host", NO_HOSTS)
-def test_an_endpoint_that_no_client_can_go_to_is_refused(host: str) -> None:
-    """When it is read, and by the setting's name; otherwise it would fail at the first message, in some other way."""
+@pytest.mark.parametrize("host", INVALID_HOSTS)
+def test_an_invalid_host_is_rejected_with_the_name_of_its_setting(host: str) -> None:
+    """Otherwise the first message would fail with an unrelated error."""
     for read, name, value in (
         (cosmos, "CosmosConnection", f"AccountEndpoint=https://{host}/;AccountKey={KEY};"),
         (cosmos, "CosmosConnection__accountEndpoint", f"https://{host}/"),
-        (storage, "AzureWebJobsStorage", f"{PLACES};QueueEndpoint=https://{host}/shop"),
+        (storage, "AzureWebJobsStorage", f"{WITH_ENDPOINTS};QueueEndpoint=https://{host}/shop"),
         (storage, "AzureWebJobsStorage", f"AccountName=shop;AccountKey={KEY};EndpointSuffix={host}"),
         (ServiceBusSettings.read, "ServiceBusConnection", NAMESPACE.replace("shop.example", host)),
         (EventHubsSettings.read, "EventHubConnection", NAMESPACE.replace("shop.example", host)),
@@ -214,24 +212,22 @@ def test_an_endpoint_that_no_client_can_go_to_is_refused(host: str) -> None:
         "https://büro.example.org/",
     ],
 )
-def test_an_endpoint_that_a_client_can_go_to_is_taken(endpoint: str) -> None:
-    """A name, an address, with a port or without."""
+def test_a_host_name_or_ip_address_with_an_optional_port_is_accepted(endpoint: str) -> None:
     assert cosmos({"CosmosConnection__accountEndpoint": endpoint}).endpoint == endpoint
 
 
 @pytest.mark.parametrize("endpoint", [URL + "dbs", URL + "/", "ftp://shop.documents.azure.com/", "shop", "https:shop"])
-def test_an_account_has_no_path(endpoint: str) -> None:
-    """And is reached over HTTP."""
+def test_a_cosmos_endpoint_must_be_an_http_url_without_a_path(endpoint: str) -> None:
     with pytest.raises(SettingsError, match="Expected a URL"):
         cosmos({"CosmosConnection__accountEndpoint": endpoint})
 
 
 SHORT_FORMS = ["usedevelopmentstorage=TRUE", "UseDevelopmentStorage=true;", "UseDevelopmentStorage=1"]
-"""The emulator's, as one SDK or the other does not take them."""
+"""Variants of the emulator's short connection string that the Blob SDK or the Table SDK rejects."""
 
 
-def spoilt(connection: str) -> list[str]:
-    """A connection string with what creeps in on its way through files, portals and scripts."""
+def corrupted(connection: str) -> list[str]:
+    """Return variants of a connection string with typical copy-and-paste and scripting errors."""
     first = connection.split(";")[0]
     return [
         connection + ";\n",
@@ -255,33 +251,34 @@ def spoilt(connection: str) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("text", [*spoilt(STORAGE), *spoilt(PLACES), *SHORT_FORMS])
-def test_what_the_sdk_for_storage_would_refuse_is_refused_when_it_is_read(text: str) -> None:
-    """Not when the first event has to be parked, with health saying that all is well."""
+@pytest.mark.parametrize("text", [*corrupted(STORAGE), *corrupted(WITH_ENDPOINTS), *SHORT_FORMS])
+def test_a_corrupted_storage_connection_string_is_rejected_when_it_is_read(text: str) -> None:
+    """Otherwise the health check would pass, and the error would appear only when the first event is parked."""
     with pytest.raises(SettingsError, match="AzureWebJobsStorage: Expected") as fault:
         storage({"AzureWebJobsStorage": text})
     assert "hunter2" not in str(fault.value)
 
 
-@pytest.mark.parametrize("text", [*spoilt(CONNECTION[:-1]), CONNECTION + "DisableServerCertificateValidation=True"])
-def test_what_is_more_or_less_than_a_connection_to_the_database_is_refused(text: str) -> None:
-    """Two parts, once each, and nothing around them."""
+@pytest.mark.parametrize("text", [*corrupted(CONNECTION[:-1]), CONNECTION + "DisableServerCertificateValidation=True"])
+def test_a_cosmos_connection_string_must_have_exactly_an_endpoint_and_a_key(text: str) -> None:
     with pytest.raises(SettingsError, match="CosmosConnection: Expected") as fault:
         cosmos({"CosmosConnection": text})
     assert "hunter2" not in str(fault.value)
 
 
-def test_what_only_the_sdk_refuses_is_refused() -> None:
-    def choosy(connection_string: str) -> object:
+def test_a_connection_string_that_only_the_sdk_rejects_is_a_settings_error() -> None:
+    def rejecting_sdk(connection_string: str) -> object:
         raise ValueError(connection_string)
 
     with pytest.raises(SettingsError, match="Expected a connection string that the Azure SDK takes"):
-        storage({"AzureWebJobsStorage": STORAGE}).accepted_by(choosy, "AzureWebJobsStorage")
+        storage({"AzureWebJobsStorage": STORAGE}).accepted_by(rejecting_sdk, "AzureWebJobsStorage")
 
 
-@given(st.sampled_from([STORAGE, PLACES]), st.integers(0, 200), st.text(max_size=3), st.integers(0, 3))
-def test_whatever_is_taken_the_sdk_takes(connection: str, at: int, inserted: str, dropped: int) -> None:
-    """Some characters are lost, some come in: either a fault of the setting or clients, and never anything else."""
+@given(st.sampled_from([STORAGE, WITH_ENDPOINTS]), st.integers(0, 200), st.text(max_size=3), st.integers(0, 3))
+def test_every_accepted_storage_connection_string_also_works_in_the_sdk(
+    connection: str, at: int, inserted: str, dropped: int
+) -> None:
+    """A randomly edited string either raises `SettingsError` or gives working clients. Nothing else is raised."""
     text = connection[:at] + inserted + connection[at + dropped :]
     try:
         settings = storage({"AzureWebJobsStorage": text})
@@ -305,9 +302,9 @@ def test_a_namespace_accepts_the_forms_that_azure_issues(text: str) -> None:
     assert ServiceBusSettings.read({"Bus": text}, "Bus").connection_string.get_secret_value() == text
 
 
-@pytest.mark.parametrize("text", [text for text in spoilt(NAMESPACE) if "hunter2!" not in text])
+@pytest.mark.parametrize("text", [text for text in corrupted(NAMESPACE) if "hunter2!" not in text])
 def test_a_damaged_namespace_string_is_reported_under_its_own_name(text: str) -> None:
-    """Any key is accepted: the emulator's is not base64."""
+    """The key's format is not checked, because the emulator's key is not base64."""
     with pytest.raises(SettingsError, match=r"\ABus: Expected Endpoint"):
         ServiceBusSettings.read({"Bus": text}, "Bus")
 

@@ -1,4 +1,4 @@
-"""The reader of topology.json."""
+"""Reading topology.json."""
 
 import json
 from datetime import timedelta
@@ -14,7 +14,6 @@ FILE = Path(__file__).parents[2] / "topology.json"
 
 
 def test_queues_are_read_with_their_limits() -> None:
-    """Durations are ISO 8601."""
     queue = Topology.read(FILE).queue("orders")
     assert queue.lock_duration == timedelta(minutes=1)
     assert queue.default_message_time_to_live == timedelta(days=7)
@@ -23,19 +22,18 @@ def test_queues_are_read_with_their_limits() -> None:
 
 @pytest.mark.parametrize("queue", ["orders", "customers"])
 def test_markers_outlive_a_message_that_is_resubmitted_at_the_last_moment(queue: str) -> None:
-    """A message waits 7 days, may be resubmitted for 14 more, and then waits 7 days again."""
+    """A message can stay in the queue for 7 days, be resubmitted up to 14 days later, and stay for another 7 days."""
     assert Topology.read(FILE).queue(queue).retention().duration >= timedelta(days=28)
 
 
 @pytest.mark.parametrize("subscription", ["notifications", "payments"])
-def test_markers_outlive_the_copies_of_a_subscription(subscription: str) -> None:
-    """As of a queue: the topic says how long a message waits, the subscription how long it may be resubmitted."""
+def test_markers_outlive_every_duplicate_in_a_subscription(subscription: str) -> None:
+    """The message TTL comes from the topic, and the resubmission allowance from the subscription."""
     topic = Topology.read(FILE).topic("order-events")
     assert topic.retention(subscription).duration >= timedelta(days=28)
 
 
-def test_a_destination_is_found_by_its_name() -> None:
-    """Whatever it is."""
+def test_a_queue_topic_or_event_hub_is_found_as_a_destination_by_name() -> None:
     topology = Topology.read(FILE)
     kinds = {"orders": DestinationKind.QUEUE, "order-events": DestinationKind.TOPIC}
     kinds |= {"customer-events": DestinationKind.EVENT_HUB}
@@ -45,12 +43,12 @@ def test_a_destination_is_found_by_its_name() -> None:
     assert waiting.when_refused is WhenRefused.KEY_WAITS
 
 
-def test_a_destination_is_one_and_not_two(tmp_path: Path) -> None:
-    """A hub may have the name of a queue: it is in another namespace. Which is meant, nobody could tell."""
-    members = json.loads(FILE.read_text())
-    members["eventHubs"]["orders"] = members["eventHubs"]["customer-events"]
+def test_an_ambiguous_or_unknown_destination_name_raises_lookup_error(tmp_path: Path) -> None:
+    """An event hub can have the same name as a queue, because they are in different namespaces."""
+    content = json.loads(FILE.read_text())
+    content["eventHubs"]["orders"] = content["eventHubs"]["customer-events"]
     file = tmp_path / "topology.json"
-    file.write_text(json.dumps(members))
+    file.write_text(json.dumps(content))
     with pytest.raises(LookupError, match="2 queues, topics and event hubs named 'orders'"):
         Topology.read(file).destination("orders")
     with pytest.raises(LookupError, match="0 queues, topics and event hubs named 'order'"):
@@ -58,13 +56,11 @@ def test_a_destination_is_one_and_not_two(tmp_path: Path) -> None:
 
 
 def test_containers_are_read_with_their_partition_property() -> None:
-    """The path as the database wants it, the property as the store writes it."""
     container = Topology.read(FILE).container("customers")
     assert (container.partition_key_path, container.partition_property) == ("/customerId", "customerId")
 
 
-def test_what_is_not_there_is_said_with_what_is() -> None:
-    """A misspelt name is found by reading the error."""
+def test_the_error_for_an_unknown_name_lists_the_known_names() -> None:
     topology = Topology.read(FILE)
     with pytest.raises(LookupError, match=r"no queue 'order', only .*orders"):
         topology.queue("order")
@@ -76,11 +72,11 @@ def test_what_is_not_there_is_said_with_what_is() -> None:
         topology.topic("order-events").retention("payment")
 
 
-def test_a_file_with_a_misspelt_member_is_refused(tmp_path: Path) -> None:
-    """A limit that nobody reads would be a limit that does not hold."""
-    members = json.loads(FILE.read_text())
-    members["queues"]["orders"]["lockDurations"] = members["queues"]["orders"].pop("lockDuration")
+def test_a_file_with_a_misspelt_setting_is_rejected(tmp_path: Path) -> None:
+    """Otherwise the setting would be silently ignored."""
+    content = json.loads(FILE.read_text())
+    content["queues"]["orders"]["lockDurations"] = content["queues"]["orders"].pop("lockDuration")
     file = tmp_path / "topology.json"
-    file.write_text(json.dumps(members))
+    file.write_text(json.dumps(content))
     with pytest.raises(ValidationError, match="lockDurations"):
         Topology.read(file)

@@ -1,4 +1,4 @@
-"""The optional topology file, as people save it, merged with the declarations."""
+"""Finding and loading the optional topology.json, and merging it with the app's declarations."""
 
 import json
 import runpy
@@ -55,11 +55,11 @@ def test_the_file_beside_the_entry_point_is_found(file, parent):
     assert declarations_of(runpy.run_path(script)["app"]).topology_file == file
 
 
-def test_the_file_sets_retention_and_sessions_and_omissions_are_logged(file, home, caplog):
+def test_the_file_sets_retention_and_sessions_and_omissions_are_logged(file, required_options, caplog):
     app = IdempotentApp(database="bank", topology=file)
     with pytest.raises(DeclarationError, match="requiresSession False for queue 'q'"):
-        app.on_queue("q", sessions=False, **home)(deposit)
-    app.on_queue("q", publishes=[app.queue("q")], **home)(deposit)
+        app.on_queue("q", sessions=False, **required_options)(deposit)
+    app.on_queue("q", publishes=[app.queue("q")], **required_options)(deposit)
     app.get_functions()
     consumer = app.runtime.consumers["q"].consumer
     assert consumer.placement.retention.duration == timedelta(days=814, hours=2, seconds=1)

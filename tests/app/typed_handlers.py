@@ -1,4 +1,4 @@
-"""Checked by mypy, which reports each `type: ignore` below if the mistake on its line goes unnoticed."""
+"""A typing test. If mypy stops detecting one of the mistakes below, it reports that `type: ignore` as unused."""
 
 from typing import assert_type
 

@@ -4,15 +4,15 @@ from idempotent_consumers.app import IdempotentApp
 
 
 def bank(**options):
-    """An app without consumers, and the options that put a consumer in its container."""
+    """Return an app without consumers, and the `container=` and `partition=` options for declaring one."""
     app = IdempotentApp(database="bank", **options)
     return app, {"container": app.container("accounts", partition_key="/account"), "partition": "account"}
 
 
 def queue_app(handler, **options):
     """An app whose handler reads queue `in` and may publish to topic `out`."""
-    app, home = bank()
-    app.on_queue("in", **home, publishes=[app.topic("out")], **options)(handler)
+    app, required_options = bank()
+    app.on_queue("in", **required_options, publishes=[app.topic("out")], **options)(handler)
     return app
 
 

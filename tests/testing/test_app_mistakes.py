@@ -20,10 +20,10 @@ NOW = datetime(2026, 1, 1, 7, tzinfo=UTC)
 
 
 async def test_a_manual_timer_run_is_the_latest_scheduled_one():
-    app, home = bank()
+    app, required_options = bank()
     every = Every(timedelta(days=1), offset=timedelta(hours=6))
 
-    @app.on_timer("0 0 6 * * *", name="daily", container=home["container"], every=every)
+    @app.on_timer("0 0 6 * * *", name="daily", container=required_options["container"], every=every)
     async def daily(occurrence: Occurrence, work):
         return occurrence.due.hour
 
@@ -43,7 +43,7 @@ async def test_a_manual_timer_run_is_the_latest_scheduled_one():
         UUID(int=1),
     ],
 )
-async def test_models_dicts_and_find_use_one_form(value):
+async def test_find_matches_a_value_whether_it_was_written_from_a_model_or_a_dict(value):
     model = create_model("Visit", id=(str, ...), value=(type(value), ...))
 
     async def handler(message: dict, work):
@@ -56,11 +56,11 @@ async def test_models_dicts_and_find_use_one_form(value):
 
 
 async def test_verify_finds_a_reused_outgoing_id():
-    app, home = bank()
+    app, required_options = bank()
     events = app.topic("events")
-    app.on_subscription(events, "totals", **home)(deposit)
+    app.on_subscription(events, "totals", **required_options)(deposit)
 
-    @app.on_queue("in", **home, publishes=[events])
+    @app.on_queue("in", **required_options, publishes=[events])
     async def forward(message: dict, work):
         work.publish(events.message(message, message_id=message["account"]))
 
@@ -120,9 +120,9 @@ def test_included_fields_are_checked_where_the_model_describes_the_body(wrong, r
 
 
 async def test_stripe_signatures_use_virtual_time_and_failures_name_their_cause(caplog):
-    app, home = bank()
+    app, required_options = bank()
     check = StripeSignature(app.setting("Secret"), tolerance=timedelta(seconds=1))
-    app.on_webhook("stripe", **home, identity=BodyField("id"), verify=check)(deposit)
+    app.on_webhook("stripe", **required_options, identity=BodyField("id"), verify=check)(deposit)
     event, at = b'{"id": "e", "account": "a", "cents": 5}', int(NOW.timestamp())
     headers = {"Stripe-Signature": f"t={at},v1={hmac.digest(b's', b'%d.%b' % (at, event), 'sha256').hex()}"}
     options = {"settings": {"Secret": "s"}, "now": NOW}
@@ -157,7 +157,7 @@ async def test_a_staging_error_names_the_fix(mistake, expected):
         await Harness(queue_app(handler)).send("in", body())
 
 
-def test_swapped_parameters():
+def test_swapped_handler_parameters_are_reported():
     async def annotated(unit: UnitOfWork, message: dict): ...
     async def named(work, message: dict): ...
 

@@ -104,7 +104,7 @@ async def test_a_missing_await_commits_nothing(harness_of, method, args):
     assert await harness.documents("accounts") == []
 
 
-async def test_a_missing_await_refuses_nothing(harness_of):
+async def test_a_missing_await_is_reported_instead_of_rejecting_the_message(harness_of):
     async def handler(message: dict, work):
         if work.get("seat"):
             raise Refused("Taken.")

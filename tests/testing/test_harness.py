@@ -40,7 +40,7 @@ async def test_gathered_sends_race_unless_they_share_a_session(session, first_ru
     assert (await harness.get("accounts", "a", "balance"))["cents"] == 15
 
 
-async def test_models_and_decimals():
+async def test_models_with_decimals_can_be_seeded_and_sent():
     class Price(BaseModel):
         id: str
         account: str
@@ -56,10 +56,10 @@ async def test_models_and_decimals():
 
 @pytest.mark.parametrize("decorator", ["on_queue", "on_event_hub", "on_http"])
 async def test_a_bug_is_raised_at_once_with_its_traceback(decorator):
-    app, home = bank()
+    app, required_options = bank()
     runs = []
 
-    @getattr(app, decorator)("in", **home)
+    @getattr(app, decorator)("in", **required_options)
     async def buggy(message: dict, work):
         runs.append(message)
         return message["typo"]
@@ -71,16 +71,16 @@ async def test_a_bug_is_raised_at_once_with_its_traceback(decorator):
 
 
 async def test_a_bug_in_building_a_response_is_raised():
-    app, home = bank()
-    app.on_http("in", **home, respond=lambda result: 1 / 0)(deposit)
+    app, required_options = bank()
+    app.on_http("in", **required_options, respond=lambda result: 1 / 0)(deposit)
     with pytest.raises(ZeroDivisionError):
         await Harness(app).request("POST", "in", body())
 
 
 @pytest.mark.parametrize("decorator", ["on_queue", "on_event_hub"])
 async def test_rejections_are_listed(decorator):
-    app, home = bank()
-    getattr(app, decorator)("in", **home)(deposit)
+    app, required_options = bank()
+    getattr(app, decorator)("in", **required_options)(deposit)
     harness = Harness(app)
     await harness.send("in", b"{", message_id="bad")
     await harness.send("in", body(), message_id="")
@@ -99,7 +99,7 @@ async def test_waiting_takes_virtual_time():
     assert harness.now - start >= timedelta(seconds=200)
 
 
-async def test_a_test_can_hold_a_handler():
+async def test_a_handler_can_wait_for_an_event_that_the_test_sets():
     entered, release = asyncio.Event(), asyncio.Event()
 
     async def handler(message: dict, work):
@@ -122,11 +122,11 @@ async def test_network_calls_are_refused(unused_tcp_port):
 
 @pytest.mark.parametrize(("route", "balances"), [(True, [[1], [101]]), (False, [[], []])])
 async def test_published_messages_reach_matching_subscribers_when_due(route, balances):
-    app, home = bank()
+    app, required_options = bank()
     events = app.topic("events")
-    app.on_subscription("events", "credits", subject="Credit", **home)(deposit)
+    app.on_subscription("events", "credits", subject="Credit", **required_options)(deposit)
 
-    @app.on_queue("in", **home, publishes=[events])
+    @app.on_queue("in", **required_options, publishes=[events])
     async def announce(message: dict, work):
         work.publish(events.message(body(1), subject="Credit"))
         work.publish(events.message(body(10), subject="Other"))
@@ -140,10 +140,10 @@ async def test_published_messages_reach_matching_subscribers_when_due(route, bal
         await harness.advance(timedelta(hours=1))
 
 
-async def test_http_routes_webhooks_and_health():
-    app, home = bank()
-    app.on_http("accounts/{account}/deposits", **home, status=201)(deposit)
-    app.on_webhook("hook", allowed_origins=["bank"], **home, function_name="hook")(deposit)
+async def test_requests_reach_http_routes_webhooks_and_the_health_check():
+    app, required_options = bank()
+    app.on_http("accounts/{account}/deposits", **required_options, status=201)(deposit)
+    app.on_webhook("hook", allowed_origins=["bank"], **required_options, function_name="hook")(deposit)
     app.health()
     harness = Harness(app)
     for replayed in (None, "true"):
@@ -160,9 +160,9 @@ async def test_http_routes_webhooks_and_health():
 
 
 async def test_a_timer_runs_once_for_each_due_time():
-    app, home = bank()
+    app, required_options = bank()
 
-    @app.on_timer("0 0 12 * * *", name="daily", container=home["container"])
+    @app.on_timer("0 0 12 * * *", name="daily", container=required_options["container"])
     async def daily(message: Occurrence, work):
         return await add(work, 1)
 
@@ -189,7 +189,7 @@ async def pay(message: dict, work):
         ({"charge": Refused}, "declined"),
     ],
 )
-async def test_fake_effects(effects, result):
+async def test_a_fake_effect_gives_its_result_and_is_not_repeated_on_redelivery(effects, result):
     harness = Harness(queue_app(pay, effects=[Effect(name="charge", result_shape={"paid": bool})]), effects=effects)
     assert await harness.send("in", body(), message_id="m1") == Processed(result)
     await harness.redeliver("m1")
@@ -197,10 +197,10 @@ async def test_fake_effects(effects, result):
 
 
 async def test_real_effects_with_a_replaced_dependency_and_a_setting():
-    app, home = bank()
+    app, required_options = bank()
     client, region = app.dependency(lambda: real_call), app.setting("Region")
 
-    @app.on_queue("in", **home, effects=[Effect(name="charge")])
+    @app.on_queue("in", **required_options, effects=[Effect(name="charge")])
     async def handler(message: dict, work):
         return await work.effect("charge", client.value)
 
@@ -225,11 +225,11 @@ async def test_a_session_queue_needs_a_session_id():
 
 
 async def test_close_closes_dependencies():
-    app, home = bank()
+    app, required_options = bank()
     closed = []
     client = app.dependency(lambda: "client", close=lambda value: asyncio.to_thread(closed.append, value))
 
-    @app.on_queue("in", **home)
+    @app.on_queue("in", **required_options)
     async def handler(message: dict, work):
         return client.value
 
@@ -239,7 +239,7 @@ async def test_close_closes_dependencies():
     assert closed == ["client"]
 
 
-async def test_hierarchical_and_numeric_partition_keys():
+async def test_hierarchical_and_numeric_partition_keys_are_supported():
     app, _ = bank()
     users = app.container("users", partition_key=["/account", "/user:number"])
     app.on_queue("in", container=users, partition=lambda delivery: ("a", 7))(deposit)

@@ -1,4 +1,4 @@
-"""`verify` finds wrong handlers and explains them."""
+"""`verify` detects incorrect handlers and explains the failure."""
 
 import asyncio
 import itertools
@@ -18,7 +18,7 @@ CHARGE = [Effect(name="charge", look_up=real_call)]
 
 
 async def failure(app, messages=TWO, **options):
-    """The report. Without random schedules, so no find depends on luck."""
+    """Return the failure report of `verify`. Random schedules are off by default, so the result is not due to luck."""
     with pytest.raises(AssertionError) as raised:
         await verify(app, messages, **{"schedules": 0} | options)
     return str(raised.value)
@@ -43,12 +43,12 @@ async def test_write_skew_is_reported_without_unrelated_messages(handler):
     assert [label for label in "ABCD" if f"  {label}: in" in report] == ["B", "C"]
 
 
-async def test_write_skew_in_subscribers_of_http_requests():
-    app, home = bank()
+async def test_write_skew_in_subscribers_of_http_requests_is_reported():
+    app, required_options = bank()
     events = app.topic("events")
-    app.on_subscription("events", "rota", **home)(skewed)
+    app.on_subscription("events", "rota", **required_options)(skewed)
 
-    @app.on_http("leave", **home, publishes=[events])
+    @app.on_http("leave", **required_options, publishes=[events])
     async def leave(message: dict, work):
         work.publish(events.message(message))
 
@@ -57,7 +57,7 @@ async def test_write_skew_in_subscribers_of_http_requests():
     assert "A.1 (events/rota) commits" in report
 
 
-async def test_deduplication_in_a_global_set():
+async def test_deduplication_in_a_global_set_is_reported():
     seen = set()
 
     async def handler(message: dict, work):
@@ -68,7 +68,7 @@ async def test_deduplication_in_a_global_set():
     assert "different results in two runs" in await failure(queue_app(handler))
 
 
-async def test_a_global_counter_in_a_published_message():
+async def test_a_global_counter_in_a_published_message_is_reported():
     numbers = itertools.count()
 
     async def handler(message: dict, work):
@@ -79,7 +79,7 @@ async def test_a_global_counter_in_a_published_message():
     assert "B: in" not in report
 
 
-async def test_a_variable_that_partitions_share():
+async def test_a_variable_shared_between_partitions_is_reported():
     current = {}
 
     async def handler(message: dict, work):
@@ -90,17 +90,17 @@ async def test_a_variable_that_partitions_share():
     assert "cents is 7, expected 5" in await failure(queue_app(handler), [TWO[0], ("in", body(7, "b"))])
 
 
-async def test_a_write_outside_the_unit_of_work():
-    app, home = bank()
+async def test_a_write_outside_the_unit_of_work_is_reported():
+    app, required_options = bank()
 
-    @app.on_queue("in", **home)
+    @app.on_queue("in", **required_options)
     async def handler(message: dict, work):
-        await home["container"].store.commit("log", [Create(id := uuid4().hex, {"id": id})])
+        await required_options["container"].store.commit("log", [Create(id := uuid4().hex, {"id": id})])
 
     assert "A document in accounts/log is unexpected" in await failure(app, ignore=["id"])
 
 
-async def test_a_swallowed_failure():
+async def test_a_swallowed_failure_is_reported():
     async def handler(message: dict, work):
         with suppress(Exception):
             await work.effect("charge", real_call)
@@ -118,7 +118,7 @@ async def test_a_failure_that_needs_two_crashes_is_found_at_random_and_shortened
     assert "DUPLICATE" not in report
 
 
-async def test_a_charge_for_the_last_seat():
+async def test_charging_two_messages_for_the_last_seat_is_reported():
     async def handler(message: dict, work):
         if await add(work, 1) > 1:
             raise Refused("Sold out.")
@@ -129,14 +129,14 @@ async def test_a_charge_for_the_last_seat():
     assert report.count("calls effect 'charge'") == 2
 
 
-async def test_an_effect_key_that_changes_on_redelivery():
+async def test_an_effect_key_that_changes_on_redelivery_is_reported():
     async def handler(message: dict, work):
         await work.effect("charge", real_call, key=work.origin.delivery.attempt)
 
     assert "CRASHES" in await failure(queue_app(handler, effects=CHARGE))
 
 
-async def test_a_doubled_effect(monkeypatch):
+async def test_a_repeated_effect_is_reported(monkeypatch):
     async def handler(message: dict, work):
         await work.effect("charge", real_call)
 
@@ -169,15 +169,15 @@ async def needs_a_result(message: dict, work):
     ("handler", "expected"),
     [(always_waits, "never processed"), (hangs, "never finish"), (needs_a_result, "pass effects={'charge': ...}")],
 )
-async def test_a_handler_that_cannot_complete(handler, expected):
+async def test_a_handler_that_cannot_complete_is_reported(handler, expected):
     assert expected in await failure(queue_app(handler, effects=CHARGE))
 
 
-async def test_a_cycle_of_messages():
-    app, home = bank()
+async def test_a_publishing_cycle_is_reported():
+    app, required_options = bank()
     queue = app.queue("in")
 
-    @app.on_queue("in", **home, publishes=[queue])
+    @app.on_queue("in", **required_options, publishes=[queue])
     async def echo(message: dict, work):
         work.publish(queue.message(message))
 
@@ -202,6 +202,6 @@ async def test_an_invalid_message_does_not_pass_silently():
         (TWO, {"documents": [{"id": "x"}]}, r"\(container, partition, document\)"),
     ],
 )
-async def test_wrong_arguments(messages, options, expected):
+async def test_invalid_arguments_raise_an_explanatory_error(messages, options, expected):
     with pytest.raises((ValueError, TypeError, LookupError), match=expected):
         await verify(queue_app(deposit), messages, **options)

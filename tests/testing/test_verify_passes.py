@@ -91,7 +91,7 @@ async def wraps_errors(message: dict, work):
         wraps_errors,
     ],
 )
-async def test_a_correct_handler(handler):
+async def test_a_correct_handler_passes(handler):
     await passes(queue_app(handler), [("in", body(-5)), ("in", body(9)), ("in", body(-3))])
 
 
@@ -100,14 +100,14 @@ async def test_the_seed_decides_the_search():
     assert first == again != other
 
 
-async def test_every_kind_of_trigger_on_one_document():
-    app, home = bank()
-    app.on_subscription("topic", "all", **home)(deposit)
-    app.on_event_hub("hub", **home, keyless=True, function_name="hub")(deposit)
-    app.on_http("accounts/{account}", **home, function_name="http")(no_overdraft)
-    app.on_webhook("hook", allowed_origins=["bank"], **home, function_name="hook")(deposit)
+async def test_every_kind_of_trigger_writing_one_document_passes():
+    app, required_options = bank()
+    app.on_subscription("topic", "all", **required_options)(deposit)
+    app.on_event_hub("hub", **required_options, keyless=True, function_name="hub")(deposit)
+    app.on_http("accounts/{account}", **required_options, function_name="http")(no_overdraft)
+    app.on_webhook("hook", allowed_origins=["bank"], **required_options, function_name="hook")(deposit)
 
-    @app.on_timer("0 0 12 * * *", name="a", container=home["container"])
+    @app.on_timer("0 0 12 * * *", name="a", container=required_options["container"])
     async def interest(message: Occurrence, work):
         await add(work, await add(work, 0))
 
@@ -124,15 +124,15 @@ async def test_a_batch_of_cloud_events_is_not_one_transaction():
     await passes(queue_app(append), [("in", batch), ("in", other)])
 
 
-async def test_a_catch_up_timer():
-    app, home = bank()
-    app.on_queue("in", **home)(deposit)
+async def test_a_catch_up_timer_passes():
+    app, required_options = bank()
+    app.on_queue("in", **required_options)(deposit)
 
     async def due(now):
         for minutes in (1, 0):
             yield Occurrence("a", now.replace(second=0) - timedelta(minutes=minutes))
 
-    @app.on_timer("0 * * * * *", name="a", container=home["container"], due=due)
+    @app.on_timer("0 * * * * *", name="a", container=required_options["container"], due=due)
     async def interest(message: Occurrence, work):
         await add(work, await add(work, 0))
 
@@ -140,10 +140,10 @@ async def test_a_catch_up_timer():
 
 
 @pytest.mark.parametrize("after_rejection", AfterRejection)
-async def test_a_session_with_a_refused_message(after_rejection):
-    app, home = bank()
-    app.on_queue("steps", **home, sessions=True, after_rejection=after_rejection)(no_overdraft)
-    app.on_queue("in", **home)(deposit)
+async def test_a_session_with_a_refused_message_passes(after_rejection):
+    app, required_options = bank()
+    app.on_queue("steps", **required_options, sessions=True, after_rejection=after_rejection)(no_overdraft)
+    app.on_queue("in", **required_options)(deposit)
     await passes(app, [*(Message("steps", body(cents), session_id="a") for cents in (1, -4, 6)), TWO[0]])
 
 
@@ -156,26 +156,26 @@ async def test_a_handler_may_rely_on_the_order_of_a_session():
 
 
 @pytest.mark.parametrize("strict", [False, True])
-async def test_versions(strict):
+async def test_versioned_messages_sent_out_of_order_pass(strict):
     app = queue_app(deposit, versions=Versions(lambda delivery: int(delivery.message_id), strict=strict))
     await passes(app, [Message("in", body(n), message_id=str(n)) for n in (2, 3, 1)])
 
 
-async def test_latest_state():
-    app, home = bank()
+async def test_a_latest_state_consumer_passes():
+    app, required_options = bank()
 
-    @app.on_event_hub("in", **home, latest_state=True)
+    @app.on_event_hub("in", **required_options, latest_state=True)
     def price(message: dict):
         return State({"id": "price", "cents": message["cents"]}, message["cents"])
 
     await passes(app)
 
 
-async def test_an_entity_as_marker_that_another_message_deletes():
-    app, home = bank()
-    app.on_queue("in", **home, entity_id=lambda delivery: "winner")(first_one_wins)
+async def test_deleting_the_entity_that_carries_a_marker_passes():
+    app, required_options = bank()
+    app.on_queue("in", **required_options, entity_id=lambda delivery: "winner")(first_one_wins)
 
-    @app.on_queue("close", **home)
+    @app.on_queue("close", **required_options)
     async def close(message: dict, work):
         if await work.get("winner"):
             work.delete("winner")
@@ -184,7 +184,7 @@ async def test_an_entity_as_marker_that_another_message_deletes():
 
 
 @pytest.mark.parametrize("provider", [{}, {"look_up": real_call}, {"keys_honoured_for": timedelta(days=1)}])
-async def test_effects_with_a_refusal_and_compensation(provider):
+async def test_a_refused_effect_with_compensation_passes(provider):
     numbers = itertools.count()
 
     async def pay(message: dict, work):
@@ -199,16 +199,16 @@ async def test_effects_with_a_refusal_and_compensation(provider):
     await passes(app, effects={"charge": lambda call: Refused("No.") if call.message["cents"] == 7 else next(numbers)})
 
 
-async def test_subscribers_of_messages_with_generated_ids():
-    app, home = bank()
+async def test_subscribers_of_messages_with_generated_ids_pass():
+    app, required_options = bank()
     events, received = app.topic("events"), set()
 
-    @app.on_queue("in", **home, publishes=[events])
+    @app.on_queue("in", **required_options, publishes=[events])
     async def order(message: dict, work):
         work.create({"id": uuid4().hex, "audit": [{"at": datetime.now(UTC).isoformat()}]})
         work.publish(events.message(body(await deposit(message, work), id=uuid4().hex)))
 
-    @app.on_subscription("events", "totals", container=home["container"], partition="id")
+    @app.on_subscription("events", "totals", container=required_options["container"], partition="id")
     async def total(message: dict, work):
         received.add(await deposit(message, work))
 
@@ -216,11 +216,11 @@ async def test_subscribers_of_messages_with_generated_ids():
     assert received >= {5, 7, 12}
 
 
-async def test_a_handler_that_reschedules_itself():
-    app, home = bank()
+async def test_a_handler_that_reschedules_itself_passes():
+    app, required_options = bank()
     queue = app.queue("in")
 
-    @app.on_queue("in", **home, publishes=[queue])
+    @app.on_queue("in", **required_options, publishes=[queue])
     async def remind(message: dict, work):
         await deposit(message, work)
         work.publish(queue.message(message, delay=timedelta(days=1)))
@@ -228,12 +228,12 @@ async def test_a_handler_that_reschedules_itself():
     await passes(app)
 
 
-async def test_a_generated_id_that_returns_through_another_partition():
-    app, home = bank()
+async def test_a_generated_id_that_returns_through_another_partition_passes():
+    app, required_options = bank()
     placed, paid = app.queue("placed"), app.queue("paid")
     payments = app.container("payments", partition_key="/order")
 
-    @app.on_queue("in", **home, publishes=[placed])
+    @app.on_queue("in", **required_options, publishes=[placed])
     async def place(message: dict, work):
         work.create({"id": (id := uuid4().hex), "cents": message["cents"]})
         work.publish(placed.message(body(order=id)))
@@ -243,32 +243,32 @@ async def test_a_generated_id_that_returns_through_another_partition():
         await deposit(message, work)
         work.publish(paid.message(message))
 
-    @app.on_queue("paid", **home)
+    @app.on_queue("paid", **required_options)
     async def confirm(message: dict, work):
         work.replace(await work.get(message["order"]) | {"paid": True})
 
     await passes(app, ignore=["id", "order"])
 
 
-async def test_a_resource_that_a_consumer_also_writes():
+async def test_a_resource_that_a_consumer_also_writes_passes():
     class Account(BaseModel):
         cents: int
 
-    app, home = bank()
-    app.resource("accounts/{id}", name="account", container=home["container"], model=Account, writable=True)
+    app, required_options = bank()
+    app.resource("accounts/{id}", name="account", container=required_options["container"], model=Account, writable=True)
 
-    @app.on_queue("in", **home)
+    @app.on_queue("in", **required_options)
     async def credit(message: dict, work):
         await add(work, message["cents"], "a")
 
     await passes(app, [Request("PUT", "accounts/a", {"cents": 1}), Request("GET", "accounts/a"), TWO[0]])
 
 
-async def test_a_destination_that_sends_immediately():
-    app, home = bank()
+async def test_a_destination_that_sends_immediately_passes():
+    app, required_options = bank()
     events = Entity("events", DestinationKind.TOPIC, send_immediately=True)
 
-    @app.on_queue("in", **home, publishes=[events])
+    @app.on_queue("in", **required_options, publishes=[events])
     async def announce(message: dict, work):
         work.publish(events.message(body(await deposit(message, work))))
 

@@ -1,4 +1,4 @@
-"""Whatever a producer wrote, what is told of it is short and can be sent."""
+"""Text from producers is truncated and made valid UTF-8 before it goes into telemetry."""
 
 import logging
 from dataclasses import replace
@@ -31,18 +31,18 @@ from tests import examples
 from tests.listening import Listener, ended, everything, refused, retrying, sent, settlement_failed
 
 LONG = "4111" * 50_000
-_ORDINARY = set(vars(logging.makeLogRecord({}))) | {"message"}
+_STANDARD_FIELDS = set(vars(logging.makeLogRecord({}))) | {"message"}
 
 
 def enormous() -> Delivery:
-    """What some protocol lets a producer send."""
+    """Return a delivery with very long ids, which some protocols allow."""
     return examples.delivery(message_id=LONG, correlation_id=LONG, source=LONG)
 
 
 def enlarged(event: Event) -> Event:
-    """The event with every text that comes from outside made long."""
+    """Return the event with a very long value in every field that holds external text."""
     match event:
-        case StoreCall() | EffectDone() | OutboxStaged() | OutboxWaiting():  # ours in every part
+        case StoreCall() | EffectDone() | OutboxStaged() | OutboxWaiting():  # these have no external text
             return event
         case OutboxSent():
             return replace(event, key=LONG, destination=LONG, message_id=LONG)
@@ -63,18 +63,19 @@ EVENTS = [*everything(), ended(Rejected(Reason.MALFORMED, LONG)), retrying(), se
 
 
 @pytest.mark.parametrize("event", [enlarged(event) for event in EVENTS], ids=lambda event: type(event).__name__)
-def test_every_line_is_short(event: Event, caplog: pytest.LogCaptureFixture) -> None:
-    """Ids in 256 characters, sentences in 1,024, and the line in what both add up to."""
+def test_log_fields_and_messages_are_truncated(event: Event, caplog: pytest.LogCaptureFixture) -> None:
+    """Ids are limited to 256 characters, descriptions and errors to 1,024, and the whole message to under 2,000."""
     with caplog.at_level(logging.DEBUG, logger="idempotency"):
         Listener().telemetry.hook(event)
     [record] = caplog.records
-    texts = {name: value for name, value in vars(record).items() if name not in _ORDINARY and isinstance(value, str)}
+    texts = {
+        name: value for name, value in vars(record).items() if name not in _STANDARD_FIELDS and isinstance(value, str)
+    }
     assert all(len(value) <= (1024 if name in {"description", "error"} else 256) for name, value in texts.items())
     assert len(record.getMessage()) < 2000
 
 
-def test_every_span_is_short() -> None:
-    """Its attributes are the lines' fields."""
+def test_span_attributes_are_truncated() -> None:
     listener, delivery = Listener(), enormous()
     with listener.telemetry.message("place_order", "orders", [delivery]):
         listener.telemetry.hook(ended(Processed(None), delivery=delivery))
@@ -83,8 +84,8 @@ def test_every_span_is_short() -> None:
     assert {len(attributes[name]) for name in ("messageId", "correlationId")} == {256}
 
 
-def test_a_metric_has_few_series_whatever_documents_say() -> None:
-    """A relay reads destinations from documents, which others can write; those of the app keep their names."""
+def test_destinations_after_the_first_fifty_are_counted_as_others() -> None:
+    """The relay reads destinations from documents that other programs can write. Names seen earlier are kept."""
     listener = Listener()
     listener.telemetry.hook(sent())
     for number in range(200):
@@ -95,11 +96,11 @@ def test_a_metric_has_few_series_whatever_documents_say() -> None:
 
 
 @given(st.text(st.characters(codec=None), max_size=3000))
-def test_any_text_can_be_sent(text: str) -> None:
-    """It is UTF-8, begins as it came, and says where it was cut; a short one is told whole."""
-    for told, longest in ((bounded_id(text), 256), (bounded_text(text), 1024)):
-        assert told is not None
-        assert len(told) <= longest
+def test_any_text_becomes_valid_utf8_within_the_length_limit(text: str) -> None:
+    """Short text is kept whole. Long text keeps its beginning and ends with an ellipsis."""
+    for result, longest in ((bounded_id(text), 256), (bounded_text(text), 1024)):
+        assert result is not None
+        assert len(result) <= longest
         whole = text.encode(errors="backslashreplace").decode()
-        assert told == whole or (told.endswith("…") and whole.startswith(told[:-1]) and len(whole) > longest)
+        assert result == whole or (result.endswith("…") and whole.startswith(result[:-1]) and len(whole) > longest)
     assert bounded_id(None) is None

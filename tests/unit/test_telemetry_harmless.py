@@ -1,4 +1,4 @@
-"""A delivery never fails for its telemetry."""
+"""A failure in telemetry never fails a delivery."""
 
 import logging
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ from tests.listening import Listener, everything
 
 
 class Broken:
-    """Whatever is asked of it raises, now or when it is called."""
+    """An object on which every method call raises an exception."""
 
     def __getattr__(self, name: str) -> Any:
         def fail(*_: Any, **__: Any) -> Any:
@@ -34,7 +34,7 @@ class Broken:
 
 
 class BrokenMeter:
-    """A meter whose instruments can be made and not used."""
+    """A meter that creates instruments successfully, but the instruments raise when they are used."""
 
     def create_counter(self, *_: Any, **__: Any) -> Any:
         return Broken()
@@ -59,7 +59,7 @@ class UnreachableMetrics(MetricExporter):
 
 
 async def consumed_twice(telemetry: Telemetry) -> list[type]:
-    """What becomes of a message and its copy."""
+    """Consume the same message twice and return the types of the two outcomes."""
     consumer = IdempotentConsumer(
         name="place_order",
         parse=PlaceOrder.from_delivery,
@@ -81,7 +81,7 @@ async def consumed_twice(telemetry: Telemetry) -> list[type]:
 
 @pytest.fixture
 def broken_log() -> Iterator[None]:
-    """A log handler that raises, as a handler must not."""
+    """Install a log handler that raises an exception for every record."""
 
     class Raising(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
@@ -98,15 +98,13 @@ def broken_log() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("broken_log")
-async def test_broken_instruments_tracers_and_logs_are_left_out() -> None:
-    """Whatever is broken, the message is processed and its copy found out."""
+async def test_messages_are_deduplicated_even_if_metrics_tracing_and_logging_all_fail() -> None:
     broken: Any = Broken()
     meter: Any = BrokenMeter()
     assert await consumed_twice(Telemetry(meter, broken)) == [Processed, Duplicate]
 
 
-async def test_one_broken_signal_does_not_silence_the_others(caplog: pytest.LogCaptureFixture) -> None:
-    """Metrics cannot be told; the log line is there all the same, and says what was left out."""
+async def test_a_metrics_failure_is_logged_and_other_logs_are_still_written(caplog: pytest.LogCaptureFixture) -> None:
     meter: Any = BrokenMeter()
     with caplog.at_level(logging.INFO, logger="idempotency"):
         await consumed_twice(Telemetry(meter, Listener().tracer))
@@ -114,8 +112,8 @@ async def test_one_broken_signal_does_not_silence_the_others(caplog: pytest.LogC
     assert "Telemetry failed" in caplog.text
 
 
-async def test_an_unreachable_service_does_not_touch_a_delivery() -> None:
-    """Exporting is somebody else's thread; what it raises stays there."""
+async def test_an_unreachable_exporter_does_not_affect_deliveries() -> None:
+    """Exporters run on background threads, so their exceptions do not reach the consumer."""
     reader = PeriodicExportingMetricReader(UnreachableMetrics(), export_interval_millis=1)
     meters = MeterProvider([reader], shutdown_on_exit=False)
     tracers = TracerProvider(shutdown_on_exit=False)
@@ -128,16 +126,14 @@ async def test_an_unreachable_service_does_not_touch_a_delivery() -> None:
         meters.shutdown()
 
 
-def test_without_a_listener_everything_is_told_to_nobody() -> None:
-    """No provider is configured in this process: the API does nothing, and that is no failure."""
+def test_telemetry_without_a_configured_provider_does_not_raise() -> None:
     telemetry = Telemetry.of_process()
     with telemetry.message("place_order", "orders", [examples.delivery()]):
         for event in everything():
             telemetry.hook(event)
 
 
-async def test_what_a_handler_raises_goes_through_an_observed_invocation() -> None:
-    """Observation changes nothing of how an invocation ends."""
+async def test_a_handler_exception_propagates_through_the_invocation_span() -> None:
     telemetry = Listener().telemetry
     with pytest.raises(KeyError, match="secret"), telemetry.batch("c", "hub", []):
         raise KeyError("secret")

@@ -1,4 +1,4 @@
-"""Metrics, traces and log lines of the whole app, through Microsoft's worker library and the real stores' SDK."""
+"""The sample app's metrics, traces and logs, produced with Microsoft's worker library and the real Azure SDKs."""
 
 import asyncio
 import json
@@ -12,18 +12,18 @@ from local.cosmos import Cosmos
 from tests.child_process import report_of
 from tests.examples import SERVICES
 from tests.settlement_service import serving
-from tests.telemetry_in_worker import HOSTS, INVOCATIONS, PRODUCERS
+from tests.telemetry_in_worker import HOST_TRACEPARENT, INVOCATIONS, PRODUCERS
 
 ROOT = Path(__file__).parents[2]
 _NO_STORAGE = (
     "AccountName=shop;AccountKey=a2V5;TableEndpoint=http://127.0.0.1:1/shop;BlobEndpoint=http://127.0.0.1:1/shop"
 )
-"""Nothing listens there: what has to be parked fails its batch."""
+"""A storage account on a closed port, so a batch fails if one of its events must be parked."""
 _MESSAGE, _COPY, _KEYLESS, _BATCH, _FAILED_BATCH = range(len(INVOCATIONS))
 
 
 async def run() -> dict[str, Any]:
-    """What `tests.telemetry_in_worker` reports."""
+    """Run `tests.telemetry_in_worker` against local services and return its report."""
     async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
         service.locked = AlwaysLocked()
         host, port = service.address.split(":")
@@ -39,7 +39,7 @@ async def run() -> dict[str, Any]:
 
 
 class AlwaysLocked(set[str]):
-    """Every lock but one unknown token is held, delivery after delivery."""
+    """A set of lock tokens in which every token except "unknown" is always valid, even after a settlement."""
 
     def __contains__(self, token: object) -> bool:
         return token != "unknown"
@@ -57,13 +57,13 @@ def invocations(report: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def context(traceparent: str) -> list[int]:
-    """A W3C trace context as numbers."""
+    """Return the trace id and span id of a `traceparent` as integers."""
     _, trace_id, span_id, _ = traceparent.split("-")
     return [int(trace_id, 16), int(span_id, 16)]
 
 
 def points(report: dict[str, Any], metric: str) -> list[dict[str, Any]]:
-    """The series of a metric, or of all that match, as in `idempotency.*`."""
+    """Return the data points of every metric that matches a name or a pattern such as `idempotency.*`."""
     return [
         point
         for resource in report["metrics"]["resource_metrics"]
@@ -79,33 +79,40 @@ def counts(report: dict[str, Any], metric: str) -> dict[tuple[Any, ...], Any]:
     return {tuple(point["attributes"].values()): point["value"] for point in points(report, metric)}
 
 
-def test_every_invocation_ends_as_it_should(report: dict[str, Any]) -> None:
-    """Only the batch whose poison cannot be parked fails; the settlement that fails does not."""
+def test_only_the_batch_with_an_event_that_cannot_be_parked_fails(report: dict[str, Any]) -> None:
+    """In particular, a failed settlement does not fail its invocation."""
     assert [error is None for error in report["errors"]] == [True, True, True, True, False]
 
 
 def test_a_single_message_continues_its_producers_trace(invocations: list[dict[str, Any]]) -> None:
-    """And links to the invocation that the host told the worker of."""
+    """The span also links to the Functions host's span for the invocation."""
     span = invocations[_MESSAGE]
-    assert (span["name"], span["parent"], span["links"]) == ("process orders", context(PRODUCERS[0]), [context(HOSTS)])
+    assert (span["name"], span["parent"], span["links"]) == (
+        "process orders",
+        context(PRODUCERS[0]),
+        [context(HOST_TRACEPARENT)],
+    )
 
 
-def test_a_batch_links_to_its_producers_beneath_the_hosts_invocation(invocations: list[dict[str, Any]]) -> None:
-    """One span for all events, one link for each that says where it was sent."""
+def test_a_batch_span_is_a_child_of_the_host_span_and_links_to_its_producers(invocations: list[dict[str, Any]]) -> None:
+    """The batch has one span, with a link for each event that carries a trace context."""
     span = invocations[_BATCH]
     assert span["name"] == "process stock-movements"
-    assert (span["parent"], span["links"]) == (context(HOSTS), [context(producer) for producer in PRODUCERS[1:]])
+    assert (span["parent"], span["links"]) == (
+        context(HOST_TRACEPARENT),
+        [context(producer) for producer in PRODUCERS[1:]],
+    )
     assert (span["attributes"]["processed"], span["attributes"]["messaging.batch.message_count"]) == (3, 3)
 
 
-def test_requests_to_the_database_are_beneath_their_deliveries(
+def test_database_requests_are_child_spans_of_their_invocation(
     report: dict[str, Any], invocations: list[dict[str, Any]]
 ) -> None:
-    """A first delivery is one commit, a batch one for each partition; what is known or rejected unread asks nothing."""
-    asked = [
+    """A new message makes one commit, and a batch one per partition. A cached duplicate or missing id makes none."""
+    requests = [
         [span["name"] for span in report["spans"] if span["parent"] == invocation["id"]] for invocation in invocations
     ]
-    assert [sorted(names) for names in asked[:_FAILED_BATCH]] == [
+    assert [sorted(names) for names in requests[:_FAILED_BATCH]] == [
         ["commit orders"],
         [],
         [],
@@ -115,8 +122,7 @@ def test_requests_to_the_database_are_beneath_their_deliveries(
     assert (commit["attributes"]["status"], commit["attributes"]["requestCharge"] > 0) == (200, True)
 
 
-def test_spans_tell_how_it_ended(invocations: list[dict[str, Any]]) -> None:
-    """The copy was known from the cache; the failed batch says what it failed of, by class."""
+def test_spans_record_the_outcome_or_the_exception_class(invocations: list[dict[str, Any]]) -> None:
     assert [invocations[n]["attributes"]["outcome"] for n in (_MESSAGE, _COPY, _KEYLESS)] == [
         "processed",
         "duplicate",
@@ -126,8 +132,8 @@ def test_spans_tell_how_it_ended(invocations: list[dict[str, Any]]) -> None:
     assert (failed["status"]["status_code"], failed["attributes"]["error"]) == ("ERROR", "TransientFailure")
 
 
-def test_deliveries_are_counted(report: dict[str, Any]) -> None:
-    """By consumer, outcome and reason; an event is counted although its batch failed after it."""
+def test_deliveries_are_counted_by_consumer_outcome_and_reason(report: dict[str, Any]) -> None:
+    """An event is counted even if its batch fails afterwards."""
     assert counts(report, "idempotency.deliveries") == {
         ("place_order", "processed"): 1,
         ("place_order", "duplicate"): 1,
@@ -145,17 +151,17 @@ def test_deliveries_are_counted(report: dict[str, Any]) -> None:
     assert (age["attributes"], age["count"]) == ({"consumer": "place_order"}, 1)
 
 
-def test_no_metric_of_the_app_tells_messages_apart(report: dict[str, Any]) -> None:
-    """However many messages come, the number of series stays."""
-    told = json.dumps([point["attributes"] for point in points(report, "idempotency.*")])
-    assert "place_order" in told
-    assert not [id for id in ("1001", "m-1", "sku-1", "c-9") if id in told]
+def test_metric_attributes_contain_no_message_ids_or_partition_keys(report: dict[str, Any]) -> None:
+    """The number of time series must not grow with the number of messages."""
+    attributes_json = json.dumps([point["attributes"] for point in points(report, "idempotency.*")])
+    assert "place_order" in attributes_json
+    assert not [id for id in ("1001", "m-1", "sku-1", "c-9") if id in attributes_json]
 
 
 def test_log_lines_have_fields_and_belong_to_their_trace(
     report: dict[str, Any], invocations: list[dict[str, Any]]
 ) -> None:
-    """What becomes customDimensions, and the ids that lead from a line to its trace."""
+    """The fields become `customDimensions`, and the trace and span ids correlate a record with its trace."""
     lines = [line for line in report["logs"] if (line["attributes"] or {}).get("event")]
     events = [(line["attributes"]["event"], line["attributes"]["outcome"]) for line in lines]
     assert events[:4] == [
@@ -171,4 +177,4 @@ def test_log_lines_have_fields_and_belong_to_their_trace(
         assert (attributes["attempt"], len(attributes["key"])) == (attempt, len(lines[0]["attributes"]["key"]))
     assert lines[0]["attributes"]["key"] == lines[2]["attributes"]["key"]
     assert [int(lines[0][name], 16) for name in ("trace_id", "span_id")] == invocations[_MESSAGE]["id"]
-    assert "sku-1" not in json.dumps(lines[:4])  # of the order's body
+    assert "sku-1" not in json.dumps(lines[:4])  # "sku-1" is in the order's body, which must not be logged

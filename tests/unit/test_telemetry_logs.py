@@ -1,4 +1,4 @@
-"""One structured line for each event, with what operators search for and nothing of the content."""
+"""Each event produces one structured log record, with the ids that operators search for and no message content."""
 
 import dataclasses
 import json
@@ -35,8 +35,8 @@ from tests.listening import (
 )
 
 ROOT = Path(__file__).parents[2]
-_ORDINARY = set(vars(logging.makeLogRecord({}))) | {"message"}
-_WHO = {
+_STANDARD_FIELDS = set(vars(logging.makeLogRecord({}))) | {"message"}
+_DELIVERY_FIELDS = {
     "consumer": "place_order",
     "key": KEY,
     "messageId": "1001/placed",
@@ -47,28 +47,32 @@ _WHO = {
 
 
 def fields(record: logging.LogRecord) -> dict[str, Any]:
-    """What becomes customDimensions."""
-    return {name: value for name, value in vars(record).items() if name not in _ORDINARY}
+    """Return the record's extra fields, which Application Insights shows as `customDimensions`."""
+    return {name: value for name, value in vars(record).items() if name not in _STANDARD_FIELDS}
 
 
 def line(event: Event, caplog: pytest.LogCaptureFixture) -> tuple[int, dict[str, Any], str]:
-    """Level, fields and text of the one line that was logged."""
+    """Emit an event and return the level, fields and message of its log record."""
     with caplog.at_level(logging.DEBUG, logger="idempotency"):
         Listener().telemetry.hook(event)
     [record] = caplog.records
     return record.levelno, fields(record), record.getMessage()
 
 
-def test_a_processed_delivery_is_told_with_key_outcome_and_attempt(caplog: pytest.LogCaptureFixture) -> None:
-    """Whoever searches for a message finds what became of it, in the fields and on a console."""
+def test_a_processed_delivery_is_logged_with_key_outcome_and_attempt(caplog: pytest.LogCaptureFixture) -> None:
     level, found, text = line(ended(Processed({"secret": "result"})), caplog)
     assert level == logging.INFO
-    assert found == {"event": "DeliveryEnded", **_WHO, "attemptId": ATTEMPT_ID, "outcome": "processed", "seconds": 0.25}
+    assert found == {
+        "event": "DeliveryEnded",
+        **_DELIVERY_FIELDS,
+        "attemptId": ATTEMPT_ID,
+        "outcome": "processed",
+        "seconds": 0.25,
+    }
     assert text == f'place_order: processed "1001/placed" (key {KEY}, attempt 2)'
 
 
 def test_a_rejection_is_a_warning_with_its_reason(caplog: pytest.LogCaptureFixture) -> None:
-    """A person has to act on it."""
     level, found, text = line(ended(Rejected(Reason.MALFORMED, "orderId: Field required")), caplog)
     assert level == logging.WARNING
     assert (found["outcome"], found["reason"]) == ("rejected", "Malformed")
@@ -76,24 +80,24 @@ def test_a_rejection_is_a_warning_with_its_reason(caplog: pytest.LogCaptureFixtu
     assert text.endswith(': "orderId: Field required"')
 
 
-def test_an_exception_is_an_error_by_its_class(caplog: pytest.LogCaptureFixture) -> None:
-    """Its text may quote the content; the host logs it where exceptions belong."""
+def test_an_exception_is_logged_as_an_error_with_only_its_class_name(caplog: pytest.LogCaptureFixture) -> None:
+    """The exception's text may quote the message body. The Functions host logs the full exception."""
     level, found, text = line(ended(error=KeyError("secret")), caplog)
     assert level == logging.ERROR
     assert (found["outcome"], found["error"]) == ("failed", "KeyError")
     assert "secret" not in json.dumps(found) + text
 
 
-def test_what_is_waited_out_is_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """An outage shows while it lasts, with its cause and who waits."""
+def test_a_retry_is_logged_as_a_warning_with_its_cause_and_message_id(caplog: pytest.LogCaptureFixture) -> None:
+    """This makes an outage visible while it is still going on."""
     level, found, _ = line(retrying(), caplog)
     assert level == logging.WARNING
     why = {"cause": "TransientFailure", "delay": 0.5, "error": "TransientFailure: 503"}
-    assert found == {"event": "Retrying", **_WHO, **why}
+    assert found == {"event": "Retrying", **_DELIVERY_FIELDS, **why}
 
 
-def test_a_failed_settlement_tells_of_the_delivery_it_was_for(caplog: pytest.LogCaptureFixture) -> None:
-    """Nothing is lost; the message comes again, and can be recognised by its key."""
+def test_a_failed_settlement_is_logged_with_the_fields_of_its_delivery(caplog: pytest.LogCaptureFixture) -> None:
+    """The message will be redelivered, and the key lets an operator match the two deliveries."""
     listener = Listener()
     end = ended(Duplicate(None, NOON))
     with (
@@ -104,11 +108,10 @@ def test_a_failed_settlement_tells_of_the_delivery_it_was_for(caplog: pytest.Log
         listener.telemetry.hook(settlement_failed())
     [record] = caplog.records
     why = {"outcome": "duplicate", "settlement": "complete", "error": "OSError: gone"}
-    assert fields(record) == {"event": "SettlementFailed", **_WHO, **why}
+    assert fields(record) == {"event": "SettlementFailed", **_DELIVERY_FIELDS, **why}
 
 
-def test_a_parked_event_tells_which_of_its_batch_it_was(caplog: pytest.LogCaptureFixture) -> None:
-    """Among many, with its own key."""
+def test_a_parked_event_in_a_batch_is_logged_with_its_own_id_and_key(caplog: pytest.LogCaptureFixture) -> None:
     listener = Listener()
     good, bad = (examples.delivery(message_id=id) for id in ("m-1", "m-2"))
     with (
@@ -125,8 +128,8 @@ def test_a_parked_event_tells_which_of_its_batch_it_was(caplog: pytest.LogCaptur
     assert record.levelno == logging.WARNING
 
 
-def test_store_calls_are_for_looking_closely(caplog: pytest.LogCaptureFixture) -> None:
-    """One or more for each message: below what is logged by default; they tell whose they are."""
+def test_store_calls_are_logged_at_debug_level_with_their_message_id(caplog: pytest.LogCaptureFixture) -> None:
+    """Every message makes at least one store call, which is too many for the default level."""
     listener = Listener()
     with (
         caplog.at_level(logging.DEBUG, logger="idempotency"),
@@ -140,8 +143,8 @@ def test_store_calls_are_for_looking_closely(caplog: pytest.LogCaptureFixture) -
     assert (found["consumer"], found["messageId"]) == ("place_order", "1001/placed")
 
 
-def test_an_effect_is_told_with_the_message_it_was_for(caplog: pytest.LogCaptureFixture) -> None:
-    """Whoever asks whether an order was charged finds it by the order's message."""
+def test_an_effect_is_logged_with_the_id_of_its_message(caplog: pytest.LogCaptureFixture) -> None:
+    """An operator can then search by message id to see whether an order was charged."""
     listener = Listener()
     delivery = examples.delivery(correlation_id="c-9", attempt=2)
     with (
@@ -150,27 +153,34 @@ def test_an_effect_is_told_with_the_message_it_was_for(caplog: pytest.LogCapture
     ):
         listener.telemetry.hook(effect_done("found"))
     [record] = caplog.records
-    assert fields(record) == {"event": "EffectDone", **_WHO, "effect": "charge", "how": "found", "seconds": 0.5}
+    assert fields(record) == {
+        "event": "EffectDone",
+        **_DELIVERY_FIELDS,
+        "effect": "charge",
+        "how": "found",
+        "seconds": 0.5,
+    }
     assert record.getMessage() == f"place_order: effect charge found in 0.50 s (key {KEY})"
 
 
 @pytest.mark.parametrize(
-    ("needed", "level", "whom", "advice"),
+    ("needed", "level", "waits_for", "advice"),
     [(False, logging.WARNING, "message", "not redelivered"), (True, logging.ERROR, "person", "effects list")],
 )
-def test_a_claim_that_is_left_says_whose_turn_it_is(
-    needed: bool, level: int, whom: str, advice: str, caplog: pytest.LogCaptureFixture
+def test_an_expired_claim_is_logged_as_needing_a_redelivery_or_an_operator(
+    needed: bool, level: int, waits_for: str, advice: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The message's own, or a person's, who reads on in the guide."""
     found_level, found, text = line(claim_left(needs_a_person=needed), caplog)
-    assert (found_level, found["waitsFor"], found["seconds"]) == (level, whom, 400.0)
+    assert (found_level, found["waitsFor"], found["seconds"]) == (level, waits_for, 400.0)
     assert (found["messageId"], found["key"]) == ("1001/placed", KEY)
     assert advice in text
     assert "docs/effects.md" in text
 
 
-def test_a_published_message_can_be_followed_from_its_cause(caplog: pytest.LogCaptureFixture) -> None:
-    """Both lines carry its id and the key of what caused it; the first also which delivery that was."""
+def test_a_published_message_is_logged_with_the_key_of_the_message_that_caused_it(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """The records for the commit and the send both have the outbox id and the key. The first also has the delivery."""
     listener = Listener()
     delivery = examples.delivery(correlation_id="c-9", attempt=2)
     with caplog.at_level(logging.DEBUG, logger="idempotency"):
@@ -179,7 +189,7 @@ def test_a_published_message_can_be_followed_from_its_cause(caplog: pytest.LogCa
         listener.telemetry.hook(sent())
     published, left = map(fields, caplog.records)
     what = {"key": KEY, "destination": "order-events", "outboxId": OUTBOX_ID}
-    assert published == {"event": "OutboxStaged", **_WHO, **what}
+    assert published == {"event": "OutboxStaged", **_DELIVERY_FIELDS, **what}
     assert left == {"event": "OutboxSent", "container": "orders", **what, "sentBy": "feed", "seconds": 0.75}
     assert {record.levelno for record in caplog.records} == {logging.DEBUG}
 
@@ -188,7 +198,7 @@ def test_a_published_message_can_be_followed_from_its_cause(caplog: pytest.LogCa
 def test_a_refused_message_is_an_error_that_says_what_to_do(
     refusal: SendRefusal, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Which document it is, why, and where to read how it is sent after all."""
+    """The record names the outbox document, the reason, and the guide that explains how to resend it."""
     level, found, text = line(refused(refusal), caplog)
     assert level == logging.ERROR
     assert (found["refusal"], found["document"]) == (refusal.value, f"outbox-{OUTBOX_ID}")
@@ -198,16 +208,18 @@ def test_a_refused_message_is_an_error_that_says_what_to_do(
     assert "docs/outbox.md" in text
 
 
-def test_a_refused_message_that_others_wait_for_says_so(caplog: pytest.LogCaptureFixture) -> None:
-    """Nobody has to send it again, but somebody has to mend what stands in its way."""
+def test_a_refused_message_that_blocks_later_ones_is_logged_as_retried_automatically(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """An operator has to fix the cause, but does not have to resend the message."""
     *_, text = line(refused(key_waits=True), caplog)
     assert text.endswith(
         "It is retried every minute. Later messages from its partition to this destination wait for it."
     )
 
 
-def test_a_sweep_that_finds_something_is_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """One that finds nothing is for looking closely: there is one every minute."""
+def test_a_sweep_logs_a_warning_only_if_a_message_is_overdue(caplog: pytest.LogCaptureFixture) -> None:
+    """The sweep runs every minute, so an empty result is logged at debug level."""
     level, found, _ = line(waiting(400.0), caplog)
     assert (level, found) == (logging.WARNING, {"event": "OutboxWaiting", "container": "orders", "oldest": 400.0})
     caplog.clear()
@@ -229,7 +241,7 @@ def test_a_sweep_that_finds_something_is_a_warning(caplog: pytest.LogCaptureFixt
     ],
     ids=["away", "refused", "bug"],
 )
-def test_what_cannot_be_sent_yet_says_whose_turn_it_is(
+def test_a_relay_retry_is_logged_with_advice_for_its_cause(
     caplog: pytest.LogCaptureFixture,
     cause: Exception | None,
     refusal: SendRefusal | None,
@@ -237,14 +249,13 @@ def test_what_cannot_be_sent_yet_says_whose_turn_it_is(
     error: str,
     advice: str,
 ) -> None:
-    """Time mends an outage, an operator a right, a programmer a bug."""
+    """An outage needs no action, a missing role needs an operator, and a bug needs a code change."""
     found_level, found, text = line(relay_retrying(cause, refusal), caplog)
     assert (found_level, found["error"], found["waiting"]) == (level, error, 3)
     assert advice in text
 
 
-def test_nothing_of_the_content_is_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """Neither the body, nor the handler's result, nor the text of its exception."""
+def test_message_bodies_results_and_exception_texts_are_never_logged(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG, logger="idempotency"):
         for event in everything():
             Listener().telemetry.hook(event)
@@ -252,16 +263,16 @@ def test_nothing_of_the_content_is_logged(caplog: pytest.LogCaptureFixture) -> N
     assert not [record for record in caplog.records if "secret" in repr(vars(record))]
 
 
-def test_an_id_with_a_line_break_does_not_write_a_line_of_its_own(caplog: pytest.LogCaptureFixture) -> None:
-    """Whoever sends messages must not be able to forge what the log says of others."""
+def test_a_line_break_in_a_message_id_is_escaped(caplog: pytest.LogCaptureFixture) -> None:
+    """Otherwise a producer could forge log lines about other messages."""
     forged = "1\nplace_order: processed"
     _, found, text = line(ended(Processed(None), delivery=examples.delivery(message_id=forged)), caplog)
     assert "\n" not in text
     assert found["messageId"] == forged
 
 
-def test_a_document_with_line_breaks_does_not_either(caplog: pytest.LogCaptureFixture) -> None:
-    """What a relay reads may have been written by others than the outbox."""
+def test_line_breaks_in_an_outbox_document_are_escaped(caplog: pytest.LogCaptureFixture) -> None:
+    """The relay reads documents that other programs may have written."""
     forged = "1\norders: sent"
     names = {"key": forged, "destination": forged}
     for event in (
@@ -277,7 +288,7 @@ _SDK_RECORDS = ("azure.cosmos._cosmos_http_logging_policy", "azure.monitor.opent
 
 
 def test_sdks_do_not_log_each_request(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two records with all headers for every request would bury everything else; their warnings stay."""
+    """At INFO, the SDKs write two records with all headers for every request. Their warnings must still be logged."""
     monkeypatch.setattr(logging.getLogger(), "level", logging.INFO)  # as in the worker
     telemetry.quiet_sdks()
     for name in _SDK_RECORDS:
@@ -287,7 +298,7 @@ def test_sdks_do_not_log_each_request(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_sdks_are_quiet_as_soon_as_the_app_is_loaded() -> None:
-    """An app that waits for its first message would otherwise send logs of having sent logs, for ever."""
+    """Otherwise an idle app would log each telemetry export, and then export that log, in an endless loop."""
     program = f"""
 import logging
 logging.basicConfig(level=logging.INFO)

@@ -1,4 +1,4 @@
-"""From events to metrics, heard by OpenTelemetry's in-memory reader."""
+"""The metrics that each event produces, captured with OpenTelemetry's in-memory reader."""
 
 import dataclasses
 from datetime import timedelta
@@ -43,7 +43,6 @@ def listener() -> Listener:
     ],
 )
 def test_a_delivery_counts_under_its_outcome(listener: Listener, outcome: Outcome | None, word: str) -> None:
-    """Who consumed it, how it ended, and how long that took."""
     listener.telemetry.hook(ended(outcome, None if outcome else KeyError("secret")))
     how = {"consumer": "place_order", "outcome": word}
     assert listener.metrics()["idempotency.deliveries"] == [Point(how, 1, 1)]
@@ -51,7 +50,7 @@ def test_a_delivery_counts_under_its_outcome(listener: Listener, outcome: Outcom
 
 
 def test_a_rejection_counts_under_its_reason(listener: Listener) -> None:
-    """A reused id needs another person than a malformed body."""
+    """A reused id and a malformed body need different fixes, so they are counted separately."""
     for reason in (Reason.FINGERPRINT_MISMATCH, Reason.MALFORMED, Reason.MALFORMED):
         listener.telemetry.hook(ended(Rejected(reason, "why")))
     counts = {point.attributes["reason"]: point.sum for point in listener.metrics()["idempotency.deliveries"]}
@@ -59,68 +58,66 @@ def test_a_rejection_counts_under_its_reason(listener: Listener) -> None:
     assert {point.attributes["outcome"] for point in listener.metrics()["idempotency.deliveries"]} == {"rejected"}
 
 
-def test_a_duplicate_tells_how_old_its_original_is(listener: Listener) -> None:
-    """Minutes are a redelivery; days are a producer that sends again."""
+def test_a_duplicate_records_the_time_since_the_original_was_processed(listener: Listener) -> None:
+    """An age of minutes suggests a redelivery. An age of days suggests that a producer sent the message again."""
     listener.clock.advance(90)
     listener.telemetry.hook(ended(Duplicate(None, NOON)))
     listener.telemetry.hook(ended(Processed(None)))
     assert listener.metrics()["idempotency.duplicate.age"] == [Point({"consumer": "place_order"}, 90.0, 1)]
 
 
-def test_a_marker_from_a_clock_ahead_of_ours_has_no_negative_age(listener: Listener) -> None:
-    """Machines differ by milliseconds, and a sum must not shrink."""
+def test_clock_skew_does_not_give_a_duplicate_a_negative_age(listener: Listener) -> None:
+    """A negative sample would reduce the histogram's sum."""
     listener.telemetry.hook(ended(Duplicate(None, NOON + timedelta(seconds=3))))
     assert listener.metrics()["idempotency.duplicate.age"] == [Point({"consumer": "place_order"}, 0.0, 1)]
 
 
-def test_lag_is_measured_whatever_the_end(listener: Listener) -> None:
-    """A stream that fails for an hour is an hour behind, and says so while it fails."""
+def test_lag_is_recorded_for_failed_deliveries_too(listener: Listener) -> None:
+    """A consumer that keeps failing falls behind, and the lag must show that during the failure."""
     listener.clock.advance(3600)
     listener.telemetry.hook(ended(error=KeyError("secret")))
     listener.telemetry.hook(ended(Processed(None), delivery=examples.delivery()))
     assert listener.metrics()["idempotency.event.lag"] == [Point({"consumer": "place_order"}, 3600.0, 1)]
 
 
-def test_a_broken_line_counts_by_what_becomes_of_those_behind(listener: Listener) -> None:
-    """One that stands still needs a person at once; one that goes on has lost a message."""
+def test_session_rejections_are_counted_by_whether_the_session_is_blocked(listener: Listener) -> None:
+    """A blocked session needs an operator at once. A session that continues has skipped a message."""
     for stopped in (True, False, True):
         listener.telemetry.hook(line_broken(stopped=stopped))
     counts = {point.attributes["thoseBehind"]: point.sum for point in listener.metrics()["idempotency.lines.broken"]}
     assert counts == {"wait": 2, "goOn": 1}
 
 
-def test_every_request_to_the_database_counts(listener: Listener) -> None:
-    """How many, how long and at what charge, by operation and container."""
+def test_database_requests_record_duration_and_charge_by_operation_and_container(listener: Listener) -> None:
     for call in (store_call(), store_call(), store_call(status=409), store_call("read", seconds=0.002)):
         listener.telemetry.hook(call)
-    told = listener.metrics()
+    metrics = listener.metrics()
     commit, read = ({"operation": name, "container": "orders"} for name in ("commit", "read"))
-    assert told["idempotency.store.duration"] == [
+    assert metrics["idempotency.store.duration"] == [
         Point({**commit, "status": 200}, 0.008, 2),
         Point({**commit, "status": 409}, 0.004, 1),
         Point({**read, "status": 200}, 0.002, 1),
     ]
-    assert told["idempotency.store.request_charge"] == [
+    assert metrics["idempotency.store.request_charge"] == [
         Point(commit, pytest.approx(69.3), 3),
         Point(read, pytest.approx(23.1), 1),
     ]
 
 
-def test_waits_failed_settlements_and_parked_events_count(listener: Listener) -> None:
-    """What needs somebody's eye, each under its cause."""
+def test_retries_failed_settlements_and_parked_events_are_counted_by_cause(listener: Listener) -> None:
     doubtful = dataclasses.replace(retrying(), cause=Doubtful("lost"))
     for event in (retrying(), doubtful, settlement_failed(), parked()):
         listener.telemetry.hook(event)
-    told = listener.metrics()
-    causes = [point.attributes for point in told["idempotency.retries"]]
+    metrics = listener.metrics()
+    causes = [point.attributes for point in metrics["idempotency.retries"]]
     assert causes == [{"consumer": "place_order", "cause": cause} for cause in ("TransientFailure", "Doubtful")]
     failure = {"source": "orders", "settlement": "complete"}
-    assert told["idempotency.settlement.failures"] == [Point(failure, 1, 1)]
-    assert told["idempotency.parked"] == [Point({"consumer": "place_order", "reason": "Malformed"}, 1, 1)]
+    assert metrics["idempotency.settlement.failures"] == [Point(failure, 1, 1)]
+    assert metrics["idempotency.parked"] == [Point({"consumer": "place_order", "reason": "Malformed"}, 1, 1)]
 
 
-def test_effects_are_told_by_how_they_are_known(listener: Listener) -> None:
-    """One that was found has been made by a worker that could not say so."""
+def test_effect_duration_distinguishes_performed_from_found(listener: Listener) -> None:
+    """`found` means that a look-up confirmed an earlier call whose result was never recorded."""
     for event in (effect_done(), effect_done(), effect_done("found")):
         listener.telemetry.hook(event)
     what = {"consumer": "place_order", "effect": "charge"}
@@ -130,40 +127,39 @@ def test_effects_are_told_by_how_they_are_known(listener: Listener) -> None:
     ]
 
 
-def test_claims_are_told_by_whom_they_wait_for(listener: Listener) -> None:
-    """A message that comes back helps itself; where nobody can say what happened it takes a person."""
+def test_claim_age_distinguishes_waiting_for_a_redelivery_from_waiting_for_an_operator(listener: Listener) -> None:
     for event in (claim_left(seconds=100.0), claim_left(needs_a_person=True, seconds=300.0)):
         listener.telemetry.hook(event)
     assert listener.metrics()["idempotency.claim.age"] == [
-        Point({"consumer": "place_order", "waitsFor": whom}, seconds, 1)
-        for whom, seconds in (("message", 100.0), ("person", 300.0))
+        Point({"consumer": "place_order", "waitsFor": waits_for}, seconds, 1)
+        for waits_for, seconds in (("message", 100.0), ("person", 300.0))
     ]
 
 
-def test_what_is_published_counts_once_however_often_it_is_sent(listener: Listener) -> None:
-    """What is staged, less what is sent or parked, is what waits; sendings that were not needed stand apart."""
+def test_an_outbox_message_counts_as_sent_once_and_repeats_are_counted_separately(listener: Listener) -> None:
+    """The backlog can then be calculated as staged minus sent minus parked."""
     for event in (staged(), staged(), staged(), sent(), sent(by="sweep"), sent(again=True), refused()):
         listener.telemetry.hook(event)
-    told = listener.metrics()
+    metrics = listener.metrics()
     where = {"container": "orders", "destination": "order-events"}
-    assert told["idempotency.outbox.staged"] == [
+    assert metrics["idempotency.outbox.staged"] == [
         Point({"consumer": "place_order", "destination": "order-events"}, 3, 1)
     ]
-    assert told["idempotency.outbox.sent"] == [Point({**where, "sentBy": by}, 1, 1) for by in ("feed", "sweep")]
-    assert told["idempotency.outbox.sent_again"] == [Point(where, 1, 1)]
-    assert told["idempotency.outbox.parked"] == [Point({**where, "refusal": "TooLarge"}, 1, 1)]
-    assert told["idempotency.outbox.lag"] == [Point(where, 1.5, 2)]
+    assert metrics["idempotency.outbox.sent"] == [Point({**where, "sentBy": by}, 1, 1) for by in ("feed", "sweep")]
+    assert metrics["idempotency.outbox.sent_again"] == [Point(where, 1, 1)]
+    assert metrics["idempotency.outbox.parked"] == [Point({**where, "refusal": "TooLarge"}, 1, 1)]
+    assert metrics["idempotency.outbox.lag"] == [Point(where, 1.5, 2)]
 
 
-def test_a_sweep_tells_also_that_nothing_waits(listener: Listener) -> None:
-    """Its silence has to mean something."""
+def test_a_sweep_records_zero_if_no_message_is_overdue(listener: Listener) -> None:
+    """Missing samples then mean that the sweep is not running."""
     for oldest in (0.0, 400.0):
         listener.telemetry.hook(waiting(oldest))
     assert listener.metrics()["idempotency.outbox.oldest"] == [Point({"container": "orders"}, 400.0, 2)]
 
 
-def test_what_cannot_be_sent_yet_counts_under_its_cause(listener: Listener) -> None:
-    """A broker that is away, a right that is missing, a bug; without a destination it is the database."""
+def test_relay_retries_are_counted_by_cause(listener: Listener) -> None:
+    """The cases are a broker outage, a missing role, a bug, and a database failure, which has no destination."""
     refusal = relay_retrying(OSError("no claim"), SendRefusal.NOT_ALLOWED)
     for event in (relay_retrying(), refusal, relay_retrying(KeyError()), relay_retrying(destination=None)):
         listener.telemetry.hook(event)

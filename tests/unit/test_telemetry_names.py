@@ -1,4 +1,4 @@
-"""docs/reference/telemetry.md is the one table of names: what the code emits is in it, and nothing else is."""
+"""The tables in docs/reference/telemetry.md list exactly the names that the code emits."""
 
 import dataclasses
 import logging
@@ -41,29 +41,29 @@ from tests.listening import (
 )
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "telemetry.md").read_text()
-_ORDINARY = set(vars(logging.makeLogRecord({}))) | {"message"}
-_OF_NO_DELIVERY = OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying | ClaimLeft
-# What metrics may be told apart by: each has few values, and none says which message it was.
-CLOSED = {
+_STANDARD_FIELDS = set(vars(logging.makeLogRecord({}))) | {"message"}
+_BACKGROUND_EVENTS = OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying | ClaimLeft
+# The allowed metric attributes. Each has few distinct values, and none identifies a message.
+ALLOWED_ATTRIBUTES = {
     *("consumer", "outcome", "reason", "operation", "container", "status", "cause", "source", "settlement", "fault"),
     *("destination", "refusal", "sentBy", "effect", "how", "waitsFor", "thoseBehind"),
 }
 
 
 def section(title: str) -> list[list[str]]:
-    """The rows of all tables under a heading, cell by cell, without their heads."""
+    """Return the cells of each table row under a heading, without the header rows."""
     body = PAGE.partition(f"## {title}\n")[2].partition("\n## ")[0]
     rows = [line.strip("|").split("|") for line in body.splitlines() if line.startswith("| `")]
     return [[cell.strip() for cell in row] for row in rows]
 
 
 def names(cell: str) -> set[str]:
-    """What is written as code in a cell."""
+    """Return the names that a table cell puts in backticks."""
     return set(re.findall(r"`([^`]+)`", cell))
 
 
-def everything_told() -> tuple[Listener, list[logging.LogRecord]]:
-    """Every kind of event in every kind of invocation, and what was logged of it."""
+def emit_everything() -> tuple[Listener, list[logging.LogRecord]]:
+    """Emit every kind of event in every kind of invocation, and return the listener and the log records."""
     listener = Listener()
     records: list[logging.LogRecord] = []
     handler = logging.Handler()
@@ -73,19 +73,19 @@ def everything_told() -> tuple[Listener, list[logging.LogRecord]]:
     logger.addHandler(handler)
     logger.setLevel(logging.DEBUG)
     try:
-        of_no_delivery = [event for event in everything() if isinstance(event, _OF_NO_DELIVERY)]
-        of_deliveries = [event for event in everything() if not isinstance(event, _OF_NO_DELIVERY)]
-        for event in of_deliveries:
+        background_events = [event for event in everything() if isinstance(event, _BACKGROUND_EVENTS)]
+        delivery_events = [event for event in everything() if not isinstance(event, _BACKGROUND_EVENTS)]
+        for event in delivery_events:
             delivery = getattr(event, "delivery", examples.delivery(correlation_id="c-9"))
-            tell_whole_invocation(listener, listener.telemetry.message, delivery, event)
-            tell_whole_invocation(listener, listener.telemetry.request, delivery, event)
+            emit_in_invocation(listener, listener.telemetry.message, delivery, event)
+            emit_in_invocation(listener, listener.telemetry.request, delivery, event)
         batch = [examples.delivery(message_id=f"m-{n}") for n in range(2)]
         for observe in (listener.telemetry.batch, listener.telemetry.request):
             with observe("record_movement", "stock-movements", batch):
-                for event in of_deliveries:
+                for event in delivery_events:
                     listener.telemetry.hook(event)
         with suppress(KeyError), listener.telemetry.page("orders", [unsent()]):
-            for event in of_no_delivery:
+            for event in background_events:
                 listener.telemetry.hook(event)
             raise KeyError("secret")
         log("ann@example.org", "Resubmitted", "place_order:17", "1001/placed", "The shop has mended it.")
@@ -95,8 +95,8 @@ def everything_told() -> tuple[Listener, list[logging.LogRecord]]:
     return listener, records
 
 
-def tell_whole_invocation(listener: Listener, observe: Observe, delivery: Delivery, event: Event) -> None:
-    """The event in an invocation that raises; what follows on an outcome comes after one."""
+def emit_in_invocation(listener: Listener, observe: Observe, delivery: Delivery, event: Event) -> None:
+    """Emit the event in an invocation that raises. A settlement or parking event is preceded by a rejection."""
     with suppress(KeyError), observe("place_order", "orders", [delivery]):
         if isinstance(event, SettlementFailed | Parked):
             listener.telemetry.hook(ended(Rejected(Reason.MALFORMED, "why"), delivery=delivery))
@@ -104,9 +104,8 @@ def tell_whole_invocation(listener: Listener, observe: Observe, delivery: Delive
         raise KeyError("secret")
 
 
-def test_metrics_are_those_of_the_page() -> None:
-    """Name, kind, unit and attributes."""
-    listener, _ = everything_told()
+def test_metric_names_kinds_units_and_attributes_match_the_reference() -> None:
+    listener, _ = emit_everything()
     units = listener.units()
     attributes = {
         name: {attribute for point in points for attribute in point.attributes}
@@ -119,18 +118,17 @@ def test_metrics_are_those_of_the_page() -> None:
     assert {name: (*units[name], attributes[name]) for name in units} == written
 
 
-def test_attributes_of_metrics_are_a_closed_list() -> None:
-    """All of them are explained, and none of them names a message, a key or a partition."""
-    listener, _ = everything_told()
+def test_metrics_use_only_the_allowed_attributes() -> None:
+    """The reference explains each attribute, and no value is a message id, key or partition."""
+    listener, _ = emit_everything()
     points = [point for series in listener.metrics().values() for point in series]
-    assert {name for point in points for name in point.attributes} == CLOSED
-    assert {row[0].strip("`") for row in section("Metrics") if len(row) == 2} == CLOSED
+    assert {name for point in points for name in point.attributes} == ALLOWED_ATTRIBUTES
+    assert {row[0].strip("`") for row in section("Metrics") if len(row) == 2} == ALLOWED_ATTRIBUTES
     values = {str(value) for point in points for value in point.attributes.values()}
     assert values.isdisjoint({"1001/placed", "1001", KEY, "c-9", OUTBOX_ID})
 
 
-def test_values_of_attributes_are_those_of_the_page() -> None:
-    """Whoever writes a query finds every value there is."""
+def test_metric_attribute_values_match_the_reference() -> None:
     values = {row[0].strip("`"): names(row[1]) for row in section("Metrics") if len(row) == 2}
     assert values["outcome"] == {end.value for end in End}
     assert values["reason"] == {reason.value for reason in Reason}
@@ -152,31 +150,28 @@ def test_values_of_attributes_are_those_of_the_page() -> None:
     assert values["waitsFor"] == {waits_for(claim_left(needs_a_person=needed)) for needed in (False, True)}
 
 
-def test_log_lines_are_those_of_the_page() -> None:
-    """Event, level and every field."""
-    _, records = everything_told()
+def test_log_events_levels_and_fields_match_the_reference() -> None:
+    _, records = emit_everything()
     found: dict[str, set[str]] = {}
     for record in records:
-        fields = {name for name in vars(record) if name not in _ORDINARY}
+        fields = {name for name in vars(record) if name not in _STANDARD_FIELDS}
         found.setdefault(vars(record)["event"], set()).update(fields - {"event"})
     rows = {row[0].strip("`"): row for row in section("Log lines") if len(row) == 3}
     assert found == {event: names(row[2]) for event, row in rows.items()}
     levels = {"debug": logging.DEBUG, "information": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
     for event, row in rows.items():
-        told = {record.levelno for record in records if vars(record)["event"] == event}
-        assert told == {levels[word] for word in re.findall(r"debug|information|warning|error", row[1])}
+        logged_levels = {record.levelno for record in records if vars(record)["event"] == event}
+        assert logged_levels == {levels[word] for word in re.findall(r"debug|information|warning|error", row[1])}
 
 
-def test_every_log_field_is_explained() -> None:
-    """No field without a meaning, and no meaning without a field."""
+def test_the_reference_explains_exactly_the_log_fields_that_it_lists() -> None:
     rows = section("Log lines")
     used = {name for row in rows if len(row) == 3 for name in names(row[2])} | {"event"}
     assert used == {name for row in rows if len(row) == 2 for name in names(row[0])}
 
 
-def test_spans_are_those_of_the_page() -> None:
-    """Name, kind and attributes."""
-    listener, _ = everything_told()
+def test_span_names_kinds_and_attributes_match_the_reference() -> None:
+    listener, _ = emit_everything()
     rows = [row for row in section("Traces") if len(row) == 4]
     first_words = {names(name).pop().partition(" ")[0] for name, *_ in rows}
     found: dict[tuple[str, str], set[str]] = {}

@@ -1,4 +1,4 @@
-"""From invocations to spans, heard by OpenTelemetry's in-memory exporter."""
+"""The spans that invocations produce, captured with OpenTelemetry's in-memory exporter."""
 
 import asyncio
 from datetime import timedelta
@@ -29,7 +29,7 @@ def sent(message_id: str = "1001/placed", **properties: Property) -> Delivery:
 
 
 def sent_in(trace_id: int, span_id: int) -> Delivery:
-    """A delivery whose producer was in a trace of its own."""
+    """Return a delivery whose `traceparent` has these ids."""
     return sent(f"m-{trace_id}-{span_id}", traceparent=f"00-{trace_id:032x}-{span_id:016x}-01")
 
 
@@ -38,7 +38,7 @@ def link_ids(span: ReadableSpan) -> list[tuple[int, int]]:
 
 
 def consume(listener: Listener, delivery: Delivery, error: Exception | None = None) -> ReadableSpan:
-    """One invocation with one message; its span."""
+    """Simulate an invocation with one message and return its span."""
     with listener.telemetry.message("place_order", "orders", [delivery]):
         listener.telemetry.hook(ended(None if error else Processed(None), error, delivery=delivery))
         if error:
@@ -47,7 +47,7 @@ def consume(listener: Listener, delivery: Delivery, error: Exception | None = No
 
 
 def receive(listener: Listener, *deliveries: Delivery) -> ReadableSpan:
-    """One invocation with a batch; its span."""
+    """Simulate an invocation with a batch and return its span."""
     with listener.telemetry.batch("record_movement", "stock-movements", deliveries):
         for delivery in deliveries:
             listener.telemetry.hook(ended(Processed(None), delivery=delivery))
@@ -65,7 +65,7 @@ def receive(listener: Listener, *deliveries: Delivery) -> ReadableSpan:
     ids=["W3C", "Azure", "bytes", "one of two"],
 )
 def test_a_message_continues_its_producers_trace(listener: Listener, properties: dict[str, Property]) -> None:
-    """From the order form to the database it is one trace, however the producer's SDK spells it."""
+    """Both the W3C property name and the Azure SDKs' property name are recognized."""
     span = consume(listener, sent(**properties))
     assert span.parent is not None
     assert (f"{span.parent.trace_id:032x}", f"{span.parent.span_id:016x}") == (_TRACE, _SPAN)
@@ -77,15 +77,13 @@ def test_a_message_continues_its_producers_trace(listener: Listener, properties:
     [None, "", 7, "|1f.2.", "00-0-0-00", f"00-{'0' * 32}-{_SPAN}-01"],
     ids=["none", "empty", "number", "old", "short", "zero"],
 )
-def test_what_is_no_trace_context_begins_a_trace(listener: Listener, value: Property) -> None:
-    """A producer that writes nonsense into the property does no harm."""
+def test_an_invalid_trace_context_starts_a_new_trace(listener: Listener, value: Property) -> None:
     span = consume(listener, sent(**{"Diagnostic-Id": value}))
     assert span.parent is None
     assert span.links == ()
 
 
-def test_a_hosts_invocation_in_another_trace_is_linked(listener: Listener) -> None:
-    """The host began a trace of its own; both can be followed."""
+def test_a_host_span_in_another_trace_is_linked(listener: Listener) -> None:
     with listener.tracer.start_as_current_span("invocation") as host:
         span = consume(listener, sent(traceparent=_PARENT))
     assert f"{span.context.trace_id:032x}" == _TRACE
@@ -93,7 +91,6 @@ def test_a_hosts_invocation_in_another_trace_is_linked(listener: Listener) -> No
 
 
 def test_a_host_that_continued_the_producers_trace_is_the_parent(listener: Listener) -> None:
-    """Then the host's span stands between the producer's and ours."""
     producer = trace.SpanContext(int(_TRACE, 16), int(_SPAN, 16), is_remote=True, trace_flags=trace.TraceFlags(1))
     there = trace.set_span_in_context(trace.NonRecordingSpan(producer))
     with listener.tracer.start_as_current_span("invocation", there) as host:
@@ -102,15 +99,13 @@ def test_a_host_that_continued_the_producers_trace_is_the_parent(listener: Liste
     assert span.links == ()
 
 
-def test_without_a_producer_the_hosts_invocation_is_the_parent(listener: Listener) -> None:
-    """Nothing of the message says where it came from."""
+def test_without_a_producer_trace_context_the_host_span_is_the_parent(listener: Listener) -> None:
     with listener.tracer.start_as_current_span("invocation") as host:
         span = consume(listener, sent())
     assert span.parent == host.get_span_context()
 
 
 def test_a_request_continues_its_clients_trace(listener: Listener) -> None:
-    """As a message does its producer's."""
     with listener.telemetry.request("accept_order", "orders", [sent(traceparent=_PARENT)]):
         pass
     span = listener.spans()[-1]
@@ -121,7 +116,7 @@ def test_a_request_continues_its_clients_trace(listener: Listener) -> None:
 
 
 def test_a_batch_links_to_each_events_producer(listener: Listener) -> None:
-    """It cannot continue many traces: it stays in the host's, and links to each producer once."""
+    """A span has only one parent, so the batch stays in the host's trace and links to each distinct producer."""
     with listener.tracer.start_as_current_span("invocation") as host:
         span = receive(listener, sent_in(1, 1), sent_in(2, 2), sent_in(1, 1), sent("m-9"), sent_in(1, 3))
     assert span.parent == host.get_span_context()
@@ -130,19 +125,18 @@ def test_a_batch_links_to_each_events_producer(listener: Listener) -> None:
 
 
 def test_a_batch_of_one_event_links_too(listener: Listener) -> None:
-    """How many came together by chance does not change what a trace looks like."""
+    """The shape of a trace must not depend on how many events happened to arrive together."""
     span = receive(listener, sent_in(1, 1))
     assert (span.parent, link_ids(span)) == (None, [(1, 1)])
 
 
-def test_a_span_tells_which_message_it_was_and_how_it_ended(listener: Listener) -> None:
-    """What is searched for is on the span itself."""
+def test_a_span_records_the_message_ids_and_the_outcome(listener: Listener) -> None:
     delivery = examples.delivery(attempt=3, correlation_id="c-9")
     with listener.telemetry.message("place_order", "orders", [delivery]):
         listener.telemetry.hook(ended(Rejected(Reason.MALFORMED, "why"), delivery=delivery))
     [span] = listener.spans()
-    told = {name: value for name, value in (span.attributes or {}).items() if "." not in name}
-    assert told == {
+    recorded = {name: value for name, value in (span.attributes or {}).items() if "." not in name}
+    assert recorded == {
         "consumer": "place_order",
         "messageId": "1001/placed",
         "correlationId": "c-9",
@@ -155,8 +149,8 @@ def test_a_span_tells_which_message_it_was_and_how_it_ended(listener: Listener) 
     assert span.status.status_code is StatusCode.UNSET
 
 
-def test_a_span_of_many_deliveries_counts_their_ends(listener: Listener) -> None:
-    """Each delivery has a log line of its own; the span says how many of each."""
+def test_a_batch_span_counts_its_deliveries_by_outcome(listener: Listener) -> None:
+    """Message ids are left to the log records of the individual deliveries."""
     batch = [sent(f"m-{n}") for n in range(3)]
     with listener.telemetry.batch("record_movement", "stock-movements", batch):
         for delivery in batch[:2]:
@@ -170,7 +164,7 @@ def test_a_span_of_many_deliveries_counts_their_ends(listener: Listener) -> None
 
 
 def test_an_invocation_that_raises_fails_its_span(listener: Listener) -> None:
-    """By the exception's class alone, for its text may quote the message."""
+    """Only the exception's class is recorded, because its text may quote the message."""
     with pytest.raises(TransientFailure):
         consume(listener, sent(), TransientFailure("secret"))
     [span] = listener.spans()
@@ -179,8 +173,8 @@ def test_an_invocation_that_raises_fails_its_span(listener: Listener) -> None:
     assert "secret" not in span.to_json()
 
 
-def test_a_request_to_the_database_is_a_span_beneath_the_deliverys(listener: Listener) -> None:
-    """Told when it is over, it still lies where it was in time."""
+def test_a_database_request_is_a_child_span_of_the_delivery(listener: Listener) -> None:
+    """The span is created after the request has finished, but has the request's real start and end times."""
     with listener.telemetry.message("place_order", "orders", [sent()]):
         listener.telemetry.hook(store_call(seconds=0.5))
     request, delivery = listener.spans()
@@ -198,15 +192,15 @@ def test_a_request_to_the_database_is_a_span_beneath_the_deliverys(listener: Lis
 
 
 @pytest.mark.parametrize(("status", "expected"), [(0, "ERROR"), (200, "UNSET"), (304, "UNSET"), (429, "ERROR")])
-def test_a_request_that_was_not_granted_fails_its_span(listener: Listener, status: int, expected: str) -> None:
-    """As in any trace of HTTP requests; the delivery's own span tells whether that mattered."""
+def test_a_database_request_with_an_error_status_or_no_response_fails_its_span(
+    listener: Listener, status: int, expected: str
+) -> None:
     listener.telemetry.hook(store_call(status=status))
     [span] = listener.spans()
     assert span.status.status_code.name == expected
 
 
-def test_an_effect_is_a_span_as_long_as_it_took(listener: Listener) -> None:
-    """Beneath the message that it is for: how long the other side took is seen at a glance."""
+def test_an_effect_is_a_child_span_with_the_duration_of_the_call(listener: Listener) -> None:
     with listener.telemetry.message("place_order", "orders", [sent()]):
         listener.telemetry.hook(effect_done())
     effect, delivery = listener.spans()
@@ -215,8 +209,7 @@ def test_an_effect_is_a_span_as_long_as_it_took(listener: Listener) -> None:
     assert (effect.end_time or 0) - (effect.start_time or 0) == 0.5 * _NANOSECONDS
 
 
-async def test_deliveries_side_by_side_keep_their_requests_apart(listener: Listener) -> None:
-    """Each invocation is a task of its own, and what it asks is beneath its own span."""
+async def test_concurrent_deliveries_each_get_their_own_database_spans(listener: Listener) -> None:
 
     async def invocation(order: str) -> None:
         delivery = sent(order)
@@ -235,8 +228,8 @@ async def test_deliveries_side_by_side_keep_their_requests_apart(listener: Liste
     assert sorted(requests) == sorted(deliveries.values()) == [f"m-{n}" for n in range(4)]
 
 
-def test_what_a_message_causes_continues_from_its_own_span(listener: Listener) -> None:
-    """Whoever consumes it lies beneath the span in which it was published, in the first producer's trace."""
+def test_a_published_message_carries_the_context_of_the_span_that_published_it(listener: Listener) -> None:
+    """Its consumer's span then becomes a child of that span, in the original producer's trace."""
     delivery = sent(traceparent=_PARENT)
     with listener.telemetry.message("place_order", "orders", [delivery]):
         passed_on = listener.telemetry.traceparent(delivery)
@@ -245,17 +238,17 @@ def test_what_a_message_causes_continues_from_its_own_span(listener: Listener) -
 
 
 def test_without_a_span_the_producers_trace_is_passed_on(listener: Listener) -> None:
-    """Outside of any invocation, and where nobody listens; without a producer there is nothing to pass on."""
+    """There is no span outside an invocation, or when no tracer provider is configured."""
     delivery = sent(**{"Diagnostic-Id": _PARENT})
     assert listener.telemetry.traceparent(delivery) == _PARENT
     assert listener.telemetry.traceparent(sent()) is None
-    nobody = Telemetry.of_process()
-    with nobody.message("place_order", "orders", [delivery]):
-        assert nobody.traceparent(delivery) == _PARENT
+    unconfigured = Telemetry.of_process()
+    with unconfigured.message("place_order", "orders", [delivery]):
+        assert unconfigured.traceparent(delivery) == _PARENT
 
 
-def test_a_page_of_the_relay_links_to_where_its_messages_were_published(listener: Listener) -> None:
-    """It lies beneath the host's invocation, and what it asks of the database beneath it."""
+def test_a_relay_span_links_to_the_spans_that_published_its_messages(listener: Listener) -> None:
+    """The relay's span is a child of the host's span, and the parent of the relay's database requests."""
     entries = [unsent(f"00-{trace_id:032x}-{1:016x}-01") for trace_id in (1, 2, 1)]
     with listener.tracer.start_as_current_span("invocation") as host, listener.telemetry.page("orders", entries):
         listener.telemetry.hook(store_call())
@@ -265,16 +258,15 @@ def test_a_page_of_the_relay_links_to_where_its_messages_were_published(listener
     assert request.parent == page.context
 
 
-def test_a_page_that_fails_fails_its_span(listener: Listener) -> None:
-    """By the exception's class, as an invocation does."""
+def test_an_exception_in_the_relay_fails_its_span_with_the_class_name(listener: Listener) -> None:
     with pytest.raises(TransientFailure), listener.telemetry.page("orders", [unsent()]):
         raise TransientFailure("secret")
     [span] = listener.spans()
     assert (span.status.status_code, (span.attributes or {})["error"]) == (StatusCode.ERROR, "TransientFailure")
 
 
-def test_a_page_without_messages_is_no_span(listener: Listener) -> None:
-    """Every change in the container comes by, and what was marked comes back."""
+def test_a_change_feed_page_without_outbox_messages_gets_no_span(listener: Listener) -> None:
+    """Such pages are common: the feed includes every change, even the relay's own updates to sent messages."""
     with listener.telemetry.page("orders", []):
         pass
     assert listener.spans() == []

@@ -1,4 +1,4 @@
-"""What telemetry leaves out to stay cheap, and what it never leaves out."""
+"""Telemetry limits its volume by aggregating and sampling, but keeps exact counts and logs every unusual outcome."""
 
 import contextvars
 import logging
