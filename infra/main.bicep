@@ -88,6 +88,9 @@ param trial bool = false
 @description('Values of the azd variables that deployment.appSettings in topology.json names, as base64 of a JSON object. Set by the preprovision hook.')
 param appVariables string = ''
 
+@description('Kept for older parameters files. Sets the app setting PaymentsUrl if topology.json declares it and appVariables has no value for it.')
+param paymentsUrl string = ''
+
 @description('Where alerts are mailed to. Empty: they show in the portal only.')
 param alertEmail string = ''
 
@@ -111,6 +114,7 @@ var containers = items(topology.?containers ?? {})
 var tables = items(topology.?tables ?? {})
 var relays = topology.?deployment.?relays ?? []
 var httpConsumers = topology.?deployment.?httpConsumers ?? []
+var aliasedVariables = empty(paymentsUrl) ? {} : { PaymentsUrl: paymentsUrl }
 
 // A service that the app does not use is not created, and neither are its roles, settings, endpoints and alerts.
 var uses = {
@@ -297,7 +301,7 @@ module functionApp 'modules/function-app.bicep' = {
     connectionNames: topology.?deployment.?connections ?? {}
     alwaysReady: trial ? [] : relays
     appSettings: items(topology.?deployment.?appSettings ?? {})
-    appVariables: empty(appVariables) ? {} : base64ToJson(appVariables)
+    appVariables: union(aliasedVariables, empty(appVariables) ? {} : base64ToJson(appVariables))
     subnetId: privateNetworking ? privateNetwork!.outputs.appSubnetId : ''
     location: location
     tags: tags

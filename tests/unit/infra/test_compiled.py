@@ -61,6 +61,10 @@ def config_of(deployment):
     return site["functionAppConfig"]
 
 
+def encoded(app_variables):
+    return base64.b64encode(json.dumps(app_variables).encode()).decode()
+
+
 def test_a_warning_fails_the_build(tmp_path):
     (tmp_path / "main.bicep").write_text("param unused string\n")
     with pytest.raises(AssertionError, match="no-unused-params"):
@@ -210,6 +214,26 @@ def test_a_function_is_disabled_until_its_setting_has_a_value(deploy):
     assert (unset["MailUrl"], unset["AzureWebJobs.mail.Disabled"]) == ("https://mail.invalid", "true")
     given = settings_of(deploy(appVariables=base64.b64encode(b'{"MailUrl": "https://m"}').decode()))
     assert (given["MailUrl"], given.get("AzureWebJobs.mail.Disabled")) == ("https://m", None)
+
+
+@pytest.mark.parametrize(
+    ("parameters", "url", "disabled"),
+    [
+        ({"paymentsUrl": "https://old"}, "https://old", None),
+        ({"paymentsUrl": ""}, "https://payments.invalid", "true"),
+        ({"paymentsUrl": "https://old", "appVariables": encoded({})}, "https://old", None),
+        ({"paymentsUrl": "https://old", "appVariables": encoded({"PaymentsUrl": "https://new"})}, "https://new", None),
+    ],
+)
+def test_payments_url_sets_the_app_setting_unless_app_variables_does(deploy, parameters, url, disabled):
+    setting = {"variable": "PAYMENTS_URL", "default": "https://payments.invalid", "requiredBy": ["charge"]}
+    settings = settings_of(deploy(topology={"deployment": {"appSettings": {"PaymentsUrl": setting}}}, **parameters))
+    assert (settings["PaymentsUrl"], settings.get("AzureWebJobs.charge.Disabled")) == (url, disabled)
+
+
+@pytest.mark.parametrize("topology", [{}, BANK])
+def test_payments_url_changes_nothing_in_an_app_without_that_setting(deploy, topology):
+    assert deploy(topology=topology, paymentsUrl="https://old").resources == deploy(topology=topology).resources
 
 
 def test_a_budget_keeps_the_start_that_it_is_given(deploy):

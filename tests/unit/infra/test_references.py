@@ -24,9 +24,9 @@ def test_files_that_exist_are_loaded():
 
 
 def test_the_parameters_file_sets_every_parameter():
-    """azd fills in the values; a parameter that nobody sets does not exist."""
+    """`paymentsUrl` is the exception: it exists only so that older parameters files still deploy."""
     given = json.loads((INFRA / "main.parameters.json").read_text())["parameters"]
-    assert set(given) == set(FILES["main"].parameters)
+    assert set(given) == set(FILES["main"].parameters) - {"paymentsUrl"}
 
 
 def test_abbreviations_are_those_that_are_used():
