@@ -1,8 +1,8 @@
-"""Upgrade step: index the movements that were stored without `warehouseDay`, so that day summaries count them.
+"""Upgrade step: add `warehouseDay` to stock movements that lack it, so that the daily summaries count them.
 
     python -m shared.retail.backfill
 
-Takes the Cosmos DB connection from the environment and reads every movement once. It is safe to run again.
+The command takes the Cosmos DB connection from the environment and reads every movement once. It is safe to run again.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from .shop import shop
 
 
 async def backfill(movements: IndexedStore, clock: Clock) -> int:
-    """Return the number of updated movements. The close-of-day timer then corrects their days."""
+    """Update the movements and return how many changed. The close-of-day timer then corrects the affected summaries."""
     updated = 0
     async for movement in movements.having("type", "movement"):
         if WAREHOUSE_DAY not in (body := movement.body):

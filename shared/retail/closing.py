@@ -1,4 +1,7 @@
-"""The close of day: one summary for each warehouse and day, corrected when movements are recorded late."""
+"""The close of day: a timer writes one summary of stock movements for each warehouse and day.
+
+A movement that is recorded too late for its day's summary causes a correction, which computes the summary again.
+"""
 
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass, replace
@@ -12,104 +15,114 @@ from .entities import stock, warehouses
 from .messages import ID
 
 WAREHOUSE_DAY = "warehouseDay"
-"""The member by which movements and summaries are found, of whatever partition."""
+"""The indexed field for querying movements and summaries across partitions. Its value is `<day>/<warehouse>`."""
 SCHEDULE = "end-of-day"
-"""Due at midnight, UTC, for each warehouse in which something moved on the day before."""
+"""The name of the daily schedule. It is due at midnight UTC for each warehouse that had movements on the day before."""
 CORRECTION = "correction"
-"""Indexed field of a late movement, and of the record of the correction that counted it."""
-_CORRECTIONS = "end-of-day-correction"
+"""The indexed field that assigns a late movement to a correction. The correction's record has the same value."""
+_CORRECTION_SCHEDULE = "end-of-day-correction"
 _HOUR_FORMAT = "%Y-%m-%dT%H"
 _VISIBLE_WITHIN = timedelta(minutes=10)
-"""From a handler's start until every reader sees its commit, with room for clock skew."""
+"""The longest expected time from a handler's start until every reader sees its commit, including clock skew."""
 _DAY = timedelta(days=1)
-_STRAGGLERS = timedelta(hours=1)
-"""After a day's end its movements may still be on their way. What comes later than that causes a correction."""
+_GRACE_PERIOD = timedelta(hours=1)
+"""How long after midnight the summary waits for movements still in transit. Later movements cause a correction."""
 
 blueprint = IdempotentBlueprint()
 
 
 @dataclass(frozen=True, slots=True)
 class WarehouseDay:
-    """A warehouse on one day."""
+    """Identifies the summary of one warehouse on one day, or a correction of that summary."""
 
     day: date
-    """In UTC."""
+    """The date in UTC."""
     warehouse: str
-    """Which."""
     corrected_at: datetime | None = None
-    """The full hour at which a correction is due; None for the first summary."""
+    """The full hour at which the correction is due, or None for the first summary."""
 
     def __str__(self) -> str:
-        """The member's value: sorted by days first, and unlike a date, which a reader might rewrite."""
+        """Return the value of the `warehouseDay` field.
+
+        The day comes first so that values sort by day. With the warehouse appended, a JSON parser cannot mistake the
+        value for a date and reformat it.
+        """
         return f"{self.day.isoformat()}/{self.warehouse}"
 
     @property
     def summary_id(self) -> str:
-        """There is one summary for each warehouse and day."""
+        """The summary's document id. It omits the warehouse, which is the partition key."""
         return f"closed-{self.day.isoformat()}"
 
     @property
     def correction(self) -> str | None:
-        """The value of `CORRECTION`: sorted by the hour at which it is due."""
+        """The value of the `correction` field, or None for the first summary. Values sort by the hour they are due."""
         return f"{self.corrected_at:{_HOUR_FORMAT}}/{self}" if self.corrected_at else None
 
     @property
     def proof_id(self) -> str:
-        """The document that shows this closing, or this correction, to be done."""
+        """The id of the document that shows this work is done: the summary, or the record of the correction."""
         return f"correction-{self.day}-at-{self.corrected_at:{_HOUR_FORMAT}}" if self.corrected_at else self.summary_id
 
     def fields(self, recorded_at: datetime | None) -> dict[str, str]:
-        """A movement's indexed fields. One that the day's summary may miss names the correction that will count it."""
+        """Return the indexed fields for a movement of this warehouse and day.
+
+        If the movement is recorded so late that the summary may miss it, it also gets a `correction` field. That field
+        names the first full hour at which the movement is sure to be visible.
+        """
         fields = {WAREHOUSE_DAY: str(self)}
-        if recorded_at and (recorded_at + _VISIBLE_WITHIN - _STRAGGLERS).date() > self.day:
+        if recorded_at and (recorded_at + _VISIBLE_WITHIN - _GRACE_PERIOD).date() > self.day:
             fields[CORRECTION] = f"{recorded_at + _VISIBLE_WITHIN + timedelta(hours=1):{_HOUR_FORMAT}}/{self}"
         return fields
 
     @classmethod
     def read(cls, text: str) -> Self:
-        """What `str()` wrote."""
+        """Parse a value of the `warehouseDay` field. This is the inverse of `str()`."""
         day, _, warehouse = text.partition("/")
         return cls(date.fromisoformat(day), warehouse)
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """The day whose end was due. Raises a `Rejection` for a message that is none."""
-        over = Occurrence.of(delivery)
-        if over.schedule == _CORRECTIONS:
-            return replace(cls.read(over.step), corrected_at=over.due)
-        if not ID.match(over.step):
+        """Return the summary or correction that a timer delivery asks for. Raises a `Rejection` for other messages."""
+        occurrence = Occurrence.of(delivery)
+        if occurrence.schedule == _CORRECTION_SCHEDULE:
+            return replace(cls.read(occurrence.step), corrected_at=occurrence.due)
+        if not ID.match(occurrence.step):
             raise Malformed("The message id names no usable warehouse.")
-        return cls((over.due - _DAY).date(), over.step)
+        return cls((occurrence.due - _DAY).date(), occurrence.step)
 
     @property
     def over(self) -> Occurrence:
-        """The end of the day, as a thing to be done once."""
+        """The timer occurrence that closes this day for this warehouse. It is due at the following midnight."""
         return Occurrence(SCHEDULE, datetime.combine(self.day, time(), UTC) + _DAY, self.warehouse)
 
 
 def warehouse_of(delivery: Delivery) -> str:
-    """The partition of a summary."""
+    """Return the warehouse, which is the summary's partition key."""
     return WarehouseDay.from_delivery(delivery).warehouse
 
 
 def summary_id(delivery: Delivery) -> str:
-    """The id of a summary, or of the record of a correction. Each is its own marker, which never expires."""
+    """Return the document id of the summary, or of the correction's record.
+
+    That document also serves as the deduplication marker, and it never expires.
+    """
     return WarehouseDay.from_delivery(delivery).proof_id
 
 
 @dataclass(frozen=True, slots=True)
 class Days:
-    """Days to be closed, and how: over the movements of all articles."""
+    """Finds the days that need a summary or a correction, and computes it from the movements of all articles."""
 
     movements: IndexedStore
-    """Where movements are."""
     summaries: IndexedStore
-    """Where summaries are."""
 
     async def due(self, now: datetime) -> AsyncGenerator[Occurrence]:
-        """Every day and warehouse to be closed, oldest first, from the last that was closed on: whoever missed some,
-        or died in the middle, goes on there. Then the corrections, in the same way."""
-        today = (now - _STRAGGLERS).astimezone(UTC).date().isoformat()
+        """Yield the summaries that are due, oldest first, and then the corrections that are due.
+
+        Both searches start after the newest stored result, so the next run catches up after downtime or a crash.
+        """
+        today = (now - _GRACE_PERIOD).astimezone(UTC).date().isoformat()
         last = await self.summaries.highest(WAREHOUSE_DAY) or ""
         while following := await self.movements.lowest(WAREHOUSE_DAY, above=last, below=today):
             yield WarehouseDay.read(following).over
@@ -118,17 +131,24 @@ class Days:
         last = await self.summaries.highest(CORRECTION) or ""
         while following := await self.movements.lowest(CORRECTION, above=last, below=next_hour):
             hour, _, day = following.partition("/")
-            yield Occurrence(_CORRECTIONS, datetime.strptime(hour, _HOUR_FORMAT).replace(tzinfo=UTC), day)
+            yield Occurrence(_CORRECTION_SCHEDULE, datetime.strptime(hour, _HOUR_FORMAT).replace(tzinfo=UTC), day)
             last = following
 
     async def close_of_day(self, closed: WarehouseDay, work: UnitOfWork) -> dict[str, Any]:
-        """Add up what came and what left. A correction keeps the figures that it replaces."""
+        """Add up the day's incoming and outgoing quantities, and write the summary.
+
+        A correction also writes a record with the figures before and after the change.
+        """
         before = await work.get(closed.summary_id) if closed.correction else None
-        moved, came, left = 0, Decimal(0), Decimal(0)
+        count, incoming, outgoing = 0, Decimal(0), Decimal(0)
         async for movement in self.movements.having(WAREHOUSE_DAY, str(closed)):
             quantity = Decimal(movement.body["quantity"])
-            moved, came, left = moved + 1, came + max(quantity, Decimal(0)), left + max(-quantity, Decimal(0))
-        summary = {"movements": moved, "came": format(came, "f"), "left": format(left, "f")}
+            count, incoming, outgoing = (
+                count + 1,
+                incoming + max(quantity, Decimal(0)),
+                outgoing + max(-quantity, Decimal(0)),
+            )
+        summary = {"movements": count, "came": format(incoming, "f"), "left": format(outgoing, "f")}
         names = {"id": closed.summary_id, "type": "closed-day", "warehouse": closed.warehouse}
         (work.replace if before else work.create)({**names, WAREHOUSE_DAY: str(closed), **summary})
         if closed.correction:
@@ -141,7 +161,7 @@ def _days() -> Days:
     return Days(movements=stock.store, summaries=warehouses.store)
 
 
-# Hourly, although there is work once a day: a failed run is retried an hour later.
+# The timer fires every hour, so that corrections and the retry of a failed run do not wait for the next day.
 @blueprint.on_timer(
     "0 0 * * * *",
     name="close_of_day",

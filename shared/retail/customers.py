@@ -1,4 +1,4 @@
-"""Customers: a registration becomes the customer's document, which is also the marker of the message."""
+"""Registers customers from a queue or an HTTP PUT. The customer document also serves as the deduplication marker."""
 
 from typing import Annotated, Any, Self
 
@@ -14,25 +14,23 @@ blueprint = IdempotentBlueprint()
 
 
 class Customer(Message):
-    """All that is known of a customer beside the number."""
+    """A customer's details, without the customer id."""
 
     name: Annotated[str, Field(min_length=1, max_length=200)]
-    """As the customer wrote it."""
     email: Annotated[str, Field(max_length=254, pattern=r"\A[^@\s]+@[^@\s]+\.[^@\s]+\Z")]
-    """Looks like an address; only a mail that arrives proves one. The longest that SMTP can carry is 254."""
+    """Only the format is checked, not whether the address exists. SMTP allows at most 254 characters."""
     registered_at: Moment
-    """When the customer signed up, with its zone."""
 
 
 class RegisterCustomer(Customer):
-    """A customer signed up."""
+    """The message that a customer has signed up."""
 
     customer_id: Id
-    """The customer; also the document's id and its partition."""
+    """The customer id is also the document id and the partition key."""
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when message id and body name two customers."""
+        """Parse the body. Raises `Malformed`, or `IdentityMismatch` if its customer id differs from the message id."""
         customer = cls.read(delivery.body)
         if customer.customer_id != customer_id_of(delivery):
             raise IdentityMismatch("The body's customerId does not match the message id.")
@@ -40,9 +38,9 @@ class RegisterCustomer(Customer):
 
 
 def customer_id_of(delivery: Delivery) -> str:
-    """The customer a message is about: its message id.
+    """Return the customer id, which producers send as the message id.
 
-    Raises `NoStableKey` without a message id, `IdentityMismatch` for one that cannot be a customer's.
+    Raises `NoStableKey` if the message has no id, and `IdentityMismatch` if it is not a valid customer id.
     """
     if not delivery.message_id:
         raise NoStableKey("The message has no message id.")
@@ -61,14 +59,13 @@ def customer_id_of(delivery: Delivery) -> str:
     publishes=[customer_events],
 )
 async def register_customer(customer: RegisterCustomer, work: UnitOfWork) -> dict[str, Any]:
-    """Write down the customer, and let others know."""
+    """Create the customer document and publish `CustomerRegistered`."""
     work.create(customer_document(customer.customer_id, customer))
     work.publish(customer_registered(customer.customer_id, customer.registered_at))
     return {"customerId": customer.customer_id}
 
 
 def customer_document(customer_id: str, customer: Customer) -> dict[str, Any]:
-    """What is stored of a customer."""
     return {
         "id": customer_id,
         "type": "customer",
@@ -80,7 +77,7 @@ def customer_document(customer_id: str, customer: Customer) -> dict[str, Any]:
 
 
 def read_customer(customer_id: str, body: bytes) -> dict[str, Any]:
-    """The document that a client's text means. Raises `Malformed`."""
+    """Build the customer document from the body of a PUT request. Raises `Malformed` if the body is invalid."""
     return customer_document(customer_id, Customer.read(body))
 
 

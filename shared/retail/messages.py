@@ -1,4 +1,7 @@
-"""What the sample domain's messages have in common: exact reading, and refusals that quote no content."""
+"""The base class and field types of the sample's messages.
+
+Parsing is strict, numbers keep every digit, and validation errors never quote the content of a message.
+"""
 
 import re
 from collections.abc import Mapping
@@ -14,41 +17,43 @@ from ..app.parsing import describe, json_body
 from ..idempotency import Malformed
 
 ID = re.compile(r"\A(?!marker-|outbox-)[A-Za-z0-9][A-Za-z0-9._-]{0,63}\Z")
-"""Business ids become document ids and partition keys: short, without the characters that stores forbid, and never
-one of those that belong to the library."""
+"""The format of business ids, which become document ids and partition keys. They are short, contain no characters that
+the stores forbid, and do not start with a prefix that the library reserves for its own documents."""
 
 type Id = Annotated[str, Field(pattern=ID)]
 
 
-def _moment(value: object) -> object:
-    """A moment is written as ISO 8601 text; anything else is left for the validation to refuse."""
+def _parse_timestamp(value: object) -> object:
+    """Parse an ISO 8601 string. Other types pass through unchanged for pydantic to validate."""
     if not isinstance(value, str):
         return value
     try:
         moment = datetime.fromisoformat(value)
-        moment.astimezone(UTC)  # at either end of the calendar there is none
+        moment.astimezone(UTC)  # can overflow at the start of year 1 and the end of year 9999
         return moment
     except (ValueError, OverflowError):
         raise PydanticCustomError("moment", "Input should be an ISO 8601 date and time") from None
 
 
-type Moment = Annotated[AwareDatetime, BeforeValidator(_moment)]
+type Moment = Annotated[AwareDatetime, BeforeValidator(_parse_timestamp)]
 
 
-def _items(value: object) -> object:
-    """JSON knows lists only; the model keeps them as tuples, which cannot change."""
+def _list_to_tuple(value: object) -> object:
+    """Convert a JSON array to a tuple, so that the model is immutable. Strict validation does not convert it."""
     return tuple(value) if isinstance(value, list) else value
 
 
-_MOST_DIGITS = 28
-"""Of a number written out without an exponent: as many as `Decimal` adds exactly unless told otherwise. A number of few
-characters may stand for one of a million digits, which no schema that forgets a bound should let in."""
-_NUMBER = re.compile(rf"-?[0-9]{{1,{_MOST_DIGITS}}}(\.[0-9]{{1,{_MOST_DIGITS}}})?\Z", re.ASCII)
-"""A decimal number as text: nothing of what else `Decimal` would read."""
+_MAX_DIGITS = 28
+"""The most digits that a number may have when written without an exponent. This is the default precision of `Decimal`.
+
+The limit also protects fields that set no bound of their own: a short input such as `1e999999` has a million digits.
+"""
+_NUMBER = re.compile(rf"-?[0-9]{{1,{_MAX_DIGITS}}}(\.[0-9]{{1,{_MAX_DIGITS}}})?\Z", re.ASCII)
+"""Matches a plain decimal number. `Decimal` alone would also accept exponents, underscores, spaces and `NaN`."""
 
 
-def _exact(value: object) -> object:
-    """A number is written as a JSON number or, safe from readers that know floats only, as text."""
+def _parse_decimal(value: object) -> object:
+    """Accept a JSON number or a numeric string. A string keeps its digits in tools that parse numbers as floats."""
     match value:
         case Decimal():
             number = value
@@ -58,24 +63,24 @@ def _exact(value: object) -> object:
             number = Decimal(value)
         case _:
             raise PydanticCustomError("number", "Input should be a decimal number")
-    if _digits(number) > _MOST_DIGITS:
-        raise PydanticCustomError("digits", f"Input should be a number of at most {_MOST_DIGITS} digits")
+    if _digit_count(number) > _MAX_DIGITS:
+        raise PydanticCustomError("digits", f"Input should be a number of at most {_MAX_DIGITS} digits")
     return number
 
 
-def _digits(number: Decimal) -> int:
-    """How many digits it has when it is written out; a number from JSON is finite."""
+def _digit_count(number: Decimal) -> int:
+    """Count the digits of the number when written without an exponent. Numbers from JSON are always finite."""
     _, digits, exponent = number.as_tuple()
     power = int(exponent)
     return max(len(digits) + max(power, 0), -power)
 
 
-type Exact = Annotated[Decimal, BeforeValidator(_exact)]
-type Items[T] = Annotated[tuple[T, ...], BeforeValidator(_items)]
+type Exact = Annotated[Decimal, BeforeValidator(_parse_decimal)]
+type Items[T] = Annotated[tuple[T, ...], BeforeValidator(_list_to_tuple)]
 
 
 class Message(BaseModel):
-    """A message body: exactly the declared members in exactly their types, in camelCase."""
+    """Base class for message bodies. JSON fields are in camelCase; unknown fields and wrong types are rejected."""
 
     model_config = ConfigDict(
         strict=True, frozen=True, extra="forbid", alias_generator=to_camel, regex_engine="python-re"
@@ -83,9 +88,10 @@ class Message(BaseModel):
 
     @classmethod
     def read(cls, body: bytes) -> Self:
-        """Read a JSON body. Numbers keep every digit. Raises `Malformed` with the places of the faults, no values.
+        """Parse a JSON body. Numbers keep every digit.
 
-        A byte order mark is ignored, as a reader may (RFC 8259, section 8.1).
+        Raises `Malformed`, which names the invalid fields but not their values. A leading byte order mark is ignored,
+        as RFC 8259, section 8.1 allows.
         """
         try:
             return cls.model_validate(json_body(body, Decimal))
@@ -94,5 +100,5 @@ class Message(BaseModel):
 
     @classmethod
     def told_of(cls, document: Mapping[str, Any]) -> dict[str, Any]:
-        """What a stored document says of it: the members that are declared here, and none of the others."""
+        """Return only those fields of a stored document that this model declares."""
         return {name: document[name] for name in (field.alias for field in cls.model_fields.values()) if name}

@@ -1,4 +1,4 @@
-"""Notifications: what a customer is to be told becomes a document beside the order."""
+"""Subscribes to placed orders and stores a notification for the customer in the order's partition."""
 
 from typing import Any
 
@@ -19,7 +19,7 @@ blueprint = IdempotentBlueprint()
     parse=OrderPlaced.from_delivery,
 )
 async def notify_customer(placed: OrderPlaced, work: UnitOfWork) -> dict[str, Any]:
-    """Write down what the customer is told about a placed order."""
+    """Store the text of the order confirmation. The sample does not send it."""
     notification = f"{placed.order_id}-notification-placed"
     work.create(
         {

@@ -1,4 +1,8 @@
-"""Orders: a placed order becomes one document for the order and one for each line, all in the order's partition."""
+"""Accepts orders from a queue or over HTTP.
+
+An order is stored as one document, plus one for each order line. They share a partition, so they commit in one
+transactional batch.
+"""
 
 from decimal import Decimal
 from typing import Annotated, Any, Self
@@ -11,16 +15,16 @@ from .entities import order_events, orders
 from .events import order_placed
 from .messages import ID, Exact, Id, Items, Message, Moment
 
-_OPERATION = "/placed"
-"""What follows the order id in the message id: an order has one message for each thing that happens to it."""
-_FROM_A_REQUEST = "web-"
-"""What numbers of orders begin with that the shop itself has made up."""
-_MOST_LINES = 90
-"""With the order, the marker and what is published well under the 100 operations of a Cosmos DB batch."""
-_LARGEST_QUANTITY = 1_000_000
-"""With prices of 15 digits and 90 lines, totals stay below the 28 digits in which `Decimal` is exact."""
-_LARGEST_REQUEST = 64 * 1024
-"""Bytes. An order of 90 lines has about 6,000."""
+_MESSAGE_ID_SUFFIX = "/placed"
+"""Follows the order id in the message id. The order id alone is not unique, because an order has several messages."""
+_HTTP_ORDER_PREFIX = "web-"
+"""The prefix of the order ids that the shop generates for HTTP requests."""
+_MAX_LINES = 90
+"""Leaves room for the order, the marker and the outbox message within the 100 operations of a Cosmos DB batch."""
+_MAX_QUANTITY = 1_000_000
+"""With 15-digit prices and 90 lines, this limit keeps totals within the 28 digits that `Decimal` computes exactly."""
+_MAX_REQUEST_BYTES = 64 * 1024
+"""An order with 90 lines takes about 6,000 bytes."""
 
 blueprint = IdempotentBlueprint()
 
@@ -29,11 +33,9 @@ class OrderLine(Message):
     """One article of an order."""
 
     sku: Annotated[str, Field(min_length=1, max_length=64)]
-    """The article's number."""
-    quantity: Annotated[int, Field(gt=0, le=_LARGEST_QUANTITY)]
-    """How many."""
+    quantity: Annotated[int, Field(gt=0, le=_MAX_QUANTITY)]
     unit_price: Annotated[Exact, Field(gt=0, max_digits=15, decimal_places=4)]
-    """The price of one, in the order's currency."""
+    """The price is in the order's currency."""
 
     @property
     def total(self) -> Decimal:
@@ -41,27 +43,24 @@ class OrderLine(Message):
 
 
 class OrderForm(Message):
-    """What a customer says of an order; the shop adds its number and the time."""
+    """An order as a customer submits it. The shop adds the order id and the time."""
 
     customer_id: Id
-    """Who orders."""
     currency: Annotated[str, Field(pattern=r"\A[A-Z]{3}\Z")]
-    """ISO 4217 code of all amounts."""
-    lines: Annotated[Items[OrderLine], Field(min_length=1, max_length=_MOST_LINES)]
-    """What is ordered."""
+    """The ISO 4217 currency code of all amounts in the order."""
+    lines: Annotated[Items[OrderLine], Field(min_length=1, max_length=_MAX_LINES)]
 
 
 class PlaceOrder(OrderForm):
-    """A customer placed an order."""
+    """The message that a customer has placed an order."""
 
     order_id: Id
-    """The order; also the partition of everything that belongs to it."""
+    """The order id is also the partition key of all the order's documents."""
     placed_at: Moment
-    """When, with its zone."""
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when message id and body name two orders."""
+        """Parse the body. Raises `Malformed`, or `IdentityMismatch` if the message id names a different order."""
         order = cls.read(delivery.body)
         if order.order_id != order_id_of(delivery):
             raise IdentityMismatch("The body's orderId does not match the message id.")
@@ -73,42 +72,40 @@ class PlaceOrder(OrderForm):
 
 
 class OrderOverview(Message):
-    """An order as its customer sees it."""
+    """The fields of an order that are returned to the customer."""
 
     order_id: Id
-    """Its number."""
     customer_id: Id
-    """Whose."""
     currency: str
-    """ISO 4217 code of the total."""
+    """An ISO 4217 currency code."""
     lines: int
-    """How many articles it has."""
+    """The number of order lines."""
     total: str
-    """What is to be paid."""
     placed_at: Moment
-    """When it was placed."""
 
 
 def order_id_of(delivery: Delivery) -> str:
-    """The order a message is about: `1001` for message id `1001/placed`.
+    """Return the order id from the message id: `1001` for `1001/placed`.
 
-    It is taken from the message id alone, so that every copy of a message meets its marker whatever the body says.
-    Raises `NoStableKey` without a message id, `IdentityMismatch` for one that names something else.
+    The order id is the partition key. It does not depend on the body, so every copy of a message is checked against the
+    same deduplication marker, even if the bodies differ.
+
+    Raises `NoStableKey` if the message has no id, and `IdentityMismatch` if the id has another format.
     """
     if not delivery.message_id:
         raise NoStableKey("The message has no message id.")
-    order_id, operation, rest = delivery.message_id.partition(_OPERATION)
+    order_id, operation, rest = delivery.message_id.partition(_MESSAGE_ID_SUFFIX)
     if not operation or rest or not ID.match(order_id):
         raise IdentityMismatch("The message id is not '<order id>/placed' with a usable order id.")
     return order_id
 
 
 def new_order_id(delivery: Delivery) -> str:
-    """The order that a request makes: the same whenever the request comes again, and so is the order's partition.
+    """Derive an order id from the request's `Idempotency-Key`, so that a retry gets the same id and partition.
 
-    Raises `NoStableKey` for a request without a key.
+    Raises `NoStableKey` if the request has no key.
     """
-    return _FROM_A_REQUEST + DeduplicationKey.of("order", delivery.source, delivery.message_id).digest
+    return _HTTP_ORDER_PREFIX + DeduplicationKey.of("order", delivery.source, delivery.message_id).digest
 
 
 @blueprint.on_http(
@@ -121,10 +118,10 @@ def new_order_id(delivery: Delivery) -> str:
     publishes=[order_events],
     status=201,
     respond=created("orders/{orderId}"),
-    max_body_bytes=_LARGEST_REQUEST,
+    max_body_bytes=_MAX_REQUEST_BYTES,
 )
 async def accept_order(form: OrderForm, work: UnitOfWork) -> dict[str, Any]:
-    """Place the order that a form asks for."""
+    """Place an order that was submitted over HTTP."""
     origin = work.origin
     return await place_order(
         PlaceOrder.model_construct(
@@ -147,7 +144,7 @@ async def accept_order(form: OrderForm, work: UnitOfWork) -> dict[str, Any]:
     publishes=[order_events],
 )
 async def place_order(order: PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
-    """Write down the order and its lines, and let others know."""
+    """Create the documents of the order and its lines, and publish `OrderPlaced`."""
     work.create(_order_document(order))
     for number, line in enumerate(order.lines, 1):
         work.create(_line_document(order, number, line))
@@ -181,7 +178,7 @@ def _line_document(order: PlaceOrder, number: int, line: OrderLine) -> dict[str,
 
 
 def _amount(value: Decimal) -> str:
-    """Money is stored as text: JSON numbers become floats in most readers."""
+    """Format an amount as a string, because most JSON parsers turn numbers into floats."""
     return format(value, "f")
 
 

@@ -1,7 +1,7 @@
-"""The shop's payment provider over HTTP: what it is asked, and what its answers mean.
+"""The HTTP client for the shop's payment provider.
 
-A failed connection or status 429 means that nothing was charged. After any other failure the charge is in doubt, and
-the library calls `find` before it uses the same key again.
+A failure to connect or status 429 means that nothing was charged. After any other transient failure the customer may
+have been charged, so the library calls `find` before it uses the same idempotency key again.
 """
 
 import asyncio
@@ -17,82 +17,85 @@ from ..idempotency import CannotSay, Json, NotPerformed, Origin, Refused, Transi
 from .events import OrderPlaced
 
 _DEADLINE = aiohttp.ClientTimeout(total=10.0)
-"""For a call with its answer: a card's bank takes a second or two."""
-_LARGEST_ANSWER = 16 * 1024
-"""Bytes. An answer has some 100."""
-_NEVER = frozenset({400, 422})
-"""The charge is none, or its key belongs to another one: it is refused however often it is sent (RFC 9110; IETF draft
-"The Idempotency-Key HTTP Header Field"). 401, 403 and 404 are for an operator to mend while messages wait."""
-_LONGEST_WAIT = 60.0
-"""Seconds that the provider may ask us to wait; a longer time is no more than this."""
+"""The timeout for a request, including its response. A card issuer usually takes a second or two."""
+_MAX_RESPONSE_BYTES = 16 * 1024
+"""A normal response takes about 100 bytes."""
+_PERMANENT_FAILURES = frozenset({400, 422})
+"""The statuses for which a retry cannot succeed: the charge is invalid, or its key was used for a different charge.
+
+See RFC 9110 and the IETF draft "The Idempotency-Key HTTP Header Field". Statuses 401, 403 and 404 count as transient,
+so that messages are retried while an operator fixes the configuration.
+"""
+_MAX_RETRY_AFTER_SECONDS = 60.0
+"""A longer `Retry-After` from the provider is reduced to this value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """What the provider has made of a charge."""
+    """The result of a charge."""
 
     charge_id: str
-    """The provider's name for it."""
+    """The provider's id for the charge."""
     is_taken: bool
-    """Whether the money is ours; if not, it was declined, for good."""
+    """True if the customer was charged, and False if the charge was declined. A decline is final."""
 
     def to_json(self) -> Json:
-        """As it is kept until the order's documents are committed."""
+        """Return the JSON that the library stores as the effect's result, and replays if the handler runs again."""
         return {"chargeId": self.charge_id, "isTaken": self.is_taken}
 
     @classmethod
     def from_json(cls, kept: Any) -> "Receipt":
-        """What `to_json` has written."""
         return cls(kept["chargeId"], kept["isTaken"])
 
 
-class _Answer(BaseModel):
-    """What the provider says of a charge, as far as we read it."""
+class _ChargeResponse(BaseModel):
+    """The fields that the shop uses from the provider's response."""
 
     model_config = ConfigDict(frozen=True, alias_generator=to_camel)
 
     id: Annotated[str, Field(min_length=1, max_length=64)]
-    """Its name for it."""
     status: Literal["taken", "declined"]
-    """What became of it."""
 
 
 class HttpPayments:
-    """A `PaymentProvider`. Belongs to one event loop; its connections are opened by the first call."""
+    """Implements `PaymentProvider` over HTTP. The first call opens the session; use it on one event loop only."""
 
     def __init__(self, url: Callable[[], str]) -> None:
-        """`url`: where its paths begin. Raises `TransientFailure` while nobody knows."""
+        """`url` returns the provider's base URL, or raises `TransientFailure` if the URL is not configured."""
         self._url = url
         self._session: aiohttp.ClientSession | None = None
 
     async def charge(self, placed: OrderPlaced, key: str, cause: Origin) -> Receipt:
-        """As `PaymentProvider.charge`."""
+        """Charge the customer for an order. See `PaymentProvider.charge` for the exceptions."""
         headers = {**downstream_headers(cause), "Idempotency-Key": f'"{key}"'}
         body = {"orderId": placed.order_id, "amount": f"{placed.total:f}", "currency": placed.currency}
-        status, answer = await self._call("POST", "/charges", headers, body)
-        if status in _NEVER:
+        status, content = await self._call("POST", "/charges", headers, body)
+        if status in _PERMANENT_FAILURES:
             raise Refused(f"The payment provider refuses the charge with status {status}.")
-        return _receipt(status, answer)
+        return _receipt(status, content)
 
     async def find(self, key: str) -> Receipt | None:
-        """As `PaymentProvider.find`."""
-        status, answer = await self._call("GET", f"/charges/{key}", {}, None)
+        """Look up a charge by its idempotency key. See `PaymentProvider.find` for the results."""
+        status, content = await self._call("GET", f"/charges/{key}", {}, None)
         match status:
             case 404:
                 return None
-            case 501:  # it keeps no such record (RFC 9110, section 15.6.2)
+            case 501:  # Not Implemented: the provider offers no look-up (RFC 9110, section 15.6.2)
                 raise CannotSay
-        return _receipt(status, answer)
+        return _receipt(status, content)
 
     async def close(self) -> None:
-        """Close what was opened."""
         if self._session:
             await self._session.close()
 
     async def _call(
         self, method: str, path: str, headers: Mapping[str, str], body: Mapping[str, str] | None
     ) -> tuple[int, bytes]:
-        """Status and body of an answer that says something. Raises `TransientFailure` where there is none."""
+        """Send a request and return the status and body of the response.
+
+        Raises `TransientFailure` for a network error, a timeout, status 429 or any 5xx status except 501. If the
+        provider certainly did nothing, the exception is the subclass `NotPerformed`.
+        """
         try:
             url = self._url().removesuffix("/") + path
         except TransientFailure as failure:
@@ -103,40 +106,40 @@ class HttpPayments:
             async with self._session.request(
                 method, url, headers=headers, json=body, allow_redirects=False
             ) as response:
-                answer = await _read(response)
-        except (aiohttp.ClientError, OSError) as error:  # TimeoutError is one
+                content = await _read_body(response)
+        except (aiohttp.ClientError, OSError) as error:  # OSError includes TimeoutError
             kind = NotPerformed if isinstance(error, aiohttp.ClientConnectorError) else TransientFailure
             raise kind(f"The payment provider did not respond: {type(error).__name__}.") from error
         if response.status == 429 or (response.status >= 500 and response.status != 501):
             kind = NotPerformed if response.status == 429 else TransientFailure
-            raise kind(_unwell(response.status), retry_after=_retry_after(response.headers))
-        return response.status, answer
+            raise kind(_status_message(response.status), retry_after=_retry_after(response.headers))
+        return response.status, content
 
 
-async def _read(response: aiohttp.ClientResponse) -> bytes:
-    """The whole body, if it is no larger than an answer is."""
+async def _read_body(response: aiohttp.ClientResponse) -> bytes:
+    """Read the whole response body. Raises `TransientFailure` if it exceeds the size limit."""
     try:
-        await response.content.readexactly(_LARGEST_ANSWER + 1)
-    except asyncio.IncompleteReadError as whole:
-        return whole.partial
+        await response.content.readexactly(_MAX_RESPONSE_BYTES + 1)
+    except asyncio.IncompleteReadError as end_of_body:
+        return end_of_body.partial
     raise TransientFailure("The payment provider sent a response that is too large to read.")
 
 
-def _receipt(status: int, answer: bytes) -> Receipt:
+def _receipt(status: int, content: bytes) -> Receipt:
     if status not in (200, 201):
-        raise TransientFailure(_unwell(status))
+        raise TransientFailure(_status_message(status))
     try:
-        told = _Answer.model_validate_json(answer)
+        parsed = _ChargeResponse.model_validate_json(content)
     except ValidationError:
         raise TransientFailure("The payment provider's response cannot be read.") from None
-    return Receipt(told.id, told.status == "taken")
+    return Receipt(parsed.id, parsed.status == "taken")
 
 
-def _unwell(status: int) -> str:
+def _status_message(status: int) -> str:
     return f"The payment provider returned status {status}."
 
 
 def _retry_after(headers: Mapping[str, str]) -> float | None:
-    """Seconds that it asks us to wait (RFC 9110, section 10.2.3); a date is not read."""
+    """Return the `Retry-After` header in seconds (RFC 9110, section 10.2.3), or None if it is missing or a date."""
     seconds = headers.get("Retry-After", "")
-    return min(float(seconds), _LONGEST_WAIT) if seconds.isdecimal() and seconds.isascii() else None
+    return min(float(seconds), _MAX_RETRY_AFTER_SECONDS) if seconds.isdecimal() and seconds.isascii() else None

@@ -1,4 +1,4 @@
-"""Payments: a placed order is charged once, and its receipt becomes a document beside it."""
+"""Subscribes to placed orders, charges each order once, and stores the receipt in the order's partition."""
 
 from datetime import timedelta
 from typing import Any, Protocol
@@ -12,10 +12,11 @@ from .payment_client import HttpPayments
 from .payment_client import Receipt as Receipt
 
 CHARGE = "charge"
-"""The effect. Part of its idempotency key."""
+"""The name of the effect (the external call). It is part of the idempotency key that is sent to the provider."""
 _CLAIMS = Claims(lease=timedelta(seconds=10), skew=timedelta(seconds=5))
-"""A crashed worker's message is redelivered within its one-minute lock, and the claim should have expired by then.
-Synchronised clocks differ by far less than five seconds."""
+"""A worker claims a message before it calls the provider. If the worker crashes, Service Bus redelivers the message
+when its one-minute lock expires, and the claim should have expired by then. Synchronised clocks differ by far less than
+five seconds."""
 
 blueprint = IdempotentBlueprint()
 provider_url = blueprint.setting(
@@ -25,20 +26,20 @@ provider = blueprint.dependency(lambda: HttpPayments(lambda: provider_url.value)
 
 
 class PaymentProvider(Protocol):
-    """Whoever takes customers' money. Charges once for a key, however often it is asked to."""
+    """The interface to a payment service. It charges once for each idempotency key, however often it is called."""
 
     async def charge(self, placed: OrderPlaced, key: str, cause: Origin) -> Receipt:
-        """Charge the customer for an order. `cause`: the message at work.
+        """Charge the customer for an order. `cause` is the message that is being processed.
 
-        Raises a `Rejection` for a charge that can never be made, and `TransientFailure` for everything after which it
-        may have been made or may be made later.
+        Raises a `Rejection` if the charge can never succeed. Raises `TransientFailure` if it may have succeeded, or may
+        succeed on a retry.
         """
         ...
 
     async def find(self, key: str) -> Receipt | None:
-        """What became of a key; None when nothing was charged under it and nothing is under way.
+        """Return the receipt for an idempotency key, or None if no charge with that key exists or is in progress.
 
-        Raises `CannotSay` or `TransientFailure`.
+        Raises `CannotSay` if the provider offers no look-up, and `TransientFailure` if the look-up failed.
         """
         ...
 
@@ -50,25 +51,28 @@ class Till:
         self._provider = provider
 
     async def charge_payment(self, placed: OrderPlaced, work: UnitOfWork) -> dict[str, Any]:
-        """Charge for a placed order, write down the receipt, and let others know. To be declined is a result, too."""
+        """Charge for an order, store the receipt and publish the result. A declined charge is not an error."""
 
         async def charge(key: str) -> Json:
             return (await self._provider.charge(placed, key, work.origin)).to_json()
 
         receipt = Receipt.from_json(await work.effect(CHARGE, charge))
         work.create(_payment_document(placed, receipt))
-        tell = payment_taken if receipt.is_taken else payment_declined
-        work.publish(tell(placed.order_id, receipt.charge_id))
+        result_event = payment_taken if receipt.is_taken else payment_declined
+        work.publish(result_event(placed.order_id, receipt.charge_id))
         return {"orderId": placed.order_id, "chargeId": receipt.charge_id}
 
     async def look_up(self, key: str) -> Done | None:
-        """What became of a charge, for whoever finds it begun. A `LookUp`."""
+        """Return the result of a charge, or None if it was not made.
+
+        The library calls this `LookUp` when a charge was started but no result was recorded, for example after a crash.
+        """
         receipt = await self._provider.find(key)
         return Done(receipt.to_json()) if receipt else None
 
 
 async def find_charge(key: str) -> Done | None:
-    """Ask the provider about an in-doubt charge."""
+    """Ask the provider about a charge whose result is unknown."""
     return await Till(provider.value).look_up(key)
 
 

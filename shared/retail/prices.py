@@ -1,4 +1,4 @@
-"""Prices: an event says what an article costs from now on, and only the newest counts."""
+"""Keeps the current price of each article from an event hub. The event with the highest revision wins."""
 
 from typing import Annotated, Self
 
@@ -17,19 +17,18 @@ class PriceChanged(Message):
     """An article has a new price."""
 
     sku: Id
-    """Which article; also the event's partition key."""
+    """The SKU is also the event's partition key."""
     price: Annotated[Exact, Field(gt=0, max_digits=15, decimal_places=4)]
-    """What one costs now."""
     currency: Annotated[str, Field(pattern=r"\A[A-Z]{3}\Z")]
-    """ISO 4217 code of the price."""
+    """An ISO 4217 currency code."""
     revision: Annotated[int, Field(gt=0, lt=2**53)]
-    """Counts the article's prices, in the one place that sets them. Times may be equal, and clocks differ."""
+    """A counter that the one system that sets prices increases with each change to this article. Timestamps cannot
+    order the changes, because they can be equal and clocks differ."""
     changed_at: Moment
-    """When, with its zone."""
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when the body names another article."""
+        """Parse the body. Raises `Malformed`, or `IdentityMismatch` if its SKU differs from the partition key."""
         changed = cls.read(delivery.body)
         if changed.sku != sku_of(delivery):
             raise IdentityMismatch("The body's sku does not match the partition key.")
@@ -46,7 +45,7 @@ class PriceChanged(Message):
     parse=PriceChanged.from_delivery,
 )
 def price_now(changed: PriceChanged) -> State:
-    """What the event says of its article: all of it, so that whatever was there before can go."""
+    """Build the complete price document. It replaces the stored one if its revision is higher."""
     document = {
         "id": "price",
         "type": "price",

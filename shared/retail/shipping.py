@@ -1,4 +1,4 @@
-"""Shipping: a carrier tells what happens to the parcels of an order."""
+"""Receives a carrier's webhook events about shipped parcels."""
 
 from typing import Any, Self
 
@@ -11,18 +11,16 @@ blueprint = IdempotentBlueprint()
 
 
 class ParcelShipped(Message):
-    """A parcel is on its way. The event's id is `<order id>/<parcel id>`."""
+    """A parcel has been shipped. The event's id is `<order id>/<parcel id>`."""
 
     order_id: Id
-    """The order that is in it."""
     parcel_id: Id
-    """The carrier's number."""
+    """The carrier's tracking number."""
     shipped_at: Moment
-    """When, with its zone."""
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when event id and body name two parcels."""
+        """Parse the body. Raises `Malformed`, or `IdentityMismatch` if the event id names another order or parcel."""
         shipped = cls.read(delivery.body)
         if delivery.message_id != f"{shipped.order_id}/{shipped.parcel_id}":
             raise IdentityMismatch("The body's orderId and parcelId do not match the event's id.")
@@ -30,9 +28,9 @@ class ParcelShipped(Message):
 
 
 def shipped_order(delivery: Delivery) -> str:
-    """The order that an event is about, from its id, so that every copy meets its marker.
+    """Return the order id from the event id, so that every copy is checked against the same deduplication marker.
 
-    Raises `NoStableKey` for an event without one, `IdentityMismatch` for an id that names no order.
+    Raises `NoStableKey` if the event has no id, and `IdentityMismatch` if the id does not start with a valid order id.
     """
     if not delivery.message_id:
         raise NoStableKey("The event lacks a source or an id.")
@@ -50,7 +48,7 @@ def shipped_order(delivery: Delivery) -> str:
     parse=ParcelShipped.from_delivery,
 )
 async def note_shipment(shipped: ParcelShipped, work: UnitOfWork) -> dict[str, Any]:
-    """Write down the parcel beside its order."""
+    """Store the parcel in its order's partition."""
     work.create(
         {
             "id": f"{shipped.order_id}-parcel-{shipped.parcel_id}",

@@ -1,4 +1,7 @@
-"""What happens to an order after it was placed: it is picked, packed and shipped, each once and in this order."""
+"""Tracks an order through the warehouse: it is picked, packed and shipped, once each and in that sequence.
+
+The queue has one Service Bus session for each order, which keeps the order's messages in sequence.
+"""
 
 from typing import Any, Literal, Self
 
@@ -8,25 +11,24 @@ from .entities import orders
 from .messages import ID, Id, Message, Moment
 
 STEPS = ("picked", "packed", "shipped")
-"""In the order of their happening."""
 
 blueprint = IdempotentBlueprint()
 
 
 class AdvanceOrder(Message):
-    """The warehouse has done a step of an order."""
+    """The message that the warehouse has completed a step of an order."""
 
     order_id: Id
-    """Which order; also the session, in which the broker keeps its steps in order."""
+    """The order id is also the session id."""
     step: Literal["picked", "packed", "shipped"]
-    """What was done."""
     at: Moment
-    """When, with its zone."""
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when body and session name two orders, or body and
-        message id two steps."""
+        """Parse the body.
+
+        Raises `Malformed`, or `IdentityMismatch` if the body does not match the session id or the message id.
+        """
         advance = cls.read(delivery.body)
         if advance.order_id != order_in_session(delivery):
             raise IdentityMismatch("The body's orderId does not match the session id.")
@@ -36,10 +38,10 @@ class AdvanceOrder(Message):
 
 
 def order_in_session(delivery: Delivery) -> str:
-    """The order that a message is about: its session.
+    """Return the order id, which producers send as the session id.
 
-    The producer sends it with every copy, for without it the broker takes no message. Raises `NoStableKey` without a
-    session, `IdentityMismatch` for one that cannot be an order's id.
+    Every copy has a session id, because a session-enabled queue accepts no message without one. Raises `NoStableKey` if
+    it is missing, and `IdentityMismatch` if it is not a valid order id.
     """
     if not delivery.session_id:
         raise NoStableKey("The message has no session id. Set it to the order id.")
@@ -57,7 +59,7 @@ def order_in_session(delivery: Delivery) -> str:
     parse=AdvanceOrder.from_delivery,
 )
 async def advance_order(advance: AdvanceOrder, work: UnitOfWork) -> dict[str, Any]:
-    """Write down the step in the order's document; a step that is not the next is refused."""
+    """Append the step to the order document. A step that is out of sequence is rejected."""
     order = await work.get(advance.order_id)
     if order is None:
         raise TransientFailure("The order has not been placed yet.")

@@ -1,4 +1,8 @@
-"""Stock: each movement becomes a document and changes its article's level, both in the article's partition."""
+"""Records stock movements from an event hub.
+
+Each movement is stored as a document and updates its article's stock level. Both documents are in the article's
+partition, so they commit in one transactional batch.
+"""
 
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -14,11 +18,11 @@ from .entities import stock
 from .messages import ID, Exact, Id, Message, Moment
 
 LEVEL_ID = "level"
-"""The document of an article's level; an article is a partition, so one id does for all."""
-_MOVEMENT = "movement-"
-"""What ids of movements' documents begin with, so that no movement can be called like the level."""
-_LARGEST_MOVEMENT = 64 * 1024
-"""Bytes. A movement has about 300."""
+"""The id of the stock level document. Each article has its own partition, so all articles can use the same id."""
+_MOVEMENT_ID_PREFIX = "movement-"
+"""Keeps the id of a movement document from colliding with `LEVEL_ID`."""
+_MAX_EVENT_BYTES = 64 * 1024
+"""A typical movement takes about 300 bytes."""
 
 blueprint = IdempotentBlueprint()
 
@@ -30,23 +34,24 @@ def _not_zero(quantity: Decimal) -> Decimal:
 
 
 class StockMovement(Message):
-    """Some of an article came into a warehouse or left it."""
+    """A quantity of an article entered or left a warehouse."""
 
     movement_id: Id
-    """The movement; also the message id of every copy of the event."""
+    """The producer also sends this as the message id of every copy of the event."""
     sku: Id
-    """The article's number; also the partition key of every copy of the event."""
+    """The producer also sends this as the partition key of every copy of the event."""
     warehouse: Id
-    """Where it lies."""
     quantity: Annotated[Exact, Field(max_digits=15, decimal_places=4), AfterValidator(_not_zero)]
-    """How much came, or, below zero, left. Ten million million of the largest stay below the 28 digits in which
-    `Decimal` is exact."""
+    """Positive for incoming stock and negative for outgoing stock. With 15 digits, the sum of 10^13 movements still
+    fits in the 28 digits that `Decimal` computes exactly."""
     occurred_at: Moment
-    """When, with its zone."""
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """Read a delivery. Raises `Malformed`, or `IdentityMismatch` when the body names another movement or sku."""
+        """Parse the body.
+
+        Raises `Malformed`, or `IdentityMismatch` if the body does not match the message id or the partition key.
+        """
         movement = cls.read(delivery.body)
         if movement.movement_id != delivery.message_id:
             raise IdentityMismatch("The body's movementId does not match the message id.")
@@ -56,11 +61,13 @@ class StockMovement(Message):
 
 
 def sku_of(delivery: Delivery) -> str:
-    """The article an event is about: its partition key.
+    """Return the article's SKU, which producers send as the event's partition key.
 
-    The producer sends it with every copy, for it keeps an article's movements in one partition of the hub and in order;
-    so every copy meets its marker whatever the body says. Ids of movements are unique within an article.
-    Raises `NoStableKey` without a partition key, `IdentityMismatch` for one that cannot be an article's number.
+    Producers set the key on every copy, because it keeps an article's events in order in one Event Hubs partition.
+    Every copy is therefore checked against the same deduplication marker, even if the bodies differ. Movement ids need
+    to be unique only within an article.
+
+    Raises `NoStableKey` if the event has no partition key, and `IdentityMismatch` if the key is not a valid SKU.
     """
     if not delivery.partition_key:
         raise NoStableKey("The event has no partition key. Set it to the sku.")
@@ -75,22 +82,22 @@ def sku_of(delivery: Delivery) -> str:
     container=stock,
     partition=sku_of,
     parse=StockMovement.from_delivery,
-    max_body_bytes=_LARGEST_MOVEMENT,
+    max_body_bytes=_MAX_EVENT_BYTES,
 )
 async def record_movement(movement: StockMovement, work: UnitOfWork) -> dict[str, Any]:
-    """Write down the movement and bring the article's level up to date."""
+    """Store the movement and update the article's stock level."""
     level = await work.get(LEVEL_ID)
     work.create(_movement_document(movement, _recorded_at(work)))
     if level is None:
         level = {"id": LEVEL_ID, "type": "level", "sku": movement.sku, "sum": "0", "count": 0}
-        work.create(_after(movement, level))
+        work.create(_updated_level(movement, level))
     else:
-        work.replace(_after(movement, level))
+        work.replace(_updated_level(movement, level))
     return {"movementId": movement.movement_id, "sku": movement.sku}
 
 
-def _after(movement: StockMovement, level: dict[str, Any]) -> dict[str, Any]:
-    """The level with the movement in it. Sums are text: JSON numbers become floats in most readers."""
+def _updated_level(movement: StockMovement, level: dict[str, Any]) -> dict[str, Any]:
+    """Add the movement to the stock level. The sum is a string, because most JSON parsers turn numbers into floats."""
     return level | {
         "sum": format(Decimal(level["sum"]) + movement.quantity, "f"),
         "count": level["count"] + 1,
@@ -101,13 +108,13 @@ def _after(movement: StockMovement, level: dict[str, Any]) -> dict[str, Any]:
 def _recorded_at(work: UnitOfWork) -> datetime | None:
     try:
         return work.origin.at
-    except LookupError:  # called directly, outside a consumer
+    except LookupError:  # the handler was called directly, without a message
         return None
 
 
 def _movement_document(movement: StockMovement, recorded_at: datetime | None) -> dict[str, Any]:
     return {
-        "id": _MOVEMENT + movement.movement_id,
+        "id": _MOVEMENT_ID_PREFIX + movement.movement_id,
         "type": "movement",
         "movementId": movement.movement_id,
         "sku": movement.sku,
