@@ -1,4 +1,4 @@
-"""The close of day: which days are closed when, and what their summaries say."""
+"""Tests when the close-of-day timer writes and corrects summaries, and what they contain."""
 
 import asyncio
 from datetime import UTC, datetime, timedelta
@@ -17,10 +17,10 @@ from tests.counter import Bench, delivery
 from tests.event_batches import movement_body
 
 
-class Books:
-    """Movements, summaries and a clock; made anew over the same stores it is another instance of the app."""
+class Shop:
+    """The stores and clock of a test. `Shop(other)` shares them, like a second instance of the app."""
 
-    def __init__(self, before: "Books | None" = None) -> None:
+    def __init__(self, before: "Shop | None" = None) -> None:
         self.clock = before.clock if before else ManualClock()
         self.stock = before.stock if before else MemoryStore("sku", clock=self.clock)
         self.warehouses = before.warehouses if before else MemoryStore("warehouse", clock=self.clock)
@@ -34,7 +34,7 @@ class Books:
         await consumer.consume(delivery(raw=body, message_id=id, account=f"sku-{id}"))
 
     async def close(self, now: str) -> int:
-        """Run the timer; how many days of warehouses it went through."""
+        """Run the timer at `now`, and return the number of summaries and corrections that it processed."""
         self.clock.moment = datetime.fromisoformat(now)
         consumer: IdempotentConsumer[WarehouseDay] = IdempotentConsumer(
             name="close_of_day",
@@ -48,49 +48,49 @@ class Books:
         return await catch_up(CatchUpConsumer(consumer, self.days.due))
 
     async def summary(self, day: str, warehouse: str = "north") -> tuple[Any, ...] | None:
-        """Movements, what came and what left."""
+        """Return the number of movements, the incoming quantity and the outgoing quantity."""
         found = await self.warehouses.read(warehouse, f"closed-{day}")
         return tuple(found.body[name] for name in ("movements", "came", "left")) if found else None
 
 
 @pytest.fixture
-def books() -> Books:
-    books = Books()
-    books.clock.moment = datetime(2026, 1, 27, tzinfo=UTC)
-    return books
+def shop() -> Shop:
+    shop = Shop()
+    shop.clock.moment = datetime(2026, 1, 27, tzinfo=UTC)
+    return shop
 
 
-async def test_a_day_is_closed_an_hour_after_its_end(books: Books) -> None:
-    """Each warehouse of its own, over all articles; days are those of UTC, wherever the warehouse is."""
-    await books.move("1", "10", "2026-01-30T23:59:59Z")
-    await books.move("2", "-2.50", "2026-01-31T08:00:00+09:00")
-    await books.move("3", "1", "2026-01-30T12:00:00Z", "south")
-    await books.move("4", "7", "2026-01-31T00:00:00Z")
-    assert await books.close("2026-01-31T00:59:00+00:00") == 0
-    assert await books.close("2026-01-31T01:00:00+00:00") == 2
-    assert await books.summary("2026-01-30") == (2, "10", "2.50")
-    assert await books.summary("2026-01-30", "south") == (1, "1", "0")
-    assert await books.summary("2026-01-31") is None
+async def test_a_day_is_closed_an_hour_after_its_end(shop: Shop) -> None:
+    """Each warehouse gets one summary across all articles. Days are in UTC, wherever the warehouse is."""
+    await shop.move("1", "10", "2026-01-30T23:59:59Z")
+    await shop.move("2", "-2.50", "2026-01-31T08:00:00+09:00")
+    await shop.move("3", "1", "2026-01-30T12:00:00Z", "south")
+    await shop.move("4", "7", "2026-01-31T00:00:00Z")
+    assert await shop.close("2026-01-31T00:59:00+00:00") == 0
+    assert await shop.close("2026-01-31T01:00:00+00:00") == 2
+    assert await shop.summary("2026-01-30") == (2, "10", "2.50")
+    assert await shop.summary("2026-01-30", "south") == (1, "1", "0")
+    assert await shop.summary("2026-01-31") is None
 
 
-async def test_a_day_is_closed_once(books: Books) -> None:
-    """Another run finds nothing to do, and two at once close it once."""
-    await books.move("1", "10", "2026-01-30T12:00:00Z")
-    counts = await asyncio.gather(*(Books(books).close("2026-01-31T02:00:00+00:00") for _ in range(2)))
+async def test_a_day_is_closed_once(shop: Shop) -> None:
+    """Two concurrent runs write one summary, and a later run finds nothing to do."""
+    await shop.move("1", "10", "2026-01-30T12:00:00Z")
+    counts = await asyncio.gather(*(Shop(shop).close("2026-01-31T02:00:00+00:00") for _ in range(2)))
     assert max(counts) == 1
-    assert await books.close("2026-01-31T03:00:00+00:00") == 0
-    assert await books.summary("2026-01-30") == (1, "10", "0")
+    assert await shop.close("2026-01-31T03:00:00+00:00") == 0
+    assert await shop.summary("2026-01-30") == (1, "10", "0")
 
 
-async def test_missed_days_are_caught_up_oldest_first(books: Books) -> None:
-    """After a downtime one run comes; days on which nothing moved have no summary."""
+async def test_missed_days_are_caught_up_oldest_first(shop: Shop) -> None:
+    """The timer fires only once after downtime. Days without movements get no summary."""
     for day in ("28", "27", "30"):
-        await books.move(day, day, f"2026-01-{day}T12:00:00Z")
-    due = [each async for each in books.days.due(datetime(2026, 1, 31, 2, tzinfo=UTC))]
+        await shop.move(day, day, f"2026-01-{day}T12:00:00Z")
+    due = [each async for each in shop.days.due(datetime(2026, 1, 31, 2, tzinfo=UTC))]
     ends = [datetime(2026, 1, day, tzinfo=UTC) + timedelta(days=1) for day in (27, 28, 30)]
     assert due == [Occurrence("end-of-day", end, "north") for end in ends]
-    assert await books.close("2026-01-31T02:00:00+00:00") == 3
-    assert [await books.summary(f"2026-01-{day}") for day in range(27, 31)] == [
+    assert await shop.close("2026-01-31T02:00:00+00:00") == 3
+    assert [await shop.summary(f"2026-01-{day}") for day in range(27, 31)] == [
         (1, "27", "0"),
         (1, "28", "0"),
         None,
@@ -98,57 +98,56 @@ async def test_missed_days_are_caught_up_oldest_first(books: Books) -> None:
     ]
 
 
-async def test_a_summary_that_somebody_else_wrote_is_not_overwritten(books: Books) -> None:
-    """It carries no proof; a person has to look."""
-    await books.move("1", "10", "2026-01-30T12:00:00Z")
-    await books.warehouses.commit("north", [Create("closed-2026-01-30", {"id": "closed-2026-01-30"})])
+async def test_summary_from_another_writer_is_not_overwritten(shop: Shop) -> None:
+    """The document has no marker fields, so the run fails and an operator has to investigate."""
+    await shop.move("1", "10", "2026-01-30T12:00:00Z")
+    await shop.warehouses.commit("north", [Create("closed-2026-01-30", {"id": "closed-2026-01-30"})])
     with pytest.raises(Exception, match="IdentityMismatch"):
-        await books.close("2026-01-31T02:00:00+00:00")
+        await shop.close("2026-01-31T02:00:00+00:00")
 
 
-def test_a_warehouse_that_cannot_be_stored_is_refused() -> None:
-    """Whoever sends such a message by hand learns why."""
+def test_invalid_warehouse_id_is_malformed() -> None:
     with pytest.raises(Malformed):
         WarehouseDay.from_delivery(Occurrence("end-of-day", datetime(2026, 1, 31, tzinfo=UTC), "a/b").delivery())
 
 
 @pytest.mark.parametrize("moment", ["0001-01-01T00:00:00+05:00", "9999-12-31T23:00:00-05:00"])
-def test_a_moment_that_utc_does_not_know_is_malformed(moment: str) -> None:
-    """It would be of no day."""
+def test_timestamp_that_overflows_in_utc_is_malformed(moment: str) -> None:
+    """Such a movement could not be assigned to a day."""
     with pytest.raises(Malformed, match="occurredAt"):
         StockMovement.read(movement_body(occurredAt=moment))
 
 
-async def test_a_backlog_that_is_read_after_the_close_corrects_the_summaries(books: Books) -> None:
-    await books.move("0", "1", "2026-01-30T11:00:00Z")
-    await books.close("2026-01-31T02:00:00+00:00")
+async def test_a_backlog_that_is_read_after_the_close_corrects_the_summaries(shop: Shop) -> None:
+    await shop.move("0", "1", "2026-01-30T11:00:00Z")
+    await shop.close("2026-01-31T02:00:00+00:00")
     warehouses = ("east", "north", "west")
     for hour in (3, 4):
         for name in warehouses:
-            await books.move(f"{name}{hour}", "1", "2026-01-30T19:00:00Z", name)
-        await asyncio.gather(*(Books(books).close(f"2026-01-31T0{hour}:00:00+00:00") for _ in range(2)))
-    assert [await books.summary("2026-01-30", name) for name in warehouses] == [(n, str(n), "0") for n in (2, 3, 2)]
-    record = await books.warehouses.read("north", "correction-2026-01-30-at-2026-01-31T04")
+            await shop.move(f"{name}{hour}", "1", "2026-01-30T19:00:00Z", name)
+        await asyncio.gather(*(Shop(shop).close(f"2026-01-31T0{hour}:00:00+00:00") for _ in range(2)))
+    assert [await shop.summary("2026-01-30", name) for name in warehouses] == [(n, str(n), "0") for n in (2, 3, 2)]
+    record = await shop.warehouses.read("north", "correction-2026-01-30-at-2026-01-31T04")
     assert (record.body["before"]["movements"], record.body["after"]["movements"]) == (2, 3)
-    assert await books.close("2026-02-01T05:00:00+00:00") == 0
+    assert await shop.close("2026-02-01T05:00:00+00:00") == 0
 
 
 @pytest.mark.parametrize("hour", [1, 2], ids=["the close", "a correction"])
-async def test_a_movement_that_commits_while_its_day_is_summed_is_counted_later(books: Books, hour: int) -> None:
-    books.clock.moment = datetime(2026, 1, 31, hour - 1, tzinfo=UTC)
-    await books.move("1", "1", "2026-01-30T11:00:00Z")
-    await books.close(f"2026-01-31T0{hour}:00:00+00:00")
-    books.clock.advance(-5)
-    await books.move("2", "1", "2026-01-30T11:00:00Z")
-    await books.close(f"2026-01-31T0{hour + 1}:00:00+00:00")
-    assert await books.summary("2026-01-30") == (2, "2", "0")
+async def test_a_movement_that_commits_while_its_day_is_summed_is_counted_later(shop: Shop, hour: int) -> None:
+    shop.clock.moment = datetime(2026, 1, 31, hour - 1, tzinfo=UTC)
+    await shop.move("1", "1", "2026-01-30T11:00:00Z")
+    await shop.close(f"2026-01-31T0{hour}:00:00+00:00")
+    shop.clock.advance(-5)
+    await shop.move("2", "1", "2026-01-30T11:00:00Z")
+    await shop.close(f"2026-01-31T0{hour + 1}:00:00+00:00")
+    assert await shop.summary("2026-01-30") == (2, "2", "0")
 
 
-async def test_the_backfill_corrects_a_day_with_movements_from_before_the_index(books: Books) -> None:
+async def test_the_backfill_corrects_a_day_with_movements_from_before_the_index(shop: Shop) -> None:
     old = {"type": "movement", "warehouse": "north", "quantity": "4", "occurredAt": "2026-01-31T08:00:00+09:00"}
-    await books.stock.commit("sku-old", [Create("movement-old", old)])
-    await books.move("new", "1", "2026-01-30T11:00:00Z")
-    await books.close("2026-01-31T02:00:00+00:00")
-    assert [await backfill(books.stock, books.clock) for _ in range(2)] == [1, 0]
-    await books.close("2026-01-31T03:00:00+00:00")
-    assert await books.summary("2026-01-30") == (2, "5", "0")
+    await shop.stock.commit("sku-old", [Create("movement-old", old)])
+    await shop.move("new", "1", "2026-01-30T11:00:00Z")
+    await shop.close("2026-01-31T02:00:00+00:00")
+    assert [await backfill(shop.stock, shop.clock) for _ in range(2)] == [1, 0]
+    await shop.close("2026-01-31T03:00:00+00:00")
+    assert await shop.summary("2026-01-30") == (2, "5", "0")

@@ -1,4 +1,4 @@
-"""The app as Microsoft's worker sees it, in a clean process without any setting."""
+"""Loads the app in Microsoft's Python worker, in a new process without app settings, and checks its functions."""
 
 import asyncio
 import json
@@ -23,18 +23,20 @@ from tests.settlement_service import serving
 
 ROOT = Path(__file__).parents[2]
 CONSUMERS = app().consumers
-OF_SERVICE_BUS = [name for name, each in CONSUMERS.items() if isinstance(each, QueueConsumer | SubscriptionConsumer)]
+SERVICE_BUS_CONSUMERS = [
+    name for name, each in CONSUMERS.items() if isinstance(each, QueueConsumer | SubscriptionConsumer)
+]
 TOPOLOGY = json.loads((ROOT / "topology.json").read_text())
 
 
 async def worker(*arguments: str) -> Any:
-    """What `tests.run_in_worker` reports, from a process that knows no app setting."""
+    """Run `tests.run_in_worker` in a process without app settings, and return its report."""
     return await report_of("tests.run_in_worker", *arguments)
 
 
 @pytest.fixture(scope="module")
 def report() -> dict[str, Any]:
-    """What the worker indexed."""
+    """The worker's report after it has indexed the app."""
     report = asyncio.run(worker())
     assert "error" not in report, report
     return dict(report)
@@ -42,31 +44,30 @@ def report() -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def functions(report: dict[str, Any]) -> dict[str, list[dict[str, Any]]]:
-    """Every function's bindings."""
+    """The bindings of each function, by function name."""
     return dict(report["functions"])
 
 
 def triggers(functions: dict[str, list[dict[str, Any]]], kind: str = "serviceBusTrigger") -> dict[str, dict[str, Any]]:
-    """The triggers of a kind by function."""
+    """Return the triggers of one type, by function name."""
     return {name: binding for name, bindings in functions.items() for binding in bindings if binding["type"] == kind}
 
 
 def test_the_app_is_indexed_without_any_setting(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """A setting that is read on import would hide every function behind "No functions found"."""
+    """If a setting were read on import, a missing one would show up only as "No functions found"."""
     assert set(functions) >= {*CONSUMERS, "health"}
 
 
-def test_an_instance_starts_without_what_only_some_functions_use(report: dict[str, Any]) -> None:
-    """Their SDKs are a quarter of what would be imported: who sends a message or parks an event does it."""
+def test_startup_does_not_import_sdks_that_only_some_functions_use(report: dict[str, Any]) -> None:
+    """These SDKs would be a quarter of all imports. They load when a message is first sent or an event is parked."""
     late = ("azure.servicebus", "azure.eventhub", "azure.storage", "azure.data.tables", "shared.desk")
     assert not [module for module in report["imported"] if module.startswith(late)]
 
 
 @pytest.mark.parametrize("name", CONSUMERS)
-def test_a_consumer_is_handed_to_by_the_function_of_its_name(
+def test_each_consumer_has_a_function_with_its_name_and_trigger(
     functions: dict[str, list[dict[str, Any]]], name: str
 ) -> None:
-    """And that function is triggered by what the consumer reads: no two of them are mixed up."""
     trigger = functions[name][0]
     match CONSUMERS[name]:
         case QueueConsumer(queue=queue):
@@ -81,10 +82,10 @@ def test_a_consumer_is_handed_to_by_the_function_of_its_name(
             assert trigger["type"] == "timerTrigger"
 
 
-def test_each_container_that_something_is_published_from_has_its_relay(
+def test_each_container_with_an_outbox_has_a_relay(
     functions: dict[str, list[dict[str, Any]]],
 ) -> None:
-    """From the beginning of the feed, with leases that are deployed and that no other function takes."""
+    """Each relay reads the change feed from the beginning, with its own prefix in the deployed lease container."""
     feeds = triggers(functions, "cosmosDBTrigger")
     assert sorted(trigger["containerName"] for trigger in feeds.values()) == sorted(app().relays)
     for name, trigger in feeds.items():
@@ -97,7 +98,7 @@ def test_each_container_that_something_is_published_from_has_its_relay(
 
 
 def test_the_released_names_are_kept(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """Function names appear in alerts and scale settings, consumer names in every key."""
+    """Alerts and scale settings refer to function names, and every deduplication key contains a consumer name."""
     consumers = {
         *("place_order", "register_customer", "advance_order", "notify_customer", "charge_payment"),
         *("record_movement", "price_changed", "accept_order", "note_shipment", "close_of_day"),
@@ -114,7 +115,6 @@ def test_the_released_names_are_kept(functions: dict[str, list[dict[str, Any]]])
 
 
 def test_triggers_read_the_queues_and_subscriptions_of_the_topology(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """Each queue and subscription has a consumer, and each consumer one that is deployed."""
     read = triggers(functions).values()
     assert sorted(trigger["queueName"] for trigger in read if "queueName" in trigger) == sorted(TOPOLOGY["queues"])
     offered = [(name, each) for name, topic in TOPOLOGY["topics"].items() for each in topic["subscriptions"]]
@@ -122,22 +122,23 @@ def test_triggers_read_the_queues_and_subscriptions_of_the_topology(functions: d
     assert sorted(of_topics) == sorted(offered)
 
 
-def test_triggers_settle_by_themselves_and_take_bodies_as_bytes(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """Completing on return would hide a rejection; decoding as text would mangle what is not UTF-8."""
+def test_service_bus_triggers_disable_auto_complete_and_bind_bytes(functions: dict[str, list[dict[str, Any]]]) -> None:
+    """Auto-complete would hide a rejection. Binding as text would corrupt a body that is not UTF-8."""
     for trigger in triggers(functions).values():
         assert trigger["autoCompleteMessages"] is False
         assert trigger["dataType"] == "BINARY"
         assert trigger["connection"] == "ServiceBusConnection"
 
 
-def test_the_host_does_not_complete_either() -> None:
-    """host.json says the same as the triggers, for whoever adds one."""
+def test_host_json_disables_auto_complete() -> None:
+    """This is the default for any trigger that is added later."""
     options = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]
     assert options["autoCompleteMessages"] is False
 
 
-def test_streams_are_read_as_the_topology_says(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """Each hub through each of its consumer groups once, in batches, with bodies as bytes."""
+def test_each_consumer_group_has_one_trigger_that_binds_batches_of_bytes(
+    functions: dict[str, list[dict[str, Any]]],
+) -> None:
     offered = [(name, group) for name, hub in TOPOLOGY["eventHubs"].items() for group in hub["consumerGroups"]]
     read = triggers(functions, "eventHubTrigger").values()
     assert sorted((trigger["eventHubName"], trigger["consumerGroup"]) for trigger in read) == sorted(offered)
@@ -146,8 +147,10 @@ def test_streams_are_read_as_the_topology_says(functions: dict[str, list[dict[st
         assert trigger["connection"] == "EventHubConnection"
 
 
-def test_no_stream_gives_up_on_a_batch(report: dict[str, Any], functions: dict[str, list[dict[str, Any]]]) -> None:
-    """A checkpoint passes a batch or a page that fails without a retry policy, or after its last retry."""
+def test_event_hubs_and_change_feed_triggers_retry_without_limit(
+    report: dict[str, Any], functions: dict[str, list[dict[str, Any]]]
+) -> None:
+    """Without a retry policy, or after its last retry, the host checkpoints past a failed batch."""
     streams = triggers(functions, "eventHubTrigger") | triggers(functions, "cosmosDBTrigger")
     assert set(report["retries"]) == set(streams)
     for policy in report["retries"].values():
@@ -155,32 +158,30 @@ def test_no_stream_gives_up_on_a_batch(report: dict[str, Any], functions: dict[s
         assert (policy["minimum"], policy["maximum"]) == (1, 60)
 
 
-def test_the_host_reads_streams_from_their_start_in_batches_that_a_store_can_look_up() -> None:
-    """At most as many events as one request finds markers for; each batch is checkpointed; and what was sent before the
-    first start is read too."""
+def test_host_reads_hubs_from_the_start_and_checkpoints_every_batch() -> None:
+    """A batch has at most 100 events, so that one request can look up all their markers."""
     options = json.loads((ROOT / "host.json").read_text())["extensions"]["eventHubs"]
     assert options["maxEventBatchSize"] <= 100
     assert options["batchCheckpointFrequency"] == 1
     assert options["initialOffsetOptions"] == {"type": "fromStart"}
 
 
-async def test_a_batch_whose_poison_cannot_be_parked_fails() -> None:
-    """Through the real worker library, without any setting: the event is rejected, parking is an outage, and the
-    invocation fails instead of letting the checkpoint pass."""
+async def test_invocation_fails_if_a_rejected_event_cannot_be_parked() -> None:
+    """Without a storage setting, the event cannot be saved. The invocation must fail to hold back the checkpoint."""
     report = await worker("--invoke", "record_movement")
     assert "TransientFailure" in report["failure"]
     assert "AzureWebJobsStorage" in report["failure"]
 
 
-def test_health_is_open_to_whoever_asks(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """The platform's health check brings no key."""
+def test_health_endpoint_is_anonymous(functions: dict[str, list[dict[str, Any]]]) -> None:
+    """The platform's health check sends no function key."""
     [trigger] = [binding for binding in functions["health"] if binding["type"] == "httpTrigger"]
     assert (trigger["route"], trigger["authLevel"]) == ("health", "ANONYMOUS")
     assert trigger["methods"] == ["GET"]
 
 
-def test_whoever_calls_over_http_needs_a_key(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """For all but the health check; and what the OpenAPI document describes is there."""
+def test_all_other_http_routes_need_a_function_key(functions: dict[str, list[dict[str, Any]]]) -> None:
+    """The test also checks that every operation in the OpenAPI document has a route."""
     served = {
         (method, trigger["route"]): trigger["authLevel"]
         for trigger in triggers(functions, "httpTrigger").values()
@@ -196,9 +197,9 @@ def test_whoever_calls_over_http_needs_a_key(functions: dict[str, list[dict[str,
     assert described <= set(served)
 
 
-@pytest.mark.parametrize("function", OF_SERVICE_BUS)
+@pytest.mark.parametrize("function", SERVICE_BUS_CONSUMERS)
 async def test_the_worker_injects_the_settlement_client(function: str) -> None:
-    """Through the real worker library a keyless message reaches the host's settlement service as a dead letter."""
+    """A message without an id is dead-lettered through the real worker library and the host's settlement service."""
     async with serving() as service:
         host, port = service.address.split(":")
         report = await worker("--host", host, "--port", port, "--invoke", function)
@@ -207,8 +208,8 @@ async def test_the_worker_injects_the_settlement_client(function: str) -> None:
         assert (settlement, reason) == ("dead_letter", "NoStableKey")
 
 
-async def test_health_tells_what_ails_the_app_by_class_alone() -> None:
-    """Without settings nothing can be processed: 503, and why, in one word that gives nothing away."""
+async def test_health_returns_503_with_only_the_exception_class() -> None:
+    """The endpoint is anonymous, so it must not reveal details of the failure."""
     report = await worker("--invoke", "health")
     status, body = report["answer"]
     assert status == 503
@@ -216,16 +217,16 @@ async def test_health_tells_what_ails_the_app_by_class_alone() -> None:
 
 
 @pytest.mark.parametrize(
-    ("file", "right", "mistyped", "told"),
+    ("file", "right", "mistyped", "error"),
     [
         ("shared/retail/steps.py", '"order-steps"', '"order-stps"', "no queue 'order-stps'"),
         ("topology.json", "/claimedUntil/?", "/other/?", "no index path /claimedUntil/?"),
     ],
 )
-async def test_a_slip_is_found_before_any_message_is_taken(
-    tmp_path: Path, file: str, right: str, mistyped: str, told: str
+async def test_typo_in_a_declaration_or_the_topology_fails_indexing(
+    tmp_path: Path, file: str, right: str, mistyped: str, error: str
 ) -> None:
-    """The host indexes nothing and listens to nothing: messages wait, those of other queues too."""
+    """The host then starts no listeners, so messages stay in their queues."""
     shutil.copytree(ROOT / "shared", tmp_path / "shared")
     shutil.copy(ROOT / "function_app.py", tmp_path)
     shutil.copy(ROOT / "topology.json", tmp_path)
@@ -242,4 +243,4 @@ async def test_a_slip_is_found_before_any_message_is_taken(
     )
     out, _ = await indexed.communicate()
     assert out.startswith(b"IndexingFailed("), out.decode()
-    assert told in out.decode()
+    assert error in out.decode()

@@ -1,4 +1,4 @@
-"""Reading any JSON at all: every number, every name, and nothing of it told."""
+"""Tests message parsing with arbitrary numbers and field names, and that errors never quote the message."""
 
 import codecs
 import json
@@ -22,7 +22,7 @@ exponents = st.integers(-(10**30), 10**30) | st.integers(-50, 50)
 
 @st.composite
 def numbers(draw: st.DrawFn) -> str:
-    """A number as JSON may write it (RFC 8259, section 6), whatever its size."""
+    """Generate a JSON number of any size (RFC 8259, section 6)."""
     whole = draw(digits).lstrip("0") or "0"
     fraction = draw(st.just("") | digits.map(".".__add__))
     exponent = draw(
@@ -33,21 +33,21 @@ def numbers(draw: st.DrawFn) -> str:
 
 
 class Unbounded(Message):
-    """A schema that forgets to bound its number."""
+    """A model that sets no bounds on its number."""
 
     amount: Exact
 
 
-def in_place_of(member: str, literal: str, body: bytes) -> bytes:
-    """The body with a JSON text as the value of one member."""
+def with_field(member: str, literal: str, body: bytes) -> bytes:
+    """Return the body with one field set to a raw JSON literal."""
     return json.dumps(json.loads(body) | {member: "@@"}).replace('"@@"', literal).encode()
 
 
 @given(numbers(), st.sampled_from(["movementId", "sku", "warehouse", "quantity", "occurredAt", "unknown"]))
-def test_a_movement_with_any_number_anywhere_is_read_or_malformed(number: str, member: str) -> None:
-    """No number makes reading end in another way, which would be tried for ever."""
+def test_movement_with_any_number_in_any_field_is_parsed_or_malformed(number: str, member: str) -> None:
+    """Any other exception would count as a bug and be retried, although the event can never succeed."""
     try:
-        movement = StockMovement.read(in_place_of(member, number, movement_body()))
+        movement = StockMovement.read(with_field(member, number, movement_body()))
     except Malformed:
         return
     assert member == "quantity"
@@ -55,15 +55,14 @@ def test_a_movement_with_any_number_anywhere_is_read_or_malformed(number: str, m
 
 
 @given(numbers(), st.sampled_from(["orderId", "currency", "lines", "placedAt", "unknown"]))
-def test_an_order_with_any_number_anywhere_is_malformed(number: str, member: str) -> None:
-    """Nor does one where something else than a number belongs."""
+def test_order_with_a_number_in_a_non_numeric_field_is_malformed(number: str, member: str) -> None:
     with pytest.raises(Malformed):
-        PlaceOrder.read(in_place_of(member, number, examples.place_order_body()))
+        PlaceOrder.read(with_field(member, number, examples.place_order_body()))
 
 
 @given(numbers())
-def test_no_number_is_enormous_even_where_a_schema_forgets_to_bound_it(number: str) -> None:
-    """Written out, or added to another, it would fill the memory: `1e999999` is a million digits."""
+def test_number_size_is_limited_even_in_an_unbounded_field(number: str) -> None:
+    """`1e999999` has a million digits. Formatting such numbers could exhaust the memory."""
     try:
         amount = Unbounded.read(f'{{"amount": {number}}}'.encode()).amount
     except Malformed:
@@ -73,21 +72,20 @@ def test_no_number_is_enormous_even_where_a_schema_forgets_to_bound_it(number: s
 
 
 @pytest.mark.parametrize("number", ["1e1000000000000000000", "-1E+99999999999999999999", "1e-1000000000000000000"])
-def test_an_absurd_exponent_is_malformed(number: str) -> None:
-    """Decimal cannot hold it and says so with an arithmetic error, not with a `ValueError`."""
+def test_exponent_too_large_for_decimal_is_malformed(number: str) -> None:
+    """`Decimal` raises an `ArithmeticError` for these numbers, not a `ValueError`."""
     with pytest.raises(Malformed):
-        StockMovement.read(in_place_of("quantity", number, movement_body()))
+        StockMovement.read(with_field("quantity", number, movement_body()))
 
 
 @pytest.mark.parametrize("number", ["1e999999", "1e28", "1e-29", "12345678901234567890123456789"])
-def test_a_number_of_too_many_digits_is_malformed_without_any_bound(number: str) -> None:
-    """However few characters it takes."""
+def test_number_with_too_many_digits_is_malformed_in_an_unbounded_field(number: str) -> None:
     with pytest.raises(Malformed, match="at most 28 digits"):
         Unbounded.read(f'{{"amount": {number}}}'.encode())
 
 
 def test_a_byte_order_mark_is_ignored() -> None:
-    """One, in front; it is no part of the text (RFC 8259, section 8.1)."""
+    """Only a single mark at the start is allowed (RFC 8259, section 8.1)."""
     mark = codecs.BOM_UTF8
     assert StockMovement.read(mark + movement_body()) == StockMovement.read(movement_body())
     for body in (mark, mark * 2 + movement_body(), movement_body() + mark):
@@ -96,8 +94,8 @@ def test_a_byte_order_mark_is_ignored() -> None:
 
 
 @given(st.text("0123456789/é☃\x00\ud800", min_size=8))
-def test_no_name_of_the_message_is_told(name: str) -> None:
-    """It may be a card number: only names of the schema stand in a description."""
+def test_error_does_not_quote_unknown_field_names(name: str) -> None:
+    """A field name could be a card number, so an error contains only the names that the model declares."""
     for body in (
         movement_members() | {name: 1},
         {name: {"deeper": 1}},
@@ -110,13 +108,12 @@ def test_no_name_of_the_message_is_told(name: str) -> None:
 
 
 class Priced(Message):
-    """A schema with a member that has names of its own."""
+    """A model with a dictionary, whose keys the sender chooses."""
 
     prices: dict[str, int]
 
 
-def test_names_within_an_open_member_are_not_told_either() -> None:
-    """The place is the member's; which of its names it is stays in the body."""
+def test_error_does_not_quote_dictionary_keys() -> None:
     with pytest.raises(Malformed) as refusal:
         Priced.read(b'{"prices": {"4111111111111111": "x"}}')
     assert refusal.value.description.startswith("prices.*: ")
@@ -125,8 +122,8 @@ def test_names_within_an_open_member_are_not_told_either() -> None:
 @pytest.mark.parametrize(
     "members", [{"x" * 200_000: 1}, {f"{n}" * 1000: 1 for n in range(90)}, {"lines": [{"y" * 9000: 1}] * 90}]
 )
-def test_a_description_is_short_whatever_was_sent(members: dict[str, Any]) -> None:
-    """It is written into logs and to the broker."""
+def test_error_description_is_short_for_any_input(members: dict[str, Any]) -> None:
+    """The description is written to the logs and to the dead-lettered message."""
     with pytest.raises(Malformed) as refusal:
         PlaceOrder.read(json.dumps(examples.place_order_members() | members).encode())
     assert len(refusal.value.description) < 1024

@@ -1,4 +1,4 @@
-"""The OpenAPI document says what the app does."""
+"""Checks the sample's OpenAPI document."""
 
 import json
 
@@ -6,8 +6,7 @@ from shared import openapi
 from tests.http_requests import form
 
 
-def test_every_reference_leads_somewhere_and_members_are_those_of_a_request() -> None:
-    """As a generator of clients reads it."""
+def test_references_resolve_and_required_fields_match_a_real_request() -> None:
     document = openapi.document()
     schemas = document["components"]["schemas"]
     references = {part.split('"')[0] for part in json.dumps(document).split("#/components/schemas/")[1:]}

@@ -1,4 +1,4 @@
-"""Charging for orders: what comes of a charge, and what each answer of the provider means."""
+"""Tests the payment consumer, and how the payment client interprets each response of the provider."""
 
 import asyncio
 import json
@@ -39,11 +39,15 @@ TRACE = "00-" + "a" * 32 + "-" + "b" * 16 + "-01"
 MOMENT = datetime(2026, 1, 31, 12, tzinfo=UTC)
 TAKEN = {"id": "ch-1", "status": "taken", "orderId": examples.ORDER_ID}
 
-CAME = examples.order_placed()
+DELIVERY = examples.order_placed()
 CAUSE = Origin(
-    key=DeduplicationKey.of("test", CAME.source, "m1"), partition="1", delivery=CAME, traceparent=TRACE, at=MOMENT
+    key=DeduplicationKey.of("test", DELIVERY.source, "m1"),
+    partition="1",
+    delivery=DELIVERY,
+    traceparent=TRACE,
+    at=MOMENT,
 )
-ORDER = OrderPlaced.from_delivery(CAME)
+ORDER = OrderPlaced.from_delivery(DELIVERY)
 
 
 @pytest.fixture
@@ -59,7 +63,7 @@ def store() -> MemoryStore:
 
 @pytest.fixture
 async def consumer(provider: Provider, store: MemoryStore) -> AsyncIterator[IdempotentConsumer[Any]]:
-    """Charges through the provider, whose address may end in a slash."""
+    """The payment consumer. The provider's URL ends in a slash, which the client must tolerate."""
     payments = HttpPayments(lambda: provider.endpoint + "/")
     till = Till(payments)
     yield IdempotentConsumer(
@@ -76,7 +80,7 @@ async def consumer(provider: Provider, store: MemoryStore) -> AsyncIterator[Idem
 
 
 async def published(store: MemoryStore) -> list[tuple[str | None, Any]]:
-    """Subject and body of what waits to be sent."""
+    """Return the subject and body of each unsent outbox message."""
     found = await store.unsent(datetime.fromtimestamp(0, UTC), datetime.now(UTC) + timedelta(hours=1))
     waiting = [Unsent.read(document.body, partition=partition, etag=document.etag) for partition, document in found]
     return [(each.message.subject, json.loads(each.message.body)) for each in waiting if each and each.message]
@@ -85,13 +89,13 @@ async def published(store: MemoryStore) -> list[tuple[str | None, Any]]:
 @pytest.mark.parametrize(
     ("limit", "status", "subject"), [("12.30", "taken", "PaymentTaken"), ("12.29", "declined", "PaymentDeclined")]
 )
-async def test_an_order_is_charged_once_and_everybody_learns_how_it_went(
+async def test_order_is_charged_once_and_the_result_is_published(
     provider: Provider, store: MemoryStore, consumer: IdempotentConsumer[Any], limit: str, status: str, subject: str
 ) -> None:
-    """To be declined is a result like the other: written down, published, and not tried again."""
+    """A declined charge is stored and published like a successful one, and is not retried."""
     provider.switches.limit = limit
     for expected in (Processed, Duplicate):
-        assert isinstance(await consumer.consume(CAME), expected)
+        assert isinstance(await consumer.consume(DELIVERY), expected)
     [entry] = provider.books.entries()
     assert (entry.charge.order_id, entry.charge.amount, entry.status) == (examples.ORDER_ID, "12.30", status)
     receipt = await store.read(examples.ORDER_ID, f"{examples.ORDER_ID}-payment")
@@ -102,63 +106,63 @@ async def test_an_order_is_charged_once_and_everybody_learns_how_it_went(
 
 @pytest.mark.parametrize("when", When)
 @pytest.mark.parametrize("effect", [{"status": 503}, {"drop": True}])
-async def test_a_provider_that_fails_charges_once_all_the_same(
+async def test_order_is_charged_once_if_the_provider_fails_before_or_after_charging(
     provider: Provider, consumer: IdempotentConsumer[Any], when: When, effect: dict[str, Any]
 ) -> None:
-    """Before it has charged or after it, and even if it ignores keys: it is asked."""
+    """This provider ignores idempotency keys, so only the look-up prevents a second charge."""
     provider.switches.honours_keys = False
     provider.faults.add(Fault(call="charge", when=when, **effect))
-    assert isinstance(await consumer.consume(CAME), Processed)
+    assert isinstance(await consumer.consume(DELIVERY), Processed)
     assert len(provider.books.entries()) == 1
 
 
 @asynccontextmanager
-async def answering(
+async def stub_provider(
     status: int, body: bytes = b"", headers: dict[str, str] | None = None
 ) -> AsyncIterator[tuple[HttpPayments, list[web.BaseRequest]]]:
-    """The adapter in front of whoever answers so, and what that one was asked."""
-    asked: list[web.BaseRequest] = []
+    """Start a server that always sends this response. Yield a client for it and the list of received requests."""
+    requests: list[web.BaseRequest] = []
 
-    async def answer(request: web.BaseRequest) -> web.Response:
-        asked.append(request)
+    async def respond(request: web.BaseRequest) -> web.Response:
+        requests.append(request)
         return web.Response(status=status, body=body, headers=headers)
 
-    runner = web.ServerRunner(web.Server(answer))
+    runner = web.ServerRunner(web.Server(respond))
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     payments = HttpPayments(lambda: f"http://127.0.0.1:{runner.addresses[0][1]}/v1")
     try:
-        yield payments, asked
+        yield payments, requests
     finally:
         await payments.close()
         await runner.cleanup()
 
 
-async def test_a_charge_carries_its_key_and_its_trace() -> None:
-    """The effect's key, not the message's."""
-    async with answering(201, json.dumps(TAKEN).encode()) as (payments, asked):
+async def test_charge_request_has_idempotency_key_and_traceparent() -> None:
+    """The header holds the effect's key, not the message's key."""
+    async with stub_provider(201, json.dumps(TAKEN).encode()) as (payments, requests):
         assert await payments.charge(ORDER, "k1", CAUSE) == Receipt("ch-1", True)
-        [request] = asked
+        [request] = requests
     assert (request.method, request.path) == ("POST", "/v1/charges")
     assert (request.headers["Idempotency-Key"], request.headers["traceparent"]) == ('"k1"', TRACE)
 
 
 @pytest.mark.parametrize("status", [400, 422])
-async def test_a_charge_that_can_never_be_made_is_refused(status: int) -> None:
-    """The description has the status and nothing of what was answered."""
-    async with answering(status, b"secret") as (payments, _):
+async def test_permanent_failure_status_raises_refused(status: int) -> None:
+    """The description contains the status but not the response body."""
+    async with stub_provider(status, b"secret") as (payments, _):
         with pytest.raises(Refused, match=str(status)) as refusal:
             await payments.charge(ORDER, "k1", CAUSE)
     assert "secret" not in refusal.value.description
 
 
 @pytest.mark.parametrize("status", [204, 302, 401, 403, 404, 409, 429, 500, 501, 503])
-async def test_any_other_status_says_nothing_of_the_charge(status: int) -> None:
-    """Also where an operator has to mend something: messages wait."""
-    async with answering(status, b"", {"Retry-After": "7", "Location": "/"}) as (payments, asked):
+async def test_any_other_status_is_a_transient_failure(status: int) -> None:
+    """This includes configuration errors such as 401, so that messages are retried while an operator fixes them."""
+    async with stub_provider(status, b"", {"Retry-After": "7", "Location": "/"}) as (payments, requests):
         with pytest.raises(TransientFailure) as failure:
             await payments.charge(ORDER, "k1", CAUSE)
-        assert len(asked) == 1
+        assert len(requests) == 1
     assert failure.value.retry_after == (7.0 if status in (429, 500, 503) else None)
     assert isinstance(failure.value, NotPerformed) == (status == 429)
 
@@ -168,31 +172,29 @@ async def test_any_other_status_says_nothing_of_the_charge(status: int) -> None:
     [b"", b"{", b"[]", b'{"id": "ch-1"}', b'{"id": "ch-1", "status": "secret"}', b" " * 20_000 + b"{}"],
     ids=["empty", "cut", "list", "no status", "unknown status", "too large"],
 )
-async def test_an_answer_that_cannot_be_read_says_nothing_of_the_charge(body: bytes) -> None:
-    """And is not quoted."""
-    async with answering(201, body) as (payments, _):
+async def test_unreadable_response_is_a_transient_failure_and_is_not_quoted(body: bytes) -> None:
+    async with stub_provider(201, body) as (payments, _):
         for call in (payments.charge(ORDER, "k1", CAUSE), payments.find("k1")):
             with pytest.raises(TransientFailure, match="read") as failure:
                 await call
             assert "secret" not in str(failure.value)
 
 
-async def test_what_became_of_a_key_is_known_or_not() -> None:
-    """Nothing was charged; nobody can say; and it is under way, so that nobody may charge again."""
-    async with answering(404) as (payments, _):
+async def test_find_distinguishes_not_found_unsupported_and_in_progress() -> None:
+    """Status 409 means that the charge is in progress. Returning None for it would allow a second charge."""
+    async with stub_provider(404) as (payments, _):
         assert await payments.find("k1") is None
-    async with answering(501) as (payments, _):
+    async with stub_provider(501) as (payments, _):
         with pytest.raises(CannotSay):
             await payments.find("k1")
-    async with answering(409) as (payments, _):
+    async with stub_provider(409) as (payments, _):
         with pytest.raises(TransientFailure, match="409"):
             await payments.find("k1")
 
 
-async def test_a_provider_that_is_not_there_or_silent_is_an_outage(
+async def test_unreachable_or_hanging_provider_is_a_transient_failure(
     provider: Provider, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Every call has a deadline."""
     monkeypatch.setattr(http, "_DEADLINE", aiohttp.ClientTimeout(total=0.1))
     provider.faults.add(Fault(hold=True))
     for url in ("http://127.0.0.1:1", provider.endpoint):

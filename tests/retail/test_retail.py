@@ -1,4 +1,4 @@
-"""The sample domain: what it reads, what it refuses, what it writes down."""
+"""Tests the validation of orders and customer registrations, and the documents that their handlers write."""
 
 import json
 from datetime import UTC, datetime
@@ -24,7 +24,7 @@ from tests import examples
 
 
 def work(partition: str = examples.ORDER_ID) -> UnitOfWork:
-    """What a handler stages in, while it works on the message that is in the examples."""
+    """Build a unit of work for the example delivery."""
     cause = examples.delivery()
     key = DeduplicationKey.of("test", cause.source, cause.message_id)
     return UnitOfWork(
@@ -35,21 +35,21 @@ def work(partition: str = examples.ORDER_ID) -> UnitOfWork:
     )
 
 
-def business(staged: UnitOfWork) -> dict[str, Any]:
-    """Documents that are staged, by id, without what is published."""
+def business_documents(staged: UnitOfWork) -> dict[str, Any]:
+    """Return the staged documents by id, without the outbox messages."""
     documents = {operation.id: operation.body for operation in staged.operations if hasattr(operation, "body")}
     return {id: body for id, body in documents.items() if body["type"] != "outbox"}
 
 
 def with_price(literal: str) -> bytes:
-    """An order of one article whose price is written so."""
+    """Build the body of a one-line order whose unit price is this raw JSON literal."""
     line = f'{{"sku": "a", "quantity": 1, "unitPrice": {literal}}}'
     return examples.place_order_body(lines=[]).replace(b'"lines": []', f'"lines": [{line}]'.encode())
 
 
 @pytest.mark.parametrize("literal", ["19.99", '"19.99"', "19.990", "0.0001", "12345678901.1234", '"12345678901.1234"'])
 def test_prices_keep_every_digit(literal: str) -> None:
-    """A price is what was written, as a number or as text; no float is involved."""
+    """The price can be a JSON number or a string, and is never converted to a float."""
     order = PlaceOrder.read(with_price(literal))
     assert str(order.lines[0].unit_price) == literal.strip('"')
 
@@ -57,7 +57,7 @@ def test_prices_keep_every_digit(literal: str) -> None:
 @pytest.mark.parametrize(
     "literal",
     [
-        "0.10000000000000000555",  # a float would take it for 0.1
+        "0.10000000000000000555",  # a float would round this to 0.1
         "123456789012345.6",
         "0",
         "-1",
@@ -73,8 +73,8 @@ def test_prices_keep_every_digit(literal: str) -> None:
         "[]",
     ],
 )
-def test_what_is_no_price_is_refused(literal: str) -> None:
-    """Too many digits, no amount above nothing, or not a number at all."""
+def test_invalid_price_is_malformed(literal: str) -> None:
+    """These prices have too many digits, are not positive, or are not numbers."""
     with pytest.raises(Malformed):
         PlaceOrder.read(with_price(literal))
 
@@ -104,8 +104,8 @@ def test_what_is_no_price_is_refused(literal: str) -> None:
         ("lines.0", {"lines": [{"sku": "a", "quantity": 1, "unitPrice": "1", "coupon": "secret-code"}]}),
     ],
 )
-def test_a_malformed_order_names_the_place_and_quotes_nothing(place: str, changes: dict[str, Any]) -> None:
-    """Whoever reads the dead-letter queue learns where to look, and nothing that the customer wrote."""
+def test_malformed_order_error_names_the_field_but_not_its_value(place: str, changes: dict[str, Any]) -> None:
+    """The dead-letter description must help an operator without exposing customer data."""
     body = json.dumps(examples.place_order_members() | changes).encode()
     with pytest.raises(Malformed) as refusal:
         PlaceOrder.read(body)
@@ -118,31 +118,29 @@ def test_a_malformed_order_names_the_place_and_quotes_nothing(place: str, change
     "body",
     [b"", b"\xff", b"\x1f\x8b\x08", b"{", b"[" * 100_000, b'{"orderId": "1", "orderId": "2"}', b'{"orderId": NaN}'],
 )
-def test_what_is_not_one_json_text_is_malformed(body: bytes) -> None:
-    """No other exception: it would be taken for a programming error and delivered ten times."""
+def test_invalid_json_is_malformed(body: bytes) -> None:
+    """Any other exception would count as a bug, and the message would be delivered ten times."""
     with pytest.raises(Malformed, match="Invalid JSON at line 1, column"):
         PlaceOrder.read(body)
 
 
-def test_many_faults_are_told_in_few_words() -> None:
-    """A description names ten faults and counts the others."""
+def test_error_lists_ten_problems_and_counts_the_rest() -> None:
     with pytest.raises(Malformed, match=r"and 260 more\Z"):
         PlaceOrder.read(examples.place_order_body(lines=[{}] * 90))
 
 
 def test_an_order_of_too_many_lines_is_refused() -> None:
-    """91 lines would come too close to what one batch can commit."""
+    """The limit of 90 lines keeps an order safely within the 100 operations of a transactional batch."""
     assert len(PlaceOrder.read(examples.place_order_body(lines=90)).lines) == 90
     with pytest.raises(Malformed, match=r"\Alines: "):
         PlaceOrder.read(examples.place_order_body(lines=91))
 
 
-async def test_an_order_becomes_a_document_and_one_for_each_line() -> None:
-    """All of them in the order's partition, money as text, and the total as the result."""
+async def test_order_is_stored_as_one_document_and_one_per_line() -> None:
     order, staged = PlaceOrder.read(examples.place_order_body(lines=2)), work()
     result = await place_order(order, staged)
     assert result == {"orderId": "1001", "total": "59.97"}
-    documents = business(staged)
+    documents = business_documents(staged)
     assert list(documents) == ["1001", "1001-line-1", "1001-line-2"]
     assert [destination for destination, _ in staged.published] == [ORDER_EVENTS]
     assert documents["1001"]["type"] == "order"
@@ -152,19 +150,17 @@ async def test_an_order_becomes_a_document_and_one_for_each_line() -> None:
 
 
 def test_the_largest_total_is_exact() -> None:
-    """90 lines of the largest quantity at the largest price: still every digit."""
     line = {"sku": "a", "quantity": 1_000_000, "unitPrice": "99999999999.9999"}
     order = PlaceOrder.read(examples.place_order_body(lines=[line] * 90))
     assert order.total == Decimal("8999999999999991000.0000")
 
 
 def test_an_order_is_read_from_its_delivery() -> None:
-    """Message id and body agree."""
     assert PlaceOrder.from_delivery(examples.delivery()).order_id == "1001"
 
 
-def test_an_order_whose_body_names_another_is_refused() -> None:
-    """Its marker would lie in one partition and its documents belong to another."""
+def test_order_id_that_differs_from_the_message_id_is_rejected() -> None:
+    """Otherwise the marker and the documents would belong to different partitions."""
     with pytest.raises(IdentityMismatch):
         PlaceOrder.from_delivery(examples.delivery(examples.place_order_body("1002")))
 
@@ -182,48 +178,43 @@ def test_an_order_whose_body_names_another_is_refused() -> None:
         "é/placed",
     ],
 )
-def test_a_message_id_that_names_no_order_is_refused(message_id: str) -> None:
-    """The partition comes from the message id alone; what cannot name one is called something else than it is."""
+def test_message_id_without_a_valid_order_id_is_rejected(message_id: str) -> None:
     with pytest.raises(IdentityMismatch):
         order_id_of(examples.delivery(message_id=message_id))
 
 
 @pytest.mark.parametrize("message_id", [None, ""])
-def test_a_message_without_an_id_names_nothing(message_id: str | None) -> None:
-    """Neither an order nor a customer."""
+def test_message_without_an_id_raises_no_stable_key(message_id: str | None) -> None:
     for partition in (order_id_of, customer_id_of):
         with pytest.raises(NoStableKey):
             partition(examples.delivery(message_id=message_id))
 
 
 def registration(body: bytes | None = None, message_id: str = examples.CUSTOMER_ID) -> Delivery:
-    """The first delivery of a registration."""
+    """Build the delivery of a customer registration."""
     return examples.delivery(body or examples.register_customer_body(), message_id=message_id, source="customers")
 
 
-async def test_a_registration_becomes_the_customers_document() -> None:
-    """One document, under the customer's id."""
+async def test_registration_creates_the_customer_document_and_publishes_an_event() -> None:
     staged = work(examples.CUSTOMER_ID)
     result = await register_customer(RegisterCustomer.from_delivery(registration()), staged)
     assert result == {"customerId": examples.CUSTOMER_ID}
-    assert list(business(staged)) == [examples.CUSTOMER_ID]
+    assert list(business_documents(staged)) == [examples.CUSTOMER_ID]
     assert [destination for destination, _ in staged.published] == [CUSTOMER_EVENTS]
 
 
-def test_a_registration_for_somebody_else_is_refused() -> None:
-    """Message id and body name two customers."""
+def test_customer_id_that_differs_from_the_message_id_is_rejected() -> None:
     with pytest.raises(IdentityMismatch):
         RegisterCustomer.from_delivery(registration(message_id="customer-8"))
 
 
-def test_a_message_id_that_is_no_customer_is_refused() -> None:
-    """It becomes a document's id as it is."""
+def test_message_id_that_is_not_a_valid_customer_id_is_rejected() -> None:
+    """The message id is used unchanged as the document id."""
     with pytest.raises(IdentityMismatch):
         customer_id_of(registration(message_id="a/b"))
 
 
 @pytest.mark.parametrize("email", ["", "ada", "ada@example", "ada@@example.org", "a da@example.org", "a@b.c\n", 7])
-def test_what_is_no_address_is_refused(email: object) -> None:
-    """Only its shape is looked at."""
+def test_invalid_email_address_is_malformed(email: object) -> None:
     with pytest.raises(Malformed, match=r"\Aemail: "):
         RegisterCustomer.read(examples.register_customer_body(email=email))

@@ -1,4 +1,4 @@
-"""The sample's own setting, through the released `Settings` class."""
+"""Tests the sample's `PaymentsUrl` setting through the released `Settings` class."""
 
 import pytest
 
@@ -8,8 +8,7 @@ from tests.examples import SERVICES
 
 
 @pytest.mark.parametrize("url", ["https://payments.example.com/v1", "http://127.0.0.1:8088", "https://a.example/"])
-def test_payments_are_made_wherever_a_client_can_go(url: str) -> None:
-    """With a path or without."""
+def test_valid_payments_url_is_accepted(url: str) -> None:
     environment = SERVICES | {"CosmosConnection": CONNECTION, "AzureWebJobsStorage": STORAGE, "PaymentsUrl": url}
     assert Settings.read(environment, clients).payments.url == url
 
@@ -17,8 +16,8 @@ def test_payments_are_made_wherever_a_client_can_go(url: str) -> None:
 @pytest.mark.parametrize(
     "url", ["", " ", "payments", "ftp://a.example", "https://hunter2@a.example", "https://a.example?key=hunter2"]
 )
-def test_no_payments_are_made_where_no_client_can_go(url: str) -> None:
-    """Told with the faults of all others."""
+def test_invalid_payments_url_is_reported_without_its_value(url: str) -> None:
+    """One error lists it together with all other invalid settings."""
     with pytest.raises(SettingsError, match=r"CosmosConnection: .* PaymentsUrl: Expected a URL") as fault:
         Settings.read(SERVICES | {"AzureWebJobsStorage": STORAGE, "PaymentsUrl": url}, clients)
     assert "hunter2" not in str(fault.value)

@@ -1,4 +1,4 @@
-"""An order's steps: each once, in their order, in the order's document."""
+"""Tests that an order's steps are recorded in its document, once each and in sequence."""
 
 import json
 from typing import Any
@@ -22,14 +22,14 @@ from shared.stores.memory import MemoryStore
 
 
 def step(name: str, order_id: str = "1001", **changes: Any) -> Delivery:
-    """A step as the warehouse tells it."""
+    """Build the delivery of a step message."""
     body = json.dumps({"orderId": order_id, "step": name, "at": "2026-01-31T12:00:00Z"}).encode()
     parts: dict[str, Any] = {"source": "order-steps", "message_id": f"1001/{name}", "session_id": "1001"}
     return Delivery(**parts | {"body": body} | changes)
 
 
 class Warehouse:
-    """The consumer with its store."""
+    """The `advance_order` consumer and its in-memory store."""
 
     def __init__(self) -> None:
         self.store = MemoryStore(partition_property="orderId")
@@ -46,7 +46,7 @@ class Warehouse:
     async def place(self) -> None:
         await self.store.commit("1001", [Create("1001", {"id": "1001", "type": "order", "total": "5"})])
 
-    async def tell(self, delivery: Delivery) -> Outcome:
+    async def consume(self, delivery: Delivery) -> Outcome:
         return await self.consumer.consume(delivery, patience=0)
 
     async def order(self) -> dict[str, Any]:
@@ -62,29 +62,27 @@ async def warehouse() -> Warehouse:
     return warehouse
 
 
-async def test_steps_are_written_down_in_their_order(warehouse: Warehouse) -> None:
-    """And the order keeps what it was."""
+async def test_steps_are_appended_in_sequence_and_other_fields_are_kept(warehouse: Warehouse) -> None:
     for name in STEPS:
-        assert isinstance(await warehouse.tell(step(name)), Processed)
+        assert isinstance(await warehouse.consume(step(name)), Processed)
     order = await warehouse.order()
     assert ([each["step"] for each in order["steps"]], order["total"]) == (list(STEPS), "5")
 
 
 @pytest.mark.parametrize("name", ["packed", "shipped"])
-async def test_a_step_that_is_not_the_next_is_refused(warehouse: Warehouse, name: str) -> None:
-    """What the warehouse has not done cannot be followed by anything."""
-    outcome = await warehouse.tell(step(name))
+async def test_step_out_of_sequence_is_rejected(warehouse: Warehouse, name: str) -> None:
+    outcome = await warehouse.consume(step(name))
     assert isinstance(outcome, Rejected)
     assert outcome.description == f"Step {name} does not follow placed."
 
 
-async def test_a_step_waits_for_its_order() -> None:
-    """It comes through another queue."""
+async def test_step_is_retried_until_its_order_exists() -> None:
+    """The order arrives through another queue, so it can be later than its first step."""
     warehouse = Warehouse()
     with pytest.raises(TransientFailure, match="not been placed yet"):
-        await warehouse.tell(step("picked"))
+        await warehouse.consume(step("picked"))
     await warehouse.place()
-    assert isinstance(await warehouse.tell(step("picked")), Processed)
+    assert isinstance(await warehouse.consume(step("picked")), Processed)
 
 
 @pytest.mark.parametrize(
@@ -97,9 +95,9 @@ async def test_a_step_waits_for_its_order() -> None:
         (step("lost"), "Malformed"),
     ],
 )
-async def test_what_names_two_things_is_refused(warehouse: Warehouse, delivery: Delivery, reason: str) -> None:
-    """Session, message id and body say the same, or a person is asked."""
-    outcome = await warehouse.tell(delivery)
+async def test_invalid_or_inconsistent_step_is_rejected(warehouse: Warehouse, delivery: Delivery, reason: str) -> None:
+    """The session id, the message id and the body must be valid and agree with each other."""
+    outcome = await warehouse.consume(delivery)
     assert isinstance(outcome, Rejected)
     assert outcome.reason == reason
     assert "steps" not in await warehouse.order()

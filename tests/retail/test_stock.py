@@ -1,4 +1,4 @@
-"""Stock movements: what they must say, and the level they add up to."""
+"""Tests the validation of stock movements, and the stock level that is computed from them."""
 
 import json
 from decimal import Decimal
@@ -27,7 +27,7 @@ def with_quantity(literal: str) -> bytes:
     "literal", ["-3.5", '"-3.5"', "1", '"0.0001"', "99999999999.9999", '"-99999999999.9999"', '"1.50"']
 )
 def test_quantities_keep_sign_and_digits(literal: str) -> None:
-    """What was written, as a number or as text; no float is involved."""
+    """The quantity can be a JSON number or a string, and is never converted to a float."""
     assert str(StockMovement.read(with_quantity(literal)).quantity) == literal.strip('"')
 
 
@@ -49,8 +49,8 @@ def test_quantities_keep_sign_and_digits(literal: str) -> None:
         "[]",
     ],
 )
-def test_what_is_no_quantity_is_refused(literal: str) -> None:
-    """Nothing moved, more digits than a level adds up exactly, or not a number at all."""
+def test_invalid_quantity_is_malformed(literal: str) -> None:
+    """These quantities are zero, have too many digits, or are not numbers."""
     with pytest.raises(Malformed):
         StockMovement.read(with_quantity(literal))
 
@@ -67,8 +67,7 @@ def test_what_is_no_quantity_is_refused(literal: str) -> None:
         ("body", {"note": "secret"}),
     ],
 )
-def test_a_malformed_movement_names_the_place_and_quotes_nothing(place: str, changes: dict[str, Any]) -> None:
-    """Whoever reads the parked event's row learns where to look."""
+def test_malformed_movement_error_names_the_field_but_not_its_value(place: str, changes: dict[str, Any]) -> None:
     with pytest.raises(Malformed) as refusal:
         StockMovement.read(json.dumps(movement_members() | changes).encode())
     assert refusal.value.description.startswith(f"{place}: ")
@@ -76,28 +75,27 @@ def test_a_malformed_movement_names_the_place_and_quotes_nothing(place: str, cha
 
 
 def test_a_movement_is_read_from_its_delivery() -> None:
-    """Message id, partition key and body agree."""
     movement = StockMovement.from_delivery(delivery())
     assert (movement.movement_id, movement.sku, movement.quantity) == ("m-1", "sku-1", Decimal("-3.5"))
 
 
 @pytest.mark.parametrize("changes", [{"message_id": "m-2"}, {"message_id": None}, {"partition_key": "sku-2"}])
-def test_a_body_that_names_another_is_refused(changes: dict[str, Any]) -> None:
-    """A copy under the right names would not meet its marker."""
+def test_body_that_differs_from_the_message_id_or_partition_key_is_rejected(changes: dict[str, Any]) -> None:
+    """Otherwise a later copy with the correct id and key would not find the marker, and would count again."""
     with pytest.raises(IdentityMismatch):
         StockMovement.from_delivery(delivery(**changes))
 
 
 @pytest.mark.parametrize("key", [None, ""])
-def test_a_movement_without_a_partition_key_has_no_stable_place(key: str | None) -> None:
-    """The body alone does not decide where the marker is looked for."""
+def test_movement_without_a_partition_key_raises_no_stable_key(key: str | None) -> None:
+    """The SKU in the body is not a fallback, because the marker's partition must not depend on the body."""
     with pytest.raises(NoStableKey):
         sku_of(delivery(partition_key=key))
 
 
 @pytest.mark.parametrize("key", ["a/b", "marker-1", "sku-1\n", "x" * 65])
-def test_a_partition_key_that_is_no_article_is_refused(key: str) -> None:
-    """It becomes a partition's key as it is."""
+def test_partition_key_that_is_not_a_valid_sku_is_rejected(key: str) -> None:
+    """The event's key is used unchanged as the Cosmos DB partition key."""
     with pytest.raises(IdentityMismatch):
         sku_of(delivery(partition_key=key))
 
@@ -106,8 +104,7 @@ def movement(id: str, quantity: str) -> StockMovement:
     return StockMovement.read(movement_body(id, quantity=quantity))
 
 
-async def test_the_first_movement_makes_the_level() -> None:
-    """Both documents are new."""
+async def test_first_movement_creates_the_stock_level() -> None:
     work = UnitOfWork(MemoryStore("sku"), "sku-1")
     assert await record_movement(movement("m-1", "-3.5"), work) == {"movementId": "m-1", "sku": "sku-1"}
     moved, level = work.operations
@@ -134,7 +131,7 @@ async def test_the_first_movement_makes_the_level() -> None:
 
 
 async def test_a_later_movement_replaces_the_level_that_it_read() -> None:
-    """By its etag, so that nobody's movement is overwritten."""
+    """The replace is conditional on the ETag, so it cannot overwrite a concurrent update."""
     store = MemoryStore("sku")
     for id, quantity in (("m-1", "10"), ("m-2", "-2.25")):
         work = UnitOfWork(store, "sku-1")
@@ -146,8 +143,7 @@ async def test_a_later_movement_replaces_the_level_that_it_read() -> None:
     assert (level.body["sum"], level.body["count"], level.body["lastMovement"]) == ("7.75", 2, "m-2")
 
 
-async def test_a_movement_called_like_the_level_is_another_document() -> None:
-    """No name that a producer chooses can take the level's place."""
+async def test_movement_with_the_id_level_does_not_overwrite_the_stock_level() -> None:
     work = UnitOfWork(MemoryStore("sku"), "sku-1")
     await record_movement(movement("level", "1"), work)
     assert [operation.id for operation in work.operations] == ["movement-level", "level"]
@@ -155,7 +151,6 @@ async def test_a_movement_called_like_the_level_is_another_document() -> None:
 
 @given(st.lists(st.decimals("-99999999999.9999", "99999999999.9999", places=4).filter(bool), max_size=30))
 async def test_levels_are_exact_sums(quantities: list[Decimal]) -> None:
-    """Every digit, staged in one unit of work or not, in whatever order."""
     work = UnitOfWork(MemoryStore("sku"), "sku-1")
     for n, quantity in enumerate(quantities):
         await record_movement(movement(f"m-{n}", format(quantity, "f")), work)

@@ -1,4 +1,4 @@
-"""The parts put together, over the stand-in for Cosmos DB and the real SDK."""
+"""Tests the assembled sample app with the real Cosmos DB SDK and the local Cosmos DB stand-in."""
 
 import asyncio
 import json
@@ -31,17 +31,17 @@ TOPOLOGY_FILE = Path(__file__).parents[2] / "topology.json"
 NO_STORAGE = (
     "AccountName=shop;AccountKey=a2V5;TableEndpoint=http://127.0.0.1:1/shop;BlobEndpoint=http://127.0.0.1:1/shop"
 )
-"""Settings that are right, of an account at which nothing listens."""
+"""A well-formed connection string for a storage account that is unreachable."""
 
 
 def settings(cosmos: Cosmos) -> dict[str, str]:
-    """For an app whose database answers, and neither storage nor brokers."""
+    """Return app settings with a working database. Storage and the brokers are unreachable."""
     return {"CosmosConnection": cosmos.connection_string, "AzureWebJobsStorage": NO_STORAGE} | examples.SERVICES
 
 
 @asynccontextmanager
 async def started(environment: dict[str, str]) -> AsyncIterator[App]:
-    """A worker's app, closed at the end."""
+    """Create the app as one worker would, and close it afterwards."""
     app = App(environment)
     try:
         yield app
@@ -55,8 +55,7 @@ async def cosmos() -> AsyncIterator[Cosmos]:
         yield server
 
 
-async def test_an_order_and_a_customer_are_processed_once_by_whatever_worker(cosmos: Cosmos) -> None:
-    """What one worker committed, another one that remembers nothing finds."""
+async def test_second_worker_recognises_duplicates_of_an_order_and_a_customer(cosmos: Cosmos) -> None:
     registration = examples.delivery(
         examples.register_customer_body(), source="customers", message_id=examples.CUSTOMER_ID
     )
@@ -70,8 +69,8 @@ CONSUMERS = App({}).consumers
 
 
 @pytest.mark.parametrize("name", CONSUMERS)
-async def test_a_consumer_is_called_as_its_handler_and_keeps_markers_for_as_long_as_what_it_reads(name: str) -> None:
-    """A declaration copied from another keeps the other's name, handler or retention all too easily."""
+async def test_consumer_has_its_handlers_name_and_its_sources_retention(name: str) -> None:
+    """This catches a declaration that was copied from another and kept its name, handler or retention."""
     match declared := CONSUMERS[name]:
         case QueueConsumer(queue=queue):
             retention = TOPOLOGY.queue(queue).retention()
@@ -81,7 +80,7 @@ async def test_a_consumer_is_called_as_its_handler_and_keeps_markers_for_as_long
             retention = TOPOLOGY.event_hub(hub).retention()
         case WebhookConsumer():
             retention = WEBHOOK_RETENTION
-        case HttpConsumer() | CatchUpConsumer():  # what they make is its own marker: this is its tombstone's life
+        case HttpConsumer() | CatchUpConsumer():  # the entity is the marker; only its tombstone expires
             retention = DEFAULT_RETENTION
     consumer = declared.consumer
     assert consumer.name == name
@@ -91,16 +90,14 @@ async def test_a_consumer_is_called_as_its_handler_and_keeps_markers_for_as_long
 
 
 @pytest.mark.parametrize("queue", TOPOLOGY.queues)
-def test_a_line_is_kept_where_the_broker_keeps_one(queue: str) -> None:
-    """Sessions, how long they are locked, and how often their messages come: as the topology says."""
+def test_session_consumers_use_the_queues_lock_duration_and_delivery_count(queue: str) -> None:
     limits = TOPOLOGY.queue(queue)
     [declared] = [each for each in CONSUMERS.values() if isinstance(each, QueueConsumer) and each.queue == queue]
     expected = (limits.lock_duration, Line(limits.max_delivery_count)) if limits.requires_session else (None, None)
     assert (declared.session_lock, declared.consumer.line) == expected
 
 
-def test_nothing_that_the_topology_lacks_can_be_declared() -> None:
-    """A misspelt queue or hub, or a name that is taken, is found when the declarations are put together."""
+def test_unknown_entity_or_duplicate_consumer_name_is_rejected() -> None:
     orders, movements, notifications = (
         CONSUMERS[name] for name in ("place_order", "record_movement", "notify_customer")
     )
@@ -116,8 +113,8 @@ def test_nothing_that_the_topology_lacks_can_be_declared() -> None:
         by_name([orders, orders])
 
 
-def test_what_is_not_declared_is_said_with_what_is() -> None:
-    """Also when it is declared, and reads something else."""
+def test_failed_lookup_lists_the_declared_names() -> None:
+    """A look-up also fails if the name belongs to another type of consumer."""
     app = App({})
     with pytest.raises(LookupError, match=r"no QueueConsumer 'place_orders', only .*place_order"):
         app.consumer("place_orders")
@@ -129,19 +126,19 @@ def test_what_is_not_declared_is_said_with_what_is() -> None:
         app.relay("stock")
 
 
-class Late(SystemClock):
-    """Of a worker that died an hour ago."""
+class HourBehindClock(SystemClock):
+    """The clock for a worker that crashed an hour ago."""
 
     def now(self) -> datetime:
         return super().now() - timedelta(hours=1)
 
 
-async def test_a_charge_that_nobody_confirmed_is_found_out(cosmos: Cosmos) -> None:
-    """Its worker died. The timer asks the provider, and the message, if it comes, needs to ask nobody."""
+async def test_reconciliation_records_the_charge_of_a_crashed_worker(cosmos: Cosmos) -> None:
+    """The timer looks up the charge, so the redelivered message succeeds even while the provider is down."""
     async with Provider.serving() as provider, started(settings(cosmos) | {"PaymentsUrl": provider.endpoint}) as app:
         charging = app.subscription_consumer("charge_payment").consumer
         provider.faults.add(Fault(when="after", hold=True))
-        dying = asyncio.create_task(replace(charging, clock=Late()).consume(examples.order_placed()))
+        dying = asyncio.create_task(replace(charging, clock=HourBehindClock()).consume(examples.order_placed()))
         while not provider.faults.holds():  # noqa: ASYNC110 - the provider has no event for it
             await asyncio.sleep(0.01)
         dying.cancel()
@@ -152,8 +149,8 @@ async def test_a_charge_that_nobody_confirmed_is_found_out(cosmos: Cosmos) -> No
         assert len(provider.books.entries()) == 1
 
 
-async def test_a_batch_of_movements_is_one_commit_an_article(cosmos: Cosmos) -> None:
-    """Whatever the batch's size; what another worker committed is found in one request an article."""
+async def test_batch_of_movements_takes_one_commit_per_article(cosmos: Cosmos) -> None:
+    """When another worker retries the batch, it finds the markers with one query per article."""
     sent = [movement(f"{sku}-{n}", sku, quantity=1) for n in range(10) for sku in ("sku-1", "sku-2")]
     for retry, expected in ((0, {"Read": 2, "Batch": 2}), (1, {"Query": 2})):
         async with started(settings(cosmos)) as app:
@@ -169,8 +166,10 @@ async def test_a_batch_of_movements_is_one_commit_an_article(cosmos: Cosmos) -> 
 
 
 @pytest.mark.parametrize("storage", ["", "hunter2", "AccountName=shop"])
-async def test_wrong_storage_settings_are_an_outage_at_the_first_delivery(cosmos: Cosmos, storage: str) -> None:
-    """Told by health and by whatever comes first, not only when the first event has to be parked."""
+async def test_invalid_storage_setting_is_a_transient_failure_at_the_first_delivery(
+    cosmos: Cosmos, storage: str
+) -> None:
+    """The health check and the first message report it, instead of the first event that has to be parked."""
     async with started(settings(cosmos) | {"AzureWebJobsStorage": storage}) as app:
         assert await app.ailment() == "SettingsError"
         with pytest.raises(TransientFailure, match="AzureWebJobsStorage"):
@@ -179,18 +178,17 @@ async def test_wrong_storage_settings_are_an_outage_at_the_first_delivery(cosmos
             await event_hubs.consume(app.stream_consumer("record_movement"), batch(Sent(key="sku-1")), context())
 
 
-async def test_every_faulty_setting_is_told_by_whoever_comes_first() -> None:
-    """Those of every service in one message, to a queue's consumer as to a parking lot."""
+async def test_first_delivery_reports_all_invalid_settings() -> None:
+    """One error lists the settings of all services, for both queue and Event Hubs consumers."""
     async with started({}) as app:
-        for told in ("CosmosConnection", "AzureWebJobsStorage", *examples.SERVICES):
-            with pytest.raises(TransientFailure, match=f"{told}: Expected"):
+        for name in ("CosmosConnection", "AzureWebJobsStorage", *examples.SERVICES):
+            with pytest.raises(TransientFailure, match=f"{name}: Expected"):
                 await app.consumer("place_order").consumer.consume(examples.delivery(), patience=0)
-            with pytest.raises(TransientFailure, match=f"{told}: Expected"):
+            with pytest.raises(TransientFailure, match=f"{name}: Expected"):
                 await event_hubs.consume(app.stream_consumer("record_movement"), batch(Sent(key="sku-1")), context())
 
 
-async def test_poison_waits_for_storage_that_is_down_and_good_events_do_not(cosmos: Cosmos) -> None:
-    """The batch comes again until storage is back; the good events in it are done."""
+async def test_storage_outage_fails_a_batch_with_a_poison_event_but_commits_valid_events(cosmos: Cosmos) -> None:
     async with started(settings(cosmos)) as app:
         subscribed = app.stream_consumer("record_movement")
         with pytest.raises(TransientFailure, match="parked event was not written: no response"):
@@ -199,8 +197,8 @@ async def test_poison_waits_for_storage_that_is_down_and_good_events_do_not(cosm
 
 
 @pytest.mark.parametrize("name", ["CosmosConnection", "AzureWebJobsStorage"])
-async def test_a_host_that_cannot_be_one_is_a_fault_of_the_setting(cosmos: Cosmos, name: str) -> None:
-    """Named to messages and to health, and not an error of some codec deep down."""
+async def test_invalid_host_name_is_reported_as_a_settings_error(cosmos: Cosmos, name: str) -> None:
+    """Without the check, an empty label in the host name would raise an obscure codec error."""
     connection = {
         "CosmosConnection": "AccountEndpoint=https://shop..documents.azure.com:443/;AccountKey=a2V5;",
         "AzureWebJobsStorage": "AccountName=shop;AccountKey=a2V5;EndpointSuffix=core..windows.net",
@@ -211,10 +209,9 @@ async def test_a_host_that_cannot_be_one_is_a_fault_of_the_setting(cosmos: Cosmo
             await app.consumer("place_order").consumer.consume(examples.delivery(), patience=0)
 
 
-async def test_what_nobody_foresaw_while_opening_is_an_outage_by_its_class(
+async def test_unexpected_error_opening_a_container_is_transient_and_shows_only_its_class(
     cosmos: Cosmos, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Messages wait, and health says what it is."""
 
     async def broken(*_: object, **__: object) -> None:
         raise LookupError("hunter2")
@@ -222,13 +219,13 @@ async def test_what_nobody_foresaw_while_opening_is_an_outage_by_its_class(
     monkeypatch.setattr("shared.app.clients.open_container", broken)
     async with started(settings(cosmos)) as app:
         assert await app.ailment() == "LookupError"
-        with pytest.raises(TransientFailure, match="LookupError") as told:
+        with pytest.raises(TransientFailure, match="LookupError") as failure:
             await app.consumer("place_order").consumer.consume(examples.delivery(), patience=0)
-        assert "hunter2" not in str(told.value)
+        assert "hunter2" not in str(failure.value)
 
 
-async def test_health_tells_whatever_reading_raises(cosmos: Cosmos, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An empty 500 would tell nobody anything."""
+async def test_health_reports_an_unexpected_error_from_a_read(cosmos: Cosmos, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An unhandled exception would return an empty 500 response, which explains nothing."""
 
     async def broken(*_: object, **__: object) -> None:
         raise ZeroDivisionError
@@ -239,7 +236,7 @@ async def test_health_tells_whatever_reading_raises(cosmos: Cosmos, monkeypatch:
 
 
 async def test_settings_are_read_once(cosmos: Cosmos) -> None:
-    """What is changed beneath a running worker has no effect: half of an app would follow it."""
+    """If later changes took effect, parts of a running app would use different settings."""
     environment = settings(cosmos)
     async with started(environment) as app:
         assert await app.ailment() is None
@@ -249,7 +246,6 @@ async def test_settings_are_read_once(cosmos: Cosmos) -> None:
 
 
 async def test_containers_are_checked_once_and_new_messages_cost_one_request(cosmos: Cosmos) -> None:
-    """The start asks what it must; after that a new message is one batch."""
     async with started(settings(cosmos)) as app:
         orders = app.consumer("place_order").consumer
         await orders.consume(examples.delivery())
@@ -261,8 +257,8 @@ async def test_containers_are_checked_once_and_new_messages_cost_one_request(cos
         assert [entry.operation for entry in cosmos.requests.entries()] == ["Batch", "Batch"]
 
 
-async def test_a_missing_setting_is_an_outage_until_it_is_there(cosmos: Cosmos) -> None:
-    """A deployment without its settings holds messages; it does not dead-letter a queue in seconds."""
+async def test_missing_setting_is_a_transient_failure_until_it_is_set(cosmos: Cosmos) -> None:
+    """A deployment with missing settings must retry its messages, not dead-letter a whole queue in seconds."""
     environment: dict[str, str] = {}
     async with started(environment) as app:
         orders = app.consumer("place_order").consumer
@@ -272,8 +268,7 @@ async def test_a_missing_setting_is_an_outage_until_it_is_there(cosmos: Cosmos) 
         assert isinstance(await orders.consume(examples.delivery()), Processed)
 
 
-async def test_a_container_that_is_not_there_stops_its_own_consumer_only(tmp_path: Path) -> None:
-    """Customers wait for the container; orders go on."""
+async def test_missing_container_fails_health_but_not_other_consumers(tmp_path: Path) -> None:
     file = tmp_path / "topology.json"
     file.write_text(json.dumps({"database": "retail", "containers": {"orders": {"partitionKeyPath": "/orderId"}}}))
     async with (
@@ -284,8 +279,7 @@ async def test_a_container_that_is_not_there_stops_its_own_consumer_only(tmp_pat
         assert await app.ailment() == "ContainerUnusable"
 
 
-async def test_a_database_that_answers_is_healthy_and_one_that_is_gone_is_not(cosmos: Cosmos) -> None:
-    """Before the first message as well as after it."""
+async def test_health_reports_whether_the_database_is_reachable(cosmos: Cosmos) -> None:
     async with started(settings(cosmos)) as app:
         assert await app.ailment() is None
     async with Cosmos.serving(topology=TOPOLOGY_FILE) as server, started({}) as app:

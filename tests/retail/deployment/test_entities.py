@@ -1,4 +1,4 @@
-"""Queues, topics, hubs and containers: what the file says, what the services allow, what the triggers name."""
+"""Checks that topology.json, the Bicep templates and the triggers agree, and stay within Azure's limits."""
 
 import json
 from datetime import timedelta
@@ -15,21 +15,21 @@ from tests.unit.infra.tree import ROOT, at, files, text, topology
 FILES = files()
 TOPOLOGY = Topology.read(ROOT / "topology.json")
 HOST = json.loads((ROOT / "host.json").read_text())["extensions"]
-CLOCK = TypeAdapter(timedelta)
+DURATION = TypeAdapter(timedelta)
 
-# "Service Bus quotas", "Duplicate detection", "Message expiration"; Standard and Premium.
+# Standard and Premium tier limits, from Azure's pages "Service Bus quotas", "Duplicate detection" and
+# "Message expiration".
 SHORTEST_DETECTION, LONGEST_DETECTION = timedelta(seconds=20), timedelta(days=7)
 SHORTEST_LOCK, LONGEST_LOCK = timedelta(seconds=5), timedelta(minutes=5)
 MOST_DELIVERIES = 2000
-# "Event Hubs quotas and limits", Standard.
+# Standard tier limits, from Azure's page "Event Hubs quotas and limits".
 MOST_PARTITIONS, LONGEST_EVENT_RETENTION, MOST_CONSUMER_GROUPS = 32, timedelta(days=7), 20
 SUBSCRIPTIONS = [(topic, name) for topic, limits in topology()["topics"].items() for name in limits["subscriptions"]]
-OURS = {"deadLetterResubmissionAllowance"}
+LIBRARY_ONLY_SETTINGS = {"deadLetterResubmissionAllowance"}
 
 
 @cache
 def functions():
-    """The app's functions, as Microsoft's programming model has them."""
     return function_app.app.get_functions()
 
 
@@ -37,12 +37,12 @@ def triggers(kind):
     return [found for one in functions() if (found := one.get_trigger().get_dict_repr())["type"] == kind]
 
 
-def of_queues():
+def queue_triggers():
     return [trigger for trigger in triggers("serviceBusTrigger") if "queueName" in trigger]
 
 
 def retries():
-    """The retry policy of each function that reads a stream or a feed, by its name; empty where it has none."""
+    """Map each Event Hubs and change feed function to its retry policy, which is empty if it has none."""
     return {
         one.get_function_name(): one.get_settings_dict("retry_policy") or {}
         for one in functions()
@@ -51,7 +51,7 @@ def retries():
 
 
 def container(symbol):
-    """Of the two declarations in the database."""
+    """Return the Cosmos DB container resource with this symbolic name in the Bicep template."""
     made = FILES["cosmos"].made("Microsoft.DocumentDB/databaseAccounts/sqlDatabases/containers")
     return next(one for one in made if one.symbol == symbol)
 
@@ -60,8 +60,7 @@ def queue_properties():
     return FILES["service-bus"].the("Microsoft.ServiceBus/namespaces/queues").body["properties"]
 
 
-def test_queues_detect_duplicates_and_keep_what_expires():
-    """The loop over the file's queues turns both on for each of them."""
+def test_queues_detect_duplicates_and_dead_letter_expired_messages():
     queue = FILES["service-bus"].the("Microsoft.ServiceBus/namespaces/queues")
     assert queue.over == "queues"
     assert at(queue.body, "properties.requiresDuplicateDetection") is True
@@ -69,27 +68,25 @@ def test_queues_detect_duplicates_and_keep_what_expires():
 
 
 @pytest.mark.parametrize("queue", topology()["queues"])
-def test_every_limit_of_a_queue_is_the_brokers_or_ours(queue):
-    """A limit of the file that the broker has is deployed from the file; the one that is ours is not deployed."""
+def test_queue_settings_are_deployed_from_the_topology(queue):
+    """The resubmission allowance is the exception: it is a setting of this library, not of Service Bus."""
     deployed = {key for key, value in queue_properties().items() if text(value) == f"entry.value.{key}"}
-    assert deployed == set(topology()["queues"][queue]) - OURS - {"requiresSession"}
+    assert deployed == set(topology()["queues"][queue]) - LIBRARY_ONLY_SETTINGS - {"requiresSession"}
 
 
-def test_a_queue_has_sessions_where_the_file_says_so():
-    """The one member that a queue may leave out."""
+def test_queue_sessions_are_deployed_from_the_topology_and_default_to_off():
     assert text(queue_properties()["requiresSession"]) == "entry.value.?requiresSession ?? false"
 
 
-def test_a_trigger_takes_sessions_where_its_queue_has_them():
-    """Otherwise it is refused, and nothing is taken. One call a session: more would be no order."""
-    with_sessions = {trigger["queueName"]: trigger.get("isSessionsEnabled", False) for trigger in of_queues()}
+def test_trigger_enables_sessions_if_its_queue_requires_them():
+    """With a mismatch, the trigger receives nothing. Concurrent calls within a session would break its ordering."""
+    with_sessions = {trigger["queueName"]: trigger.get("isSessionsEnabled", False) for trigger in queue_triggers()}
     assert with_sessions == {name: TOPOLOGY.queue(name).requires_session for name in topology()["queues"]}
     assert HOST["serviceBus"]["maxConcurrentCallsPerSession"] == 1
 
 
 @pytest.mark.parametrize("queue", topology()["queues"])
-def test_limits_of_queues_are_within_the_services(queue):
-    """Detection from 20 seconds to 7 days, locks up to 5 minutes."""
+def test_queue_settings_are_within_service_bus_limits(queue):
     limits = TOPOLOGY.queue(queue)
     assert SHORTEST_DETECTION <= limits.duplicate_detection_history_time_window <= LONGEST_DETECTION
     assert SHORTEST_LOCK <= limits.lock_duration <= LONGEST_LOCK
@@ -97,16 +94,16 @@ def test_limits_of_queues_are_within_the_services(queue):
     assert limits.default_message_time_to_live > limits.lock_duration * limits.max_delivery_count
 
 
-def test_the_namespace_has_duplicate_detection():
-    """Basic has none."""
+def test_namespace_tier_supports_duplicate_detection():
+    """The Basic tier has no duplicate detection."""
     sku = FILES["service-bus"].the("Microsoft.ServiceBus/namespaces").body["sku"]
     assert "Basic" not in text(sku["name"])
     assert text(sku["name"]) == text(sku["tier"])
 
 
 @pytest.mark.parametrize("hub", topology()["eventHubs"])
-def test_limits_of_hubs_are_within_the_services(hub):
-    """Whole days, since the template reads nothing else."""
+def test_hub_settings_are_within_event_hubs_limits(hub):
+    """Retention must be in whole days, because the template parses no other duration."""
     limits = TOPOLOGY.event_hub(hub)
     assert topology()["eventHubs"][hub]["messageRetention"] == f"P{limits.message_retention.days}D"
     assert timedelta(days=1) <= limits.message_retention <= LONGEST_EVENT_RETENTION
@@ -114,8 +111,8 @@ def test_limits_of_hubs_are_within_the_services(hub):
     assert len(limits.consumer_groups) <= MOST_CONSUMER_GROUPS
 
 
-def test_hubs_are_deployed_from_the_file():
-    """Partitions, retention and consumer groups; Standard, since Basic keeps events for one day."""
+def test_hubs_are_deployed_from_the_topology():
+    """The tier is Standard, because Basic keeps events for only one day."""
     (hub,) = FILES["event-hubs"].modules
     assert {key: text(value) for key, value in hub.body["params"].items()} == {
         "namespaceName": "streams.name",
@@ -130,16 +127,18 @@ def test_hubs_are_deployed_from_the_file():
     assert at(FILES["event-hubs"].the("Microsoft.EventHub/namespaces").body, "sku.name") == "Standard"
 
 
-def test_containers_let_markers_expire_and_documents_stay():
-    """`defaultTtl` -1: without it, items' own times to live mean nothing."""
+def test_containers_enable_ttl_without_a_default_expiry():
+    """Cosmos DB ignores a marker's `ttl` unless the container has a `defaultTtl`. With -1, other items never expire."""
     of_documents = container("container")
     assert of_documents.over == "containers"
     assert at(of_documents.body, "properties.resource.defaultTtl") == -1
 
 
-def test_leases_have_a_container_as_the_trigger_wants_it():
-    """Partition key `/id`, and a time to live for the lock under which the first leases are made; nobody else makes it:
-    the app's identity may not."""
+def test_lease_container_meets_the_change_feed_triggers_requirements():
+    """The trigger needs the partition key `/id`, and TTL for the lock that it holds while creating the first leases.
+
+    The template must create the container, because the app's identity has no permission to.
+    """
     leases = container("leases").body
     assert text(leases["name"]) == text(at(leases, "properties.resource.id")) == "leaseContainer"
     assert at(leases, "properties.resource.partitionKey.paths") == ["/id"]
@@ -152,8 +151,8 @@ def test_leases_have_a_container_as_the_trigger_wants_it():
         assert trigger["createLeaseContainerIfNotExists"] is False
 
 
-def test_every_container_with_unsent_messages_has_a_relay_that_is_always_there():
-    """One function each, with leases of its own; the plan keeps an instance of it, by its name."""
+def test_every_container_with_an_outbox_has_an_always_ready_relay():
+    """Each relay has its own function and lease prefix. The plan keeps an instance ready for each listed name."""
     indexed = {name for name, one in topology()["containers"].items() if "/unsent/?" in one["indexedPaths"]}
     relays = {
         one.get_function_name(): one.get_trigger().get_dict_repr()
@@ -167,16 +166,15 @@ def test_every_container_with_unsent_messages_has_a_relay_that_is_always_there()
     assert sorted(relays) == topology()["deployment"]["relays"]
 
 
-def test_one_region_takes_writes():
-    """Two regions could both accept the first copy of a message."""
+def test_cosmos_account_has_one_write_region():
+    """Two write regions could each accept a copy of the same message."""
     account = FILES["cosmos"].the("Microsoft.DocumentDB/databaseAccounts").body["properties"]
     assert account["enableMultipleWriteLocations"] is False
     assert len(account["locations"]) == 1
     assert at(account, "consistencyPolicy.defaultConsistencyLevel") == "Strong"
 
 
-def test_serverless_and_autoscale_exclude_each_other():
-    """One number decides both."""
+def test_max_throughput_selects_either_serverless_or_autoscale():
     account = FILES["cosmos"].the("Microsoft.DocumentDB/databaseAccounts").body["properties"]
     database = FILES["cosmos"].the("Microsoft.DocumentDB/databaseAccounts/sqlDatabases").body["properties"]
     assert text(account["capabilities"]) == "maxThroughput == 0 ? [{ name: 'EnableServerless' }] : []"
@@ -185,40 +183,38 @@ def test_serverless_and_autoscale_exclude_each_other():
 
 def test_every_queue_has_one_trigger_and_every_trigger_a_queue():
     """A queue that nobody reads fills up; a trigger without its queue stops the app from starting."""
-    read = [trigger["queueName"] for trigger in of_queues()]
+    read = [trigger["queueName"] for trigger in queue_triggers()]
     assert sorted(read) == sorted(topology()["queues"])
 
 
 def test_every_subscription_has_one_trigger_and_every_trigger_a_subscription():
-    """As of a queue."""
     read = [one for one in triggers("serviceBusTrigger") if "topicName" in one]
     assert sorted((one["topicName"], one["subscriptionName"]) for one in read) == sorted(SUBSCRIPTIONS)
 
 
 def test_every_consumer_group_has_one_trigger_and_every_trigger_a_group():
-    """Two triggers on one group would take partitions from each other."""
+    """Two triggers on one consumer group would compete for its partitions."""
     read = [(trigger["eventHubName"], trigger["consumerGroup"]) for trigger in triggers("eventHubTrigger")]
     offered = [(name, group) for name, hub in topology()["eventHubs"].items() for group in hub["consumerGroups"]]
     assert sorted(read) == sorted(offered)
 
 
-def test_the_host_leaves_settling_to_us():
-    """In host.json for all, and on each trigger."""
+def test_auto_complete_is_off_in_host_json_and_on_every_trigger():
     assert HOST["serviceBus"]["autoCompleteMessages"] is False
     for trigger in triggers("serviceBusTrigger"):
         assert trigger["autoCompleteMessages"] is False
 
 
-def test_locks_are_renewed_for_as_long_as_a_message_is_held():
-    """The transport computes with the number of host.json; prefetched messages would age while they wait."""
-    renewal = CLOCK.validate_python(HOST["serviceBus"]["maxAutoLockRenewalDuration"])
+def test_lock_renewal_outlasts_the_retry_budget():
+    """The transport's constant must match host.json. Prefetch is off, because buffered messages use up their locks."""
+    renewal = DURATION.validate_python(HOST["serviceBus"]["maxAutoLockRenewalDuration"])
     assert renewal.total_seconds() == service_bus.LOCK_RENEWAL
     assert service_bus.PATIENCE < service_bus.LOCK_RENEWAL
     assert HOST["serviceBus"]["prefetchCount"] == 0
 
 
-def test_a_batch_of_events_is_checkpointed_and_never_given_up():
-    """Otherwise the checkpoint passes events that were not processed."""
+def test_every_batch_is_checkpointed_and_retried_without_limit():
+    """With a retry limit, the checkpoint would move past events that were not processed."""
     assert HOST["eventHubs"]["batchCheckpointFrequency"] == 1
     for policy in retries().values():
         assert policy["max_retry_count"] == "-1"

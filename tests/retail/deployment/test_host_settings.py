@@ -1,4 +1,4 @@
-"""docs/reference/host-settings.md says of every number what it is and why; the code says what it is."""
+"""Compares the tables in docs/reference/host-settings.md with host.json, the code and the Bicep templates."""
 
 import json
 import re
@@ -28,41 +28,40 @@ def rows(section):
     ]
 
 
-def test_every_setting_of_the_extensions_is_explained():
-    """No number without a reason, and no reason for a number that is not there."""
+def test_every_extension_setting_is_documented_with_its_value_and_a_reason():
     extensions = json.loads((ROOT / "host.json").read_text())["extensions"]
     explained = {setting.strip("`"): value.strip("`") for setting, value, _ in rows("host.json")}
     assert explained == leaves(extensions)
     assert all(len(why) > 40 for _, _, why in rows("host.json"))
 
 
-def test_numbers_beside_host_json_are_those_of_the_code():
-    """Each row names the file; here it is asked."""
-    said = {name: value for name, value, _, _ in rows("Other defaults")}
+def test_other_documented_defaults_match_the_code():
+    documented = {name: value for name, value, _, _ in rows("Other defaults")}
     topology = Topology.read(ROOT / "topology.json")
     subscriptions = [each for topic in topology.topics.values() for each in topic.subscriptions.values()]
     queues = [*topology.queues.values(), *subscriptions]
-    assert {queue.lock_duration for queue in queues} == {timedelta(minutes=int(said.pop("Lock duration").split()[0]))}
-    assert {str(queue.max_delivery_count) for queue in queues} == {said.pop("Deliveries")}
-    assert said.pop("Retry budget, Service Bus") == f"{service_bus.PATIENCE:.0f} s"
-    assert said.pop("Retry budget, unexpected exceptions") == f"{Holding().seconds:.0f} s"
-    assert said.pop("Retry budget, Event Hubs") == f"{event_hubs.PATIENCE:.0f} s"
+    assert {queue.lock_duration for queue in queues} == {
+        timedelta(minutes=int(documented.pop("Lock duration").split()[0]))
+    }
+    assert {str(queue.max_delivery_count) for queue in queues} == {documented.pop("Deliveries")}
+    assert documented.pop("Retry budget, Service Bus") == f"{service_bus.PATIENCE:.0f} s"
+    assert documented.pop("Retry budget, unexpected exceptions") == f"{Holding().seconds:.0f} s"
+    assert documented.pop("Retry budget, Event Hubs") == f"{event_hubs.PATIENCE:.0f} s"
     for retry in retries().values():
-        said_of_retries = (retry["max_retry_count"], retry["minimum_interval"], retry["maximum_interval"])
-        assert said_of_retries == ("-1", "00:00:01", "00:01:00")
-    assert said.pop("Retry policy, hubs and change feed") == "unlimited, 1 s to 1 min apart"
-    assert said.pop("Change feed polling") == f"{triggers.FEED_POLL_MILLISECONDS} ms apart"
-    assert said.pop("Change feed page") == f"{triggers.FEED_PAGE} documents"
+        policy = (retry["max_retry_count"], retry["minimum_interval"], retry["maximum_interval"])
+        assert policy == ("-1", "00:00:01", "00:01:00")
+    assert documented.pop("Retry policy, hubs and change feed") == "unlimited, 1 s to 1 min apart"
+    assert documented.pop("Change feed polling") == f"{triggers.FEED_POLL_MILLISECONDS} ms apart"
+    assert documented.pop("Change feed page") == f"{triggers.FEED_PAGE} documents"
     app = files()["function-app"].variables
-    assert said.pop("Maximum instances") == f"{app['maximumInstanceCount']} for each function"
-    assert said.pop("Always-ready instances per relay") == str(app["relayInstances"])
-    assert said.pop("Instance memory") == f"{app['instanceMemoryMB']} MB"
-    assert said.pop("HTTP concurrency") == str(app["httpConcurrency"])
-    assert said == {}
+    assert documented.pop("Maximum instances") == f"{app['maximumInstanceCount']} for each function"
+    assert documented.pop("Always-ready instances per relay") == str(app["relayInstances"])
+    assert documented.pop("Instance memory") == f"{app['instanceMemoryMB']} MB"
+    assert documented.pop("HTTP concurrency") == str(app["httpConcurrency"])
+    assert documented == {}
 
 
 def test_files_that_the_page_names_exist():
-    """A reader who follows a row finds it."""
     assert [
         name for name in re.findall(r"`((?:shared|infra|tests)/[\w./-]+)`", PAGE) if not (ROOT / name).exists()
     ] == []

@@ -1,4 +1,4 @@
-"""What is deployed is what was tested: the package of either tool, loaded with nothing else on the path."""
+"""Checks the deployment packages of azd and Core Tools: their contents, and that the app loads from them alone."""
 
 import shutil
 import subprocess
@@ -26,8 +26,8 @@ from tests.unit.infra.tree import ROOT
 FUNCIGNORE = (ROOT / ".funcignore").read_text().splitlines()
 TOOLS = {"azd": azd_ignores(FUNCIGNORE), "Core Tools": core_tools_ignores(FUNCIGNORE)}
 DEPLOYED = {"function_app.py", "host.json", "idempotent_consumers.py", "requirements.txt", "shared", "topology.json"}
-MADE = {".python_packages", "__pycache__"}
-"""What infra/hooks/package.* add."""
+ADDED_BY_HOOKS = {".python_packages", "__pycache__"}
+"""The folders that the scripts infra/hooks/package.* create."""
 LEFTOVERS = [
     "local/.run/traces.jsonl", ".venv/.ready", "local.settings.json", ".azure/dev/.env", ".git/config",
     ".github/workflows/test.yml", "tests/unit/test_keys.py", ".hypothesis/x", ".mypy_cache/x", "dist/x.whl",
@@ -37,29 +37,27 @@ LEFTOVERS = [
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_the_package_is_the_app_and_nothing_else(tool):
-    """Whatever appears at the top level is either needed or left out on purpose."""
-    assert {Path(name).parts[0] for name in kept(TOOLS[tool])} - MADE == DEPLOYED
+def test_package_contains_only_the_app(tool):
+    """A new top-level file fails this test until it is added to `DEPLOYED` or to .funcignore."""
+    assert {Path(name).parts[0] for name in kept(TOOLS[tool])} - ADDED_BY_HOOKS == DEPLOYED
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_nothing_local_and_no_test_is_inside(tool):
-    """Of this very checkout, with all that running the tests has left in it."""
+def test_package_contains_no_local_services_or_tests(tool):
+    """This checks the real working tree, including files that test runs have left in it."""
     ours = [Path(name) for name in kept(TOOLS[tool]) if Path(name).parts[0] != ".python_packages"]
     assert not [name for name in ours if name.parts[0] in {"local", "tests"} or name.name.startswith("test_")]
 
 
 @pytest.mark.parametrize("path", LEFTOVERS)
 @pytest.mark.parametrize("tool", TOOLS)
-def test_what_lies_about_in_a_working_tree_is_left_out(tool, path):
-    """Caches, logs, secrets of a developer and tests, wherever they lie."""
+def test_caches_logs_secrets_and_tests_are_excluded(tool, path):
     assert TOOLS[tool](path)
 
 
 @pytest.mark.parametrize("path", ["shared/local_time.py", "shared/docs/x.json", str(LIBRARIES / "azure/core/x.py")])
 @pytest.mark.parametrize("tool", TOOLS)
-def test_what_only_looks_like_it_is_kept(tool, path):
-    """A name that is left out at the top is kept further down."""
+def test_names_excluded_at_the_top_level_are_kept_in_subfolders(tool, path):
     assert not TOOLS[tool](path)
 
 
@@ -72,59 +70,57 @@ def test_compiled_files_are_deployed(tool, folder):
 
 @pytest.fixture(scope="module", params=TOOLS)
 def package(request, tmp_path_factory) -> Path:
-    """A folder with what one tool packs, and what requirements.txt brings."""
+    """A folder with the files that one tool packages, and the dependencies from requirements.txt."""
     folder = tmp_path_factory.mktemp("package")
     for name in kept(TOOLS[request.param]):
         if Path(name).parts[0] != ".python_packages":
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(ROOT / name, folder / name)  # with its time, so that its compiled file stays valid
+            shutil.copy2(ROOT / name, folder / name)  # keeps the mtime, so that the .pyc file stays valid
     link_libraries(folder / LIBRARIES, installed_for(requirements()))
     return folder
 
 
-def decorated() -> int:
-    """How many functions function_app.py declares."""
+def function_count() -> int:
     return len(function_app.app.get_functions())
 
 
 def run(script: list[str], folder: Path) -> str:
-    ended = subprocess.run(script, cwd=folder, capture_output=True, text=True, timeout=120, check=False)  # noqa: S603
-    assert ended.returncode == 0, ended.stderr
-    return ended.stdout.strip()
+    result = subprocess.run(script, cwd=folder, capture_output=True, text=True, timeout=120, check=False)  # noqa: S603
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
-def test_the_app_loads_with_what_is_packaged(package):
-    """Neither a file of ours nor a distribution is missing, and nothing of this machine helps."""
+def test_app_loads_from_the_package_alone(package):
+    """Only the package is on the path, so libraries that are installed on this machine cannot hide a missing one."""
     path = [str(package), str(package / LIBRARIES)]
-    assert int(run(command(LOAD, path=path), package)) == decorated()
+    assert int(run(command(LOAD, path=path), package)) == function_count()
 
 
 def test_the_worker_indexes_every_function_of_the_package(package, tmp_path):
-    """Microsoft's worker comes with its own library and no more, as on the plan."""
+    """As in Azure, Microsoft's worker adds only its own runtime library to the path."""
     link_libraries(tmp_path, {"azure-functions-runtime"})
     (tmp_path / "local").symlink_to(ROOT / "local")
     path = [str(package), str(package / LIBRARIES), str(tmp_path)]
-    assert int(run(command(INDEX, path=path, app=str(package)), package)) == decorated()
+    assert int(run(command(INDEX, path=path, app=str(package)), package)) == function_count()
 
 
-def test_a_package_without_a_distribution_does_not_load(package, tmp_path):
-    """The test above can fail: without pydantic nothing is there."""
+def test_package_without_pydantic_does_not_load(package, tmp_path):
+    """This shows that the two tests above would notice a missing dependency."""
     link_libraries(tmp_path, installed_for([one for one in requirements() if one.name != "pydantic"]))
-    ended = subprocess.run(  # noqa: S603 - our own interpreter and script
+    result = subprocess.run(  # noqa: S603 - our own interpreter and script
         command(LOAD, path=[str(package), str(tmp_path)]), cwd=package, capture_output=True, text=True, check=False
     )
-    assert "No module named 'pydantic'" in ended.stderr
+    assert "No module named 'pydantic'" in result.stderr
 
 
-def test_versions_of_the_package_are_those_that_were_tested():
-    """Everything that requirements.txt brings is pinned in constraints.txt, in the version that is installed here."""
+def test_packaged_dependencies_are_pinned_to_the_tested_versions():
     lines = (ROOT / "constraints.txt").read_text().splitlines()
     pinned = {name.lower().replace("_", "-"): version for name, version in (line.split("==") for line in lines)}
     for name in installed_for(requirements()):
         assert pinned[name.replace("_", "-")] == distribution(name).version, name
 
 
-def test_azd_builds_no_other_package():
+def test_azd_remote_build_is_off():
     project = yaml.safe_load((ROOT / "azure.yaml").read_text())
     (service,) = project["services"].values()
     assert service["remoteBuild"] is False

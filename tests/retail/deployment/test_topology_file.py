@@ -1,4 +1,4 @@
-"""The sample's topology.json, as the hooks and the smoke test use it."""
+"""Checks the parts of the sample's topology.json that the deployment hooks and the smoke test use."""
 
 from function_app import app
 from infra.smoke import body_of
@@ -10,7 +10,7 @@ from tests.unit.infra.tree import ROOT, topology
 DEPLOYMENT = topology()["deployment"]
 
 
-def test_it_has_no_drift():
+def test_topology_file_matches_the_apps_declarations():
     update = plan_update(app, ROOT)
     assert (update.changes, update.undeclared) == ([], [])
 
