@@ -17,7 +17,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -198,39 +197,40 @@ def info_logs(handler: logging.Handler) -> Iterator[None]:
         logger.removeHandler(handler)
 
 
+def with_telemetry(
+    name: str, container: ContainerProxy, sampler: Sampler | None = None, *, log_every_event: bool = False
+) -> Way:
+    """The generated Azure function with telemetry. The default arguments match a deployed app's settings."""
+    records = LoggerProvider()
+    records.add_log_record_processor(BatchLogRecordProcessor(Discarded()))
+    handler = LoggingHandler(logger_provider=records)
+    telemetry = listened_to(sampler or RateLimitedSampler(TRACES_PER_SECOND), log_every_event=log_every_event)
+
+    async def open_store() -> CosmosStore:
+        return CosmosStore(container=container, partition_property="orderId", hook=telemetry.hook)
+
+    library = Library(LateStore(open_store, "orderId"), telemetry)
+    return Way(
+        name=name,
+        handle=library.receive,
+        takes=as_service_bus_message,
+        forget=library.forget,
+        during=lambda: info_logs(handler),
+    )
+
+
 def ways(container: ContainerProxy, as_it_comes: ContainerProxy, marker: dict[str, Any]) -> list[Way]:
     """The floor, and the library with more and more around it.
 
     `as_it_comes`: the same container, of a client with the SDK's own settings.
     """
-
-    records = LoggerProvider()
-    records.add_log_record_processor(BatchLogRecordProcessor(Discarded()))
-    handler = LoggingHandler(logger_provider=records)
-
-    def function(name: str, sampler: Sampler, *, log_every_event: bool) -> Way:
-        telemetry = listened_to(sampler, log_every_event=log_every_event)
-
-        async def opened() -> CosmosStore:
-            return CosmosStore(container=container, partition_property="orderId", hook=telemetry.hook)
-
-        library = Library(LateStore(opened, "orderId"), telemetry)
-        return Way(
-            name=name,
-            handle=library.receive,
-            takes=as_service_bus_message,
-            forget=library.forget,
-            during=lambda: info_logs(handler),
-        )
-
     bare = Library(CosmosStore(container=container, partition_property="orderId"))
-    sampled = partial(RateLimitedSampler, TRACES_PER_SECOND)
     return [
         Way(name="floor: the SDK alone, our client settings", handle=Floor(container, marker).handle),
-        function("deployed defaults: 5 traces/s, no success logs", sampled(), log_every_event=False),
+        with_telemetry("deployed defaults: 5 traces/s, no success logs", container),
         Way(name="consumer alone, no telemetry", handle=bare.consume, forget=bare.forget),
-        function("5 traces/s, success logs", sampled(), log_every_event=True),
-        function("every trace, success logs", ALWAYS_ON, log_every_event=True),
+        with_telemetry("5 traces/s, success logs", container, log_every_event=True),
+        with_telemetry("every trace, success logs", container, ALWAYS_ON, log_every_event=True),
         Way(name="the SDK alone, its default settings", handle=Floor(as_it_comes, marker).handle),
     ]
 

@@ -33,7 +33,7 @@ from .adapters.idemkit_on_cosmos import Idemkit, check
 from .adapters.order import document_of
 from .adapters.powertools_on_cosmos import Powertools
 from .measuring import Way, measure, print_tables
-from .messages import DAY, Floor, Library, example_marker, placed_orders
+from .messages import DAY, Floor, Library, example_marker, placed_orders, with_telemetry
 
 BLOCKING_FLOOR = "floor: the SDK's blocking client"
 
@@ -77,7 +77,9 @@ def ways(container: ContainerProxy, blocked: BlockingContainer, marker: dict[str
     by_hand, idemkit, powertools = ByHand(container), Idemkit(container), Powertools(blocked)
     return [
         Way(name="floor: the SDK alone", handle=Floor(container, marker).handle),
-        Way(name="this library", handle=library.consume, forget=library.forget),
+        with_telemetry("this library, default telemetry", container),
+        Way(name="this library, no telemetry", handle=library.consume, forget=library.forget),
+        Way(name="by hand: transactional batch", handle=by_hand.transactional_batch),
         Way(name="by hand: create, then write", handle=by_hand.create_then_write),
         Way(name="by hand: read, then write", handle=by_hand.read_then_write),
         Way(name="idemkit", handle=idemkit.consume, forget=idemkit.forget),

@@ -12,7 +12,8 @@ from .cost import ROOT, Costs, read
 from .measuring import Phase
 
 OURS = "this library"
-_INCHES = (8.6, 2.5)
+"""Rows whose name starts with this are highlighted."""
+_INCHES = (8.6, 3.2)
 """As wide as GitHub shows a README."""
 
 
@@ -50,7 +51,7 @@ def draw(costs: Costs, theme: Theme) -> None:
     new = {name: phases[Phase.NEW] for name, phases in costs.items()}
     with mpl.rc_context(_STYLE | dict.fromkeys(("text.color", "ytick.labelcolor"), theme.ink)):
         figure = Figure(figsize=_INCHES)
-        requests, time = figure.add_axes((0.27, 0.03, 0.26, 0.81)), figure.add_axes((0.61, 0.03, 0.33, 0.81))
+        requests, time = figure.add_axes((0.31, 0.03, 0.24, 0.85)), figure.add_axes((0.64, 0.03, 0.31, 0.85))
         requests.set_title("New message: database requests")
         _bars(requests, theme, {name: cost.requests for name, cost in new.items()}, "{:.0f}")
         time.set_title("CPU time, one bare batch = 1")
@@ -61,12 +62,12 @@ def draw(costs: Costs, theme: Theme) -> None:
 
 
 def _bars(axes: Axes, theme: Theme, lengths: Mapping[str, float], form: str) -> None:
-    colours = [theme.ours if name == OURS else theme.others for name in lengths]
+    colours = [theme.ours if name.startswith(OURS) else theme.others for name in lengths]
     drawn = axes.barh(list(lengths), list(lengths.values()), color=colours, height=0.62)
     labels = axes.bar_label(drawn, fmt=form, padding=4)
     axes.invert_yaxis()  # the first one on top
     for name, of_bar, of_row in zip(lengths, labels, axes.get_yticklabels(), strict=True):
-        if name == OURS:
+        if name.startswith(OURS):
             of_bar.set_fontweight("bold")
             of_row.set_fontweight("bold")
 
