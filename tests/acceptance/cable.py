@@ -1,4 +1,4 @@
-"""A cable between the app and a service, for a test to pull."""
+"""A TCP proxy between the app and a local service, which a test can disconnect to simulate an outage."""
 
 import asyncio
 import re
@@ -8,19 +8,19 @@ from typing import Self
 
 
 class Cable:
-    """Carries TCP connections to a port of this machine, until it is pulled. Made by `Cable.to`."""
+    """Forwards TCP connections to a local port until `pull` is called. Create it with `Cable.to`."""
 
     def __init__(self, target: int) -> None:
         self._target = target
-        self._whole = True
+        self._plugged_in = True
         self._open: set[asyncio.StreamWriter] = set()
-        self._narrow: int | None = None
+        self._byte_limit: int | None = None
         self.port = 0
-        """Where to connect instead."""
+        """The proxy's port. Connect to it instead of the service's port."""
         self.refused = 0
-        """Connections that were tried while it was pulled."""
+        """The number of connections that were attempted during an outage."""
         self.is_stuck = False
-        """Whether `narrow` has stopped one of them."""
+        """Whether a connection has stalled at the limit set by `stall_after`."""
 
     @classmethod
     @asynccontextmanager
@@ -35,46 +35,48 @@ class Cable:
             cable.pull()
 
     def pull(self) -> None:
-        """Cut every connection, and each new one at once."""
-        self._whole = False
+        """Abort all open connections, and reject new ones."""
+        self._plugged_in = False
         for writer in self._open:
             writer.transport.abort()
 
     def plug(self) -> None:
-        """Carry connections again."""
-        self._whole, self._narrow, self.is_stuck = True, None, False
+        """Forward connections normally again."""
+        self._plugged_in, self._byte_limit, self.is_stuck = True, None, False
 
-    def narrow(self, size: int) -> None:
-        """Until `plug`, no connection brings the service more than so many bytes: one that tries is stuck for ever."""
-        self._narrow = size
+    def stall_after(self, size: int) -> None:
+        """Stall any connection permanently once it has sent more than `size` bytes. `plug` removes the limit."""
+        self._byte_limit = size
 
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if not self._whole:
+        if not self._plugged_in:
             self.refused += 1
             writer.transport.abort()
             return
         their_reader, their_writer = await asyncio.open_connection("127.0.0.1", self._target)
-        await asyncio.gather(self._carry(reader, their_writer, up=True), self._carry(their_reader, writer, up=False))
+        await asyncio.gather(
+            self._carry(reader, their_writer, to_service=True), self._carry(their_reader, writer, to_service=False)
+        )
 
-    async def _carry(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, *, up: bool) -> None:
+    async def _carry(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, *, to_service: bool) -> None:
         self._open.add(sink)
-        brought, is_stuck = 0, False
+        sent, is_stuck = 0, False
         with suppress(ConnectionError):
             while data := await source.read(65536):
-                if up and self._narrow is not None:
-                    brought += len(data)
-                    is_stuck = is_stuck or brought > self._narrow
+                if to_service and self._byte_limit is not None:
+                    sent += len(data)
+                    is_stuck = is_stuck or sent > self._byte_limit
                     self.is_stuck = self.is_stuck or is_stuck
                 if is_stuck:
-                    continue  # read on, to see the end of the connection
+                    continue  # discard the data, but keep reading to notice when the connection closes
                 sink.write(data)
                 await sink.drain()
         self._open.discard(sink)
         sink.close()
 
 
-async def cabled(cables: AsyncExitStack, text: str) -> tuple[str, list[Cable]]:
-    """A connection string with a cable at every port of this machine in it."""
+async def proxied(cables: AsyncExitStack, text: str) -> tuple[str, list[Cable]]:
+    """Start a proxy for each local port in a connection string. Return the rewritten string and the proxies."""
     ports = sorted(set(re.findall(r"(?:127\.0\.0\.1|localhost):(\d+)", text)))
     made = [await cables.enter_async_context(Cable.to(int(port))) for port in ports]
     for port, cable in zip(ports, made, strict=True):

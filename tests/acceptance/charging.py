@@ -1,4 +1,4 @@
-"""Charges as the provider sees them, and claims that end without a wait."""
+"""Helpers to inspect the payment provider, and to expire a worker's claim on a message without waiting."""
 
 from datetime import datetime, timedelta
 from typing import Any
@@ -9,13 +9,13 @@ from .desk import Desk
 
 
 async def charges(provider: Payments, *order_ids: str) -> list[int]:
-    """How often each order was charged or declined, by the provider's own books."""
+    """Return how often each order was charged or declined, according to the provider's own records."""
     books = [entry.order_id for entry in await provider.books()]
     return [books.count(order_id) for order_id in order_ids]
 
 
 async def until_called(desk: Desk, *order_ids: str) -> None:
-    """Wait until the provider holds a charge for each of these orders."""
+    """Wait until the provider is holding a charge request for each of these orders."""
 
     async def called() -> bool:
         return {hold["order_id"] for hold in await desk.stack.payments.holds()} >= set(order_ids)
@@ -23,8 +23,8 @@ async def until_called(desk: Desk, *order_ids: str) -> None:
     await desk.until(called)
 
 
-async def until_asked(desk: Desk) -> int:
-    """Wait until the provider holds somebody who asks what became of a charge; answer the hold's number."""
+async def until_looked_up(desk: Desk) -> int:
+    """Wait until the provider is holding a look-up request, and return the number of that hold."""
 
     async def asked() -> int | None:
         holds = await desk.stack.payments.holds()
@@ -34,13 +34,13 @@ async def until_asked(desk: Desk) -> int:
 
 
 async def claim_of(desk: Desk, order_id: str) -> dict[str, Any] | None:
-    """The document that says that an order is being charged; None when nobody has begun, or all is done."""
+    """Return the marker that claims the order's charge, or None if charging has not started or has finished."""
     markers = (await desk.documents("orders", order_id)).get("marker", [])
     return next((each for each in markers if "claimedUntil" in each), None)
 
 
-async def let_time_pass(desk: Desk, order_id: str, by: timedelta) -> None:
-    """Let a claim be so much older. The app's clock cannot be moved, but what it has written can."""
+async def age_claim(desk: Desk, order_id: str, by: timedelta) -> None:
+    """Move a claim's stored timestamps into the past, because a test cannot advance the app's clock."""
     claimed = await claim_of(desk, order_id)
     assert claimed
     marker = claimed["marker"]

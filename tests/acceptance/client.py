@@ -1,4 +1,4 @@
-"""Somebody who places orders over HTTP."""
+"""An HTTP client that places orders."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -14,13 +14,11 @@ from tests.http_requests import form
 from .desk import Desk
 
 ONE_ORDER = {"order": 1, "order-line": 2}
-"""What comes of `form()`."""
+"""The number of documents of each type that the order in `form()` creates."""
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """What a client got."""
-
+class Response:
     status: int
     headers: dict[str, str]
     body: bytes
@@ -28,7 +26,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """Made by `Client.at`."""
+    """Create it with `Client.at`."""
 
     session: aiohttp.ClientSession
     desk: Desk
@@ -39,18 +37,19 @@ class Client:
         async with aiohttp.ClientSession(desk.host.url) as session:
             yield cls(session, desk)
 
-    async def order(self, key: str, body: bytes | None = None) -> Answer:
-        """Ask for an order under a key."""
+    async def order(self, key: str, body: bytes | None = None) -> Response:
+        """POST an order with this idempotency key."""
         headers = {"Idempotency-Key": f'"{key}"', "Content-Type": "application/json"}
-        async with self.session.post("/api/orders", data=body or form(), headers=headers) as answer:
-            return Answer(answer.status, dict(answer.headers), await answer.read())
+        async with self.session.post("/api/orders", data=body or form(), headers=headers) as response:
+            return Response(response.status, dict(response.headers), await response.read())
 
-    async def effects(self, key: str) -> dict[str, int]:
-        """What came of a key, what is published and its readers aside."""
+    async def document_counts(self, key: str) -> dict[str, int]:
+        """Count the order and order line documents that were created for this idempotency key."""
         found = await self.desk.documents("orders", partition_of(key))
         return {kind: len(those) for kind, those in found.items() if kind in ONE_ORDER}
 
 
 def partition_of(key: str) -> str:
-    """The order that a key makes. Locally nobody asks for a function key."""
+    """Return the order id for an idempotency key. The caller is anonymous, because local requests need no function
+    key."""
     return new_order_id(Delivery(source="http/orders/anonymous", message_id=key, body=b""))

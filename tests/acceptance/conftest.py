@@ -1,4 +1,4 @@
-"""One stack for all acceptance tests, gone with the last of them, and a clean desk for each."""
+"""Fixtures for the local stack that most acceptance tests share."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -14,7 +14,7 @@ from .stream import Stream
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def stack(tmp_path_factory) -> AsyncIterator[Stack]:
-    """Broker, database and host with the app, as child processes."""
+    """The brokers, the database and the Functions host with the sample app, as child processes."""
     logs: Path = tmp_path_factory.mktemp("logs")
     async with Stack.running(azurite=True, logs=logs) as running:
         yield running
@@ -22,35 +22,34 @@ async def stack(tmp_path_factory) -> AsyncIterator[Stack]:
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def open_desk(stack: Stack) -> AsyncIterator[Desk]:
-    """Connections that all tests use: opening a link takes the SDK most of a second."""
+    """SDK connections that all tests share, because opening an AMQP link takes most of a second."""
     async with Desk.at(stack) as desk:
         yield desk
 
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def desk(open_desk: Desk) -> AsyncIterator[Desk]:
-    """The desk; afterwards nothing must be left to do, whatever was done to it."""
+    """The test driver. After each test, it clears the database faults and waits until all messages are processed."""
     yield open_desk
-    await open_desk.let_go()
+    await open_desk.release_all()
     await open_desk.until_quiet()
 
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def client(desk: Desk) -> AsyncIterator[Client]:
-    """Somebody with an HTTP connection."""
     async with Client.at(desk) as client:
         yield client
 
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def stream(open_desk: Desk) -> AsyncIterator[Stream]:
-    """Stock movements: connections to the hub and to storage that all tests use."""
+    """The shared connections to the stock movements hub and to storage."""
     async with Stream.at(open_desk, "stock-movements") as stream:
         yield stream
 
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def prices(open_desk: Desk) -> AsyncIterator[Stream]:
-    """Price changes: as above."""
+    """The shared connections to the price changes hub and to storage."""
     async with Stream.at(open_desk, "price-changes") as stream:
         yield stream

@@ -1,4 +1,4 @@
-"""A person at the local stack: sends messages, watches the broker and the database, kills, cuts and waits."""
+"""The driver of the acceptance tests: it sends messages, injects faults, and inspects the broker and the database."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -17,16 +17,16 @@ from local.stack.cosmos import Fault
 
 QUEUES = ("orders", "customers", "order-steps")
 PAYMENTS = "order-events/payments"
-"""The subscription from which orders are charged."""
+"""The subscription that the payment consumer reads."""
 LOCK_SECONDS = 61
-"""One more than the queues' lock duration: with the broker's clock moved so far every lock has expired."""
+"""One second more than the queues' lock duration. Advancing the broker's clock by this much expires every lock."""
 WINDOW_SECONDS = 601
-"""One more than the duplicate-detection window."""
+"""One second more than the broker's duplicate detection window."""
 UNSENT = "SELECT VALUE COUNT(1) FROM c WHERE c.type = 'outbox' AND IS_DEFINED(c.unsent)"
-_OF_THE_DESK = ("Query", "QueryPlan")
-"""What the desk itself asks the database; the app never queries."""
+_QUERY_OPERATIONS = ("Query", "QueryPlan")
+"""`Desk.requests` leaves these out, because the tests' own reads are queries."""
 _DEADLINE_SECONDS = 90
-"""Far longer than anything takes here; a test that waits so long has failed."""
+"""The timeout for every wait. It is far longer than any passing test needs."""
 _POLL_SECONDS = 0.02
 _LONGEST_POLL_SECONDS = 0.2
 """A poll is several SDK requests. Without backing off, a long wait keeps a core busy."""
@@ -34,16 +34,15 @@ _LONGEST_POLL_SECONDS = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Desk:
-    """What the acceptance tests do and see. Made by `Desk.at`."""
+    """The test driver for a running stack. It uses the real Azure SDKs. Create it with `Desk.at`."""
 
     stack: Stack
-    """Broker, database and host."""
     senders: dict[str, ServiceBusSender]
-    """The real SDK's senders, by queue or topic."""
+    """The senders, by queue or topic name."""
     dead_letter_receivers: dict[str, ServiceBusReceiver]
-    """The real SDK's receivers of the dead-letter queues, by queue or subscription."""
+    """The receivers of the dead-letter queues, by queue or subscription name."""
     database: Any
-    """The real SDK, for reading what was written."""
+    """The Cosmos DB SDK's client for the sample's database."""
 
     @classmethod
     @asynccontextmanager
@@ -67,38 +66,38 @@ class Desk:
         return self.stack.host
 
     async def send(self, queue: str, body: bytes, message_id: str | None, **properties: Any) -> None:
-        """Put one message on a queue, or into a topic."""
+        """Send one message to a queue or topic."""
         await self.senders[queue].send_messages(ServiceBusMessage(body, message_id=message_id, **properties))
 
     async def resend(self, queue: str, body: bytes, message_id: str, **properties: Any) -> None:
-        """Put a message on a queue again, when the broker has forgotten that it saw the id."""
+        """Send a message after the duplicate detection window has passed, so that the broker does not drop it."""
         await self.stack.service_bus.advance_clock(WINDOW_SECONDS)
         await self.send(queue, body, message_id, **properties)
 
     async def expire_locks(self) -> None:
-        """Let all locks run out, so that what they held comes again."""
+        """Expire all message locks, so that the broker redelivers the locked messages."""
         await self.stack.service_bus.advance_clock(LOCK_SECONDS)
 
     async def until(self, condition: Callable[[], Awaitable[Any]]) -> Any:
-        """Wait until a condition holds; answer what it answered."""
+        """Poll until `condition` returns a true value, and return that value."""
         pause = _POLL_SECONDS
         async with asyncio.timeout(_DEADLINE_SECONDS):
-            while not (answer := await condition()):
+            while not (result := await condition()):
                 await asyncio.sleep(pause)
                 pause = min(pause + _POLL_SECONDS, _LONGEST_POLL_SECONDS)
-            return answer
+            return result
 
     async def hold_commits(self, partition: str, **fault: Unpack[Fault]) -> None:
-        """Hold every commit to a partition, however often the app tries, until `let_go`.
+        """Make every commit to a partition hang, including retries, until `release_all` is called.
 
-        Without more, a commit is held before it is carried out, and is carried out when it is let go.
+        By default, a commit is held before it is executed, and is executed when it is released.
         """
         await self.stack.cosmos.fault(
             **{"operation": "Batch", "partition_key": partition, "when": "before", "hold": True, "times": None, **fault}
         )
 
     async def hold_feed(self, container: str) -> None:
-        """Let nobody read on in a container's change feed, until `let_go`."""
+        """Make reads of a container's change feed hang until `release_all` is called."""
         await self.stack.cosmos.fault(operation="ChangeFeed", container=container, hold=True, times=None)
 
         async def held() -> bool:
@@ -110,7 +109,7 @@ class Desk:
         await self.until(held)
 
     async def until_held(self, partition: str, number: int = 1) -> None:
-        """Wait until the database holds so many requests to a partition."""
+        """Wait until the database is holding at least `number` requests for a partition."""
 
         async def held() -> bool:
             holds = await self.stack.cosmos.holds()
@@ -118,13 +117,13 @@ class Desk:
 
         await self.until(held)
 
-    async def let_go(self) -> None:
-        """Hold nothing any more, and let go what is held."""
+    async def release_all(self) -> None:
+        """Clear all database faults and release the held requests."""
         await self.stack.cosmos.clear_faults()
         await self.stack.cosmos.release()
 
     async def until_empty(self) -> None:
-        """Wait until no queue has anything left to do and nobody works."""
+        """Wait until all queues are empty and no function is running."""
 
         async def empty() -> bool:
             queues = (await self.stack.service_bus.statistics()).values()
@@ -133,10 +132,10 @@ class Desk:
         await self.until(empty)
 
     async def until_quiet(self, *others: FunctionsHost) -> None:
-        """Wait until there is nothing left to do, neither for a message nor for what it caused next, nor for a host."""
+        """Wait until all queues, the outbox and all subscriptions are empty, and no host is running a function."""
 
         async def quiet() -> bool:
-            # In the direction that messages go: what leaves one place meanwhile is seen at the next.
+            # Check in the order that messages flow, so that a message that moves on is seen by a later check.
             queues = await self.stack.service_bus.statistics()
             if any(queues[name].waiting for name in QUEUES) or await self.unsent():
                 return False
@@ -146,11 +145,11 @@ class Desk:
         await self.until(quiet)
 
     async def unsent(self) -> int:
-        """Messages that are published and neither sent nor parked."""
+        """Count the outbox messages that are neither sent nor parked."""
         return await count_documents(self.database, ("orders", "customers"), UNSENT)
 
     async def until_idle(self, *others: FunctionsHost) -> None:
-        """Wait until neither the stack's host nor another one works."""
+        """Wait until no function is running on the stack's host or on any of the other hosts."""
 
         async def idle() -> bool:
             return not await self._in_flight(*others)
@@ -158,11 +157,11 @@ class Desk:
         await self.until(idle)
 
     async def kill_worker(self) -> HostStatus:
-        """SIGKILL the worker; answer what ran just before."""
+        """Kill the worker with SIGKILL, and return the host's status from just before the kill."""
         return await self.host.kill_worker()
 
     async def documents(self, container: str, partition: str) -> dict[str, list[dict[str, Any]]]:
-        """Everything in a partition, by type."""
+        """Return all documents of a partition, grouped by type."""
         found: dict[str, list[dict[str, Any]]] = {}
         query = self.database.get_container_client(container).query_items("SELECT * FROM c", partition_key=partition)
         async for item in query:
@@ -170,23 +169,23 @@ class Desk:
         return found
 
     async def dead_letters(self, queue: str, message_id: str) -> list[ServiceBusReceivedMessage]:
-        """What the dead-letter queue of a queue, or of a subscription, holds under a message id."""
-        # From the first one on: a receiver goes on where it last looked.
+        """Return the dead-lettered messages of a queue or subscription that have this message id."""
+        # Without a sequence number, the receiver would continue from its previous peek.
         letters = await self.dead_letter_receivers[queue].peek_messages(max_message_count=250, sequence_number=1)
         return [letter for letter in letters if letter.message_id == message_id]
 
     def app_log(self) -> str:
-        """What the host and the app have printed so far."""
+        """Return the output of the host and the app so far."""
         (log,) = (part.log for part in self.stack.parts if part.name == "host")
         return log.read_text()
 
     async def requests(self, container: str, partition: str) -> list[str]:
-        """What the app asked the database for a partition, in order."""
+        """Return the database operations on a partition in order, without queries."""
         records = await self.stack.cosmos.requests(container)
         return [
             record.operation
             for record in records
-            if record.partition_key == (partition,) and record.operation not in _OF_THE_DESK
+            if record.partition_key == (partition,) and record.operation not in _QUERY_OPERATIONS
         ]
 
     async def _in_flight(self, *others: FunctionsHost) -> int:

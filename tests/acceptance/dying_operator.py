@@ -1,4 +1,4 @@
-"""An operator's command that is killed in the middle: a batch is sent, and only some of it is taken off the pile."""
+"""Runs the CLI and kills it when a resubmitted batch has been only partly removed from the dead-letter queue."""
 
 import asyncio
 import os
@@ -13,22 +13,22 @@ from shared.operations.dead_letters import DeadLetters
 from shared.operations.failed_messages import FailedMessage, OpenMessage
 from shared.operations.status import SOURCES
 
-TAKEN_OFF = 600
-"""Letters that it takes off the pile before it dies."""
+REMOVED_BEFORE_KILL = 600
+"""The number of messages that the command removes from the dead-letter queue before it is killed."""
 
 
 class Dying(DeadLetters):
-    """Its process is gone with the last of those."""
+    """Kills the process as soon as `REMOVED_BEFORE_KILL` messages have been removed."""
 
     async def open(self, letters: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         begun, done = count(1), count(1)
 
         def dying(opened: OpenMessage) -> OpenMessage:
             async def close(state: str) -> None:
-                if next(begun) > TAKEN_OFF:
-                    await asyncio.Event().wait()  # its turn never comes
+                if next(begun) > REMOVED_BEFORE_KILL:
+                    await asyncio.Event().wait()  # blocks until the process is killed
                 await opened.remove(state)
-                if next(done) == TAKEN_OFF:
+                if next(done) == REMOVED_BEFORE_KILL:
                     os.kill(os.getpid(), signal.SIGKILL)
 
             return replace(opened, remove=close)

@@ -1,4 +1,4 @@
-"""One crash scenario for every store: a documented app in the real worker, killed in the middle of its commits."""
+"""A crash scenario that runs on every store. The real worker runs an app from the docs and is killed mid-commit."""
 
 import asyncio
 import json
@@ -18,13 +18,13 @@ from tests.docs.pages import ROOT, load, source_of
 from .desk import Desk
 
 TENANTS = ("before", "after")
-"""Named for when the worker dies: before their commits are executed, or after."""
+"""Each tenant's name says whether the worker dies before or after that tenant's commits are executed."""
 CARDS = [(tenant, member) for tenant in TENANTS for member in (0, 7)]
 PURCHASES = [{"tenant": tenant, "member": member, "points": p} for tenant, member in CARDS for p in (1, 10, 100)]
 
 
 def write_app(page, folder):
-    """Return the app's topology."""
+    """Write the page's example to `folder` as a function app, and return the app's topology."""
     (folder / "function_app.py").write_text(source_of(page))
     shutil.copy(ROOT / "host.json", folder)
     return declarations_of(load(page).app).topology.to_json()
@@ -53,7 +53,11 @@ class Loyalty:
     folder: Path
 
     async def assert_survives_a_kill(self, *, held, release, points):
-        """`held()`: the tenants whose commits hang until `release()`. `points()`: by card, for those that exist."""
+        """Kill the worker during its commits, and check that every purchase counts exactly once.
+
+        `held()` returns the tenants whose commits are hanging, and `release()` ends the hang. `points()` returns the
+        points of each card that exists.
+        """
         desk, stack = self.desk, self.desk.stack
 
         async def both_are_held():

@@ -1,4 +1,4 @@
-"""Stock movements as the tests send them, and what the database makes of them."""
+"""Helpers to build stock movements and to read the resulting stock level."""
 
 import json
 from decimal import Decimal
@@ -8,7 +8,7 @@ from .desk import Desk
 
 
 def movement(movement_id: str, sku: str, quantity: str = "1", **changes: Any) -> tuple[str, bytes]:
-    """A movement's id and its body."""
+    """Return the message id and the body of a movement."""
     body = {
         "movementId": movement_id,
         "sku": sku,
@@ -24,7 +24,7 @@ def movements(sku: str, count: int) -> list[tuple[str, bytes]]:
 
 
 async def level(desk: Desk, sku: str) -> tuple[Decimal, int, int]:
-    """The level's sum and count, and how many movements were written."""
+    """Return the stock level's sum and count, and the number of movement documents."""
     found = await desk.documents("stock", sku)
     levels = found.get("level", [])
     assert len(levels) <= 1
@@ -32,6 +32,6 @@ async def level(desk: Desk, sku: str) -> tuple[Decimal, int, int]:
     return *sums, len(found.get("movement", []))
 
 
-def of(count: int) -> tuple[Decimal, int, int]:
-    """The level after that many of `movements`, each counted once."""
+def expected_level(count: int) -> tuple[Decimal, int, int]:
+    """Return the expected result of `level` after `movements(sku, count)` has been processed exactly once."""
     return Decimal(count * (count + 1) // 2), count, count

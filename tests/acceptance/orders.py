@@ -1,27 +1,27 @@
-"""Orders as the tests place them, and what has to come of each: its own documents, and what its news causes."""
+"""Helpers to place orders and to count the documents that they and their events create."""
 
 from tests.examples import place_order_body
 
 from .desk import Desk
 
-ONE_EFFECT = {"order": 1, "order-line": 2, "outbox": 2, "notification": 1, "payment": 1, "marker": 3}
-"""Everything in the partition of an order with two lines: three consumers have processed one message each, and
-two of them have news."""
-HEARD = {"notification": 1, "payment": 1, "outbox": 1, "marker": 2}
-"""What two subscribers make of the news of an order."""
+PROCESSED_ONCE = {"order": 1, "order-line": 2, "outbox": 2, "notification": 1, "payment": 1, "marker": 3}
+"""The documents in the partition of a two-line order that was processed once. Three consumers have each written a
+marker, and two of them have published an event."""
+SUBSCRIBER_DOCUMENTS = {"notification": 1, "payment": 1, "outbox": 1, "marker": 2}
+"""The documents that the two subscribers write for one `OrderPlaced` event."""
 
 
 async def place(desk: Desk, *order_ids: str) -> None:
-    """Put orders on their queue."""
+    """Send orders to the `orders` queue."""
     for id in order_ids:
         await desk.send("orders", place_order_body(id), f"{id}/placed")
 
 
-async def effects(desk: Desk, order_id: str) -> dict[str, int]:
-    """How many documents of each type an order has."""
+async def document_counts(desk: Desk, order_id: str) -> dict[str, int]:
+    """Count the documents of each type in an order's partition."""
     return {kind: len(found) for kind, found in (await desk.documents("orders", order_id)).items()}
 
 
 async def is_written(desk: Desk, order_id: str) -> bool:
-    """Whether the order itself is committed, whoever has heard of it by now."""
-    return "order" in await effects(desk, order_id)
+    """Return whether the order document is committed, whether or not the subscribers have run."""
+    return "order" in await document_counts(desk, order_id)

@@ -1,4 +1,4 @@
-"""What is published, at a person's hands: staged as the app stages it, and read where it arrives."""
+"""Helpers to write messages to the outbox as the app does, and to observe them at their destinations."""
 
 import asyncio
 from collections import Counter
@@ -30,18 +30,21 @@ from shared.stores.cosmos import CosmosStore
 from .desk import Desk
 
 _PROPERTIES = {"orders": "orderId", "customers": "customerId"}
-_TO = (Destination(ORDER_EVENTS, DestinationKind.TOPIC), Destination(CUSTOMER_EVENTS, DestinationKind.EVENT_HUB))
+_DESTINATIONS = (
+    Destination(ORDER_EVENTS, DestinationKind.TOPIC),
+    Destination(CUSTOMER_EVENTS, DestinationKind.EVENT_HUB),
+)
 _DAY = RetentionWindow(86_400)
 
 
-def news(order_id: str, *, padding: int = 0) -> OutboxMessage:
-    """That an order was placed, with so many blanks behind it."""
+def order_event(order_id: str, *, padding: int = 0) -> OutboxMessage:
+    """Build an `OrderPlaced` message whose body is padded with `padding` spaces."""
     message = order_placed(order_id, "customer-7", "EUR", Decimal("59.97"), datetime(2026, 1, 31, 12, tzinfo=UTC))
     return replace(message, body=message.body + b" " * padding)
 
 
 async def counts(desk: Desk) -> Counter[str]:
-    """Messages that the topic was sent, those that it dropped as duplicates, and those that each subscriber refused."""
+    """Count the messages that were sent to the topic, dropped as duplicates, and dead-lettered by each subscriber."""
     topic = (await desk.stack.service_bus.topics())[ORDER_EVENTS]
     queues = await desk.stack.service_bus.statistics()
     refused = {name: queues[f"{ORDER_EVENTS}/{name}"].dead_lettered for name in ("notifications", "payments")}
@@ -51,10 +54,10 @@ async def counts(desk: Desk) -> Counter[str]:
 async def publish(
     desk: Desk, container: str, partition: str, *messages: OutboxMessage, clock: Clock | None = None
 ) -> None:
-    """Commit messages to a partition as one consumer does for one delivery, without any queue. `clock`: the time."""
+    """Commit messages to a partition's outbox through a consumer, without a queue. `clock` sets their timestamps."""
 
-    async def handler(those: Sequence[OutboxMessage], work: UnitOfWork) -> None:
-        for message in those:
+    async def handler(to_publish: Sequence[OutboxMessage], work: UnitOfWork) -> None:
+        for message in to_publish:
             work.publish(message)
 
     consumer = IdempotentConsumer(
@@ -66,21 +69,21 @@ async def publish(
             container=desk.database.get_container_client(container), partition_property=_PROPERTIES[container]
         ),
         placement=InboxMarker(_DAY),
-        publishes=_TO,
+        publishes=_DESTINATIONS,
         clock=clock or SystemClock(),
     )
     outcome = await consumer.consume(Delivery(source="tests", message_id=f"{partition}/publish", body=b"{}"))
     assert isinstance(outcome, Processed)
 
 
-async def news_of(desk: Desk, container: str, partition: str) -> list[dict[str, Any]]:
-    """What a partition has published, in its order."""
+async def outbox_of(desk: Desk, container: str, partition: str) -> list[dict[str, Any]]:
+    """Return the outbox documents of a partition, sorted by sequence number."""
     found = (await desk.documents(container, partition)).get("outbox", [])
     return sorted(found, key=lambda each: each["sequence"])
 
 
 async def events(desk: Desk) -> list[EventData]:
-    """Everything in the hub of customers' events, in the order of each partition."""
+    """Read all events from the customer events hub. The events of each partition are in order."""
     sent = (await desk.stack.event_hubs.statistics())[CUSTOMER_EVENTS].sent
     found: list[EventData] = []
     complete = asyncio.Event()

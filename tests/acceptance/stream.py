@@ -1,4 +1,4 @@
-"""A stream at a person's hands: sends events, sees checkpoints and parked events, reads again."""
+"""The test driver for an event hub: it sends events, inspects checkpoints and parked events, and replays the hub."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -18,25 +18,22 @@ from local.stack import ControlFailed, PartitionStatistics
 from .desk import Desk
 
 READERS = {"stock-movements": "record_movement", "price-changes": "price_changed"}
-"""Who reads which hub."""
+"""The function that reads each hub."""
 _CHECKPOINTS = "azure-webjobs-eventhub"
 _PARKED = "ParkedEvents"
 
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """What the tests do with the hub and see of it. Made by `Stream.at`."""
+    """The Azure SDK clients for one hub and for the app's storage account. Create it with `Stream.at`."""
 
     desk: Desk
-    """The rest of the stack."""
     hub: str
-    """The hub's name."""
     producer: EventHubProducerClient
-    """The real SDK, for sending."""
     blobs: BlobServiceClient
-    """The real SDK, for checkpoints and large bodies."""
+    """Reads checkpoints and the large bodies of parked events."""
     tables: TableServiceClient
-    """The real SDK, for parked events."""
+    """Reads parked events."""
 
     @classmethod
     @asynccontextmanager
@@ -61,11 +58,11 @@ class Stream:
         await self.producer.send_batch(batch)
 
     async def partitions(self) -> Sequence[PartitionStatistics]:
-        """The hub's partitions as the broker counts their events."""
+        """Return the broker's statistics for each partition of the hub."""
         return (await self.desk.stack.event_hubs.statistics())[self.hub].partitions
 
     async def checkpoints(self) -> dict[str, int]:
-        """The sequence number up to which each partition is done."""
+        """Return the checkpointed sequence number of each partition."""
         done: dict[str, int] = {}
         try:
             async for blob in self.blobs.get_container_client(_CHECKPOINTS).list_blobs(include=["metadata"]):
@@ -76,7 +73,7 @@ class Stream:
         return done
 
     async def until_read(self) -> None:
-        """Wait until every partition is checkpointed at its last event and nobody works."""
+        """Wait until every partition is checkpointed at its last event and no function is running."""
 
         async def done() -> bool:
             checkpoints = await self.checkpoints()
@@ -88,7 +85,7 @@ class Stream:
         await self.desk.until(done)
 
     async def until_busy(self) -> None:
-        """Wait until the stack's host works on every partition at once, and none is checkpointed at its last event."""
+        """Wait until the host has a running invocation and unprocessed events for every partition."""
 
         async def busy() -> bool:
             checkpoints, partitions = await self.checkpoints(), await self.partitions()
@@ -98,7 +95,7 @@ class Stream:
         await self.desk.until(busy)
 
     async def replay(self) -> None:
-        """Send every partition back to before its first event, and wait until all is read again."""
+        """Rewind every partition to its start, and wait until all events have been processed again."""
         for partition in await self.partitions():
             if partition.events:
                 await self.desk.until(partial(self._rewound, partition.id))
@@ -107,16 +104,16 @@ class Stream:
     async def _rewound(self, partition: str) -> bool:
         try:
             await self.desk.host.rewind(READERS[self.hub], partition, -1)
-        except ControlFailed:  # the partitions are claimed anew after each rewind
+        except ControlFailed:  # the host is still reclaiming its partitions after the previous rewind
             return False
         return True
 
     async def delivered_again(self) -> int:
-        """Events handed out more than once so far."""
+        """Count the redeliveries of events so far."""
         return sum(partition.delivered - partition.first_delivered for partition in await self.partitions())
 
     async def parked(self, prefix: str) -> list[dict[str, Any]]:
-        """Parked events whose body or id speaks of something that begins so."""
+        """Return the parked events whose body or id contains `prefix`."""
         rows = []
         try:
             async for row in self.tables.get_table_client(_PARKED).list_entities():
@@ -127,6 +124,5 @@ class Stream:
         return rows
 
     async def blob(self, container: str, name: str) -> bytes:
-        """The content of a blob."""
         download = await self.blobs.get_blob_client(container, name).download_blob()
         return bytes(await download.readall())

@@ -1,4 +1,4 @@
-"""A thousand dead letters are sent again by a command that is killed in the middle: none is lost, none is doubled."""
+"""A command that resubmits a thousand dead-lettered messages is killed midway. No message is lost or doubled."""
 
 import asyncio
 import signal
@@ -23,20 +23,20 @@ from tests.examples import place_order_body
 from tests.terminal import Terminal
 
 from .desk import LOCK_SECONDS
-from .dying_operator import TAKEN_OFF
+from .dying_operator import REMOVED_BEFORE_KILL
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 ORDERS = 1_000
-AT_ONCE = 250
+BATCH_SIZE = 250
 RESUBMIT = ("dead-letters", "resubmit", "--consumer", "place_order", "--why", "The app was down.")
 
 
-async def expired(bus: ServiceBus, client: ServiceBusClient) -> None:
-    """Orders that nobody took in time."""
+async def send_and_expire_orders(bus: ServiceBus, client: ServiceBusClient) -> None:
+    """Send orders and let their TTL pass, so that the broker dead-letters them."""
     async with client.get_queue_sender("orders") as sender:
-        for start in range(0, ORDERS, AT_ONCE):
-            orders = [f"bulk-{number}" for number in range(start, start + AT_ONCE)]
+        for start in range(0, ORDERS, BATCH_SIZE):
+            orders = [f"bulk-{number}" for number in range(start, start + BATCH_SIZE)]
             await sender.send_messages(
                 [
                     ServiceBusMessage(
@@ -49,37 +49,36 @@ async def expired(bus: ServiceBus, client: ServiceBusClient) -> None:
 
 
 async def delivered(client: ServiceBusClient) -> AsyncIterator[Delivery]:
-    """What the queue has, as its consumer gets it."""
+    """Drain the queue, and yield each message as the consumer would receive it."""
     async with client.get_queue_receiver("orders", receive_mode=ServiceBusReceiveMode.RECEIVE_AND_DELETE) as receiver:
-        while page := await receiver.receive_messages(AT_ONCE, max_wait_time=1):
+        while page := await receiver.receive_messages(BATCH_SIZE, max_wait_time=1):
             for message in page:
-                told: dict[Any, Any] = message.application_properties or {}
+                properties: dict[Any, Any] = message.application_properties or {}
                 yield as_first_sent(
                     Delivery(
                         source="orders",
                         message_id=message.message_id,
                         body=b"".join(message.body),
-                        properties={name.decode(): value.decode() for name, value in told.items()},
+                        properties={name.decode(): value.decode() for name, value in properties.items()},
                     )
                 )
 
 
-async def test_a_thousand_letters_and_a_command_that_is_killed(stack, tmp_path):
-    """It dies with a batch that was sent and is half taken off; begun again, it does the rest. Each order comes to its
-    consumer once."""
+async def test_bulk_resubmit_that_is_killed_and_rerun_delivers_each_order_once(stack, tmp_path):
+    """The command dies when a batch has been sent, but only partly removed from the dead-letter queue."""
     async with (
         ServiceBus.serving(TOPOLOGY) as bus,
         ServiceBusClient.from_connection_string(bus.connection_string) as client,
     ):
         settings = {**stack.services.settings(), "ServiceBusConnection": bus.connection_string}
-        await expired(bus, client)
+        await send_and_expire_orders(bus, client)
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "tests.acceptance.dying_operator", *RESUBMIT), cwd=ROOT, env=settings
         )
         assert await process.wait() == -signal.SIGKILL
         left = bus.statistics()["queues"]["orders"]
-        assert left["dead_letter"] == ORDERS - TAKEN_OFF
-        assert left["active"] > TAKEN_OFF, "others were sent, too"
+        assert left["dead_letter"] == ORDERS - REMOVED_BEFORE_KILL
+        assert left["active"] > REMOVED_BEFORE_KILL, "others were sent, too"
 
         bus.advance(LOCK_SECONDS)
         app = wiring.App(settings)

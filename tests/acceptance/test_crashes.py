@@ -1,4 +1,4 @@
-"""What each crash leaves: processes die and connections break for real, and every order has one effect."""
+"""Kills real processes and drops real connections, and checks that every order takes effect exactly once."""
 
 import asyncio
 from functools import partial
@@ -6,72 +6,72 @@ from functools import partial
 import pytest
 
 from .desk import Desk
-from .orders import ONE_EFFECT, effects, is_written, place
+from .orders import PROCESSED_ONCE, document_counts, is_written, place
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 async def kill_and_redeliver(desk: Desk) -> None:
-    """The worker dies; what it had in hand comes again to the next one."""
+    """Kill the worker, and wait until its replacement has processed the redelivered messages."""
     killed = await desk.kill_worker()
     assert killed.in_flight >= 1
-    await desk.let_go()
+    await desk.release_all()
     await desk.host.wait_running(after=killed)
     await desk.expire_locks()
     await desk.until_quiet()
 
 
 async def test_killed_before_the_commit(desk):
-    """Nothing was written; the redelivery does the work."""
+    """Nothing was written, so the redelivery processes the order."""
     await desk.hold_commits("K1", drop=True)
     await place(desk, "K1")
     await desk.until_held("K1")
-    assert await effects(desk, "K1") == {}
+    assert await document_counts(desk, "K1") == {}
     await kill_and_redeliver(desk)
-    assert await effects(desk, "K1") == ONE_EFFECT
+    assert await document_counts(desk, "K1") == PROCESSED_ONCE
 
 
-async def test_killed_before_the_commit_that_lands_all_the_same(desk):
-    """The batch was on its way when the worker died and is carried out later: the redelivery finds its marker."""
+async def test_killed_during_a_commit_that_succeeds_later(desk):
+    """The database executes the batch after the worker has died. The redelivery finds the marker."""
     await desk.hold_commits("K2")
     await place(desk, "K2")
     await desk.until_held("K2")
     killed = await desk.kill_worker()
-    await desk.let_go()
+    await desk.release_all()
     await desk.until(partial(is_written, desk, "K2"))
-    asked = await desk.requests("orders", "K2")
+    earlier_requests = await desk.requests("orders", "K2")
     await desk.host.wait_running(after=killed)
     await desk.expire_locks()
     await desk.until_quiet()
-    assert "Read" in (await desk.requests("orders", "K2"))[len(asked) :]
-    assert await effects(desk, "K2") == ONE_EFFECT
+    assert "Read" in (await desk.requests("orders", "K2"))[len(earlier_requests) :]
+    assert await document_counts(desk, "K2") == PROCESSED_ONCE
 
 
-async def test_killed_after_the_commit_with_its_answer_lost(desk):
-    """Everything was written and nobody was told: the redelivery reads the marker and completes."""
+async def test_killed_after_the_commit_before_its_response(desk):
+    """The worker never saw the response. The redelivery reads the marker and completes the message."""
     await desk.hold_commits("K3", when="after", drop=True)
     await place(desk, "K3")
     await desk.until_held("K3")
     assert await is_written(desk, "K3")
     await kill_and_redeliver(desk)
-    assert await effects(desk, "K3") == ONE_EFFECT
+    assert await document_counts(desk, "K3") == PROCESSED_ONCE
     assert "Read" in await desk.requests("orders", "K3")
 
 
-async def test_the_answer_to_a_commit_is_lost_and_the_worker_lives(desk):
-    """The attempt id in the marker says that it was us: one delivery, one effect."""
+async def test_lost_commit_response_needs_no_redelivery(desk):
+    """The worker recognises its own commit by the attempt id in the marker."""
     before = (await desk.stack.service_bus.statistics())["orders"]
     await desk.stack.cosmos.fault(operation="Batch", partition_key="K4", when="after", drop=True, times=1)
     await place(desk, "K4")
     await desk.until_quiet()
     after = (await desk.stack.service_bus.statistics())["orders"]
-    assert await effects(desk, "K4") == ONE_EFFECT
+    assert await document_counts(desk, "K4") == PROCESSED_ONCE
     assert (after.deliveries - before.deliveries, after.completed - before.completed) == (1, 1)
 
 
 async def test_a_lock_expires_while_a_second_copy_runs(desk):
-    """Two deliveries of one message at once, the first one's settlement too late: one effect, nothing dead-lettered."""
-    # Once: only the first delivery is held. Should it give up before the second has committed, the end is the same.
+    """Two deliveries run at once. The first fails to complete the message, but nothing is doubled or dead-lettered."""
+    # Hold only the first delivery's commit. If it times out before the second commits, the result is the same.
     await desk.stack.cosmos.fault(operation="Batch", partition_key="K5", when="before", hold=True, times=1)
     await place(desk, "K5")
     await desk.until_held("K5")
@@ -79,44 +79,44 @@ async def test_a_lock_expires_while_a_second_copy_runs(desk):
     await desk.until(partial(is_written, desk, "K5"))
     await desk.stack.cosmos.release()
     await desk.until_quiet()
-    assert await effects(desk, "K5") == ONE_EFFECT
+    assert await document_counts(desk, "K5") == PROCESSED_ONCE
     assert 'complete failed for "K5/placed"' in desk.app_log()
     assert await desk.dead_letters("orders", "K5/placed") == []
 
 
 @pytest.mark.parametrize("status", [429, 449, 503, 408])
-async def test_an_outage_of_the_database_is_waited_out_in_one_delivery(desk, status):
-    """Throttled or unavailable a few times: the message is held, not burnt, and processed when it is over."""
+async def test_short_database_outage_is_retried_within_one_delivery(desk, status):
+    """The worker keeps the message locked while it retries, so the outage does not use up the delivery count."""
     order_id = f"K6-{status}"
     before = (await desk.stack.service_bus.statistics())["orders"]
     await desk.stack.cosmos.fault(operation="Batch", partition_key=order_id, when="before", status=status, times=4)
     await place(desk, order_id)
     await desk.until_quiet()
     after = (await desk.stack.service_bus.statistics())["orders"]
-    assert await effects(desk, order_id) == ONE_EFFECT
+    assert await document_counts(desk, order_id) == PROCESSED_ONCE
     assert after.deliveries - before.deliveries == 1
     assert after.dead_lettered == before.dead_lettered
 
 
 async def test_the_broker_is_cut_off_between_commit_and_settlement(desk):
-    """The settlement cannot be delivered in time; the message comes again and its marker answers."""
+    """Completing the message fails. The redelivery finds the marker and is completed as a duplicate."""
     before = (await desk.stack.service_bus.statistics())["orders"]
     await desk.hold_commits("K7", when="after")
     await place(desk, "K7")
     await desk.until_held("K7")
     await desk.stack.service_bus.drop_connections()
-    # The SDK may settle over a new connection, when it has one soon enough; not once the lock has run out.
+    # The SDK might reconnect in time to complete the message. Expiring the lock rules that out.
     await desk.expire_locks()
-    await desk.let_go()
+    await desk.release_all()
     await desk.until_quiet()
     after = (await desk.stack.service_bus.statistics())["orders"]
-    assert await effects(desk, "K7") == ONE_EFFECT
+    assert await document_counts(desk, "K7") == PROCESSED_ONCE
     assert (after.deliveries - before.deliveries, after.lock_expired - before.lock_expired) == (2, 1)
     assert after.completed - before.completed == 1
 
 
-async def test_workers_die_again_and_again_in_a_burst(desk):
-    """Thirty orders, three kills with one order held and the others wherever they are: each has one effect."""
+async def test_repeated_kills_during_a_burst_lose_and_double_nothing(desk):
+    """At each of the three kills, one order is held in its commit and the others are at arbitrary stages."""
     ids = [f"K8-{n}" for n in range(30)]
     for third in (ids[:10], ids[10:20], ids[20:]):
         await desk.hold_commits(third[-1])
@@ -125,9 +125,9 @@ async def test_workers_die_again_and_again_in_a_burst(desk):
         await desk.until_held(third[-1])
         killed = await desk.kill_worker()
         assert killed.in_flight >= 1
-        await desk.let_go()
+        await desk.release_all()
         await desk.host.wait_running(after=killed)
     await desk.expire_locks()
     await desk.until_quiet()
-    assert await asyncio.gather(*(effects(desk, id) for id in ids)) == [ONE_EFFECT] * len(ids)
+    assert await asyncio.gather(*(document_counts(desk, id) for id in ids)) == [PROCESSED_ONCE] * len(ids)
     assert [letter for id in ids for letter in await desk.dead_letters("orders", f"{id}/placed")] == []

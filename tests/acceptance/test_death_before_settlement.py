@@ -1,4 +1,4 @@
-"""A worker that dies between the answer to its commit and its settlement, in a stack of its own."""
+"""Kills a worker between a successful commit and the completion of the message. The test starts its own stack."""
 
 from pathlib import Path
 
@@ -12,16 +12,16 @@ ROOT = Path(__file__).parents[2]
 
 
 async def test_killed_after_the_commit_before_the_settlement(tmp_path):
-    """The broker was told nothing; the redelivery finds the marker and completes: one effect, nothing dead-lettered."""
-    grave = tmp_path / "grave"
-    # Storage is named and not there: this app parks nothing.
+    """The redelivery finds the marker and completes the message. Nothing is doubled or dead-lettered."""
+    pid_file = tmp_path / "killed.pid"
+    # The setting is required, but no storage service has to run, because this app parks no events.
     storage = {"AzureWebJobsStorage": "UseDevelopmentStorage=true"}
-    settings = {"GRAVE": str(grave), "PYTHONPATH": str(ROOT), **storage}
+    settings = {"PID_FILE": str(pid_file), "PYTHONPATH": str(ROOT), **storage}
     async with Stack.running(app_dir=APP, settings=settings, logs=tmp_path) as stack, Desk.at(stack) as desk:
         before = await stack.host.status()
         await desk.send("orders", place_order_body("S1"), "S1/placed")
         await stack.host.wait_running(after=before)
-        assert grave.read_text() == str(before.worker_pid)
+        assert pid_file.read_text() == str(before.worker_pid)
         written = {kind: len(found) for kind, found in (await desk.documents("orders", "S1")).items()}
         assert written == {"order": 1, "order-line": 2, "marker": 1, "outbox": 1}
         await desk.expire_locks()

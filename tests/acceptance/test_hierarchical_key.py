@@ -1,4 +1,4 @@
-"""The documented app on a hierarchical partition key, in the real worker, killed in the middle of its commits."""
+"""Runs the docs' app with a hierarchical partition key in the real worker, and kills the worker during its commits."""
 
 import json
 
@@ -34,7 +34,7 @@ async def test_a_killed_worker_loses_and_doubles_nothing(tmp_path):
         await desk.hold_feed("members")
         for tenant in TENANTS:
             await desk.hold_commits(tenant, when=tenant, drop=True)
-        await app.assert_survives_a_kill(held=held, release=desk.let_go, points=points)
+        await app.assert_survives_a_kill(held=held, release=desk.release_all, points=points)
 
         await desk.until(all_are_sent)
         sent = await app.bus.get_queue_receiver("statements").peek_messages(100)

@@ -1,4 +1,4 @@
-"""Orders and customers from queue to database: processed once, duplicates absorbed, bad messages kept for a person."""
+"""Tests orders and customers from queue to database: duplicates change nothing, and bad messages are dead-lettered."""
 
 import asyncio
 from datetime import timedelta
@@ -9,14 +9,17 @@ from azure.servicebus import ServiceBusMessage
 from tests.examples import place_order_body, register_customer_body
 
 from .desk import WINDOW_SECONDS
-from .orders import ONE_EFFECT, effects
+from .orders import PROCESSED_ONCE, document_counts
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 async def test_a_new_order_is_written_in_one_round_trip(desk):
-    """Order, lines, marker and news are written in a single request. A subscriber costs one more, one with an
-    effect two, and each message that is marked as sent one."""
+    """The order, its lines, the marker and the outbox message are written in one request.
+
+    Of the other five requests, the notification takes one, the payment takes two because it has an effect, and marking
+    the two outbox messages as sent takes two.
+    """
     await desk.send("orders", place_order_body("A1", lines=3), "A1/placed")
     await desk.until_quiet()
     assert await desk.requests("orders", "A1") == ["Batch"] * 6
@@ -29,8 +32,7 @@ async def test_a_new_order_is_written_in_one_round_trip(desk):
     assert "ttl" not in found["order"][0]
 
 
-async def test_a_copy_inside_the_detection_window_never_reaches_us(desk):
-    """The broker drops it: one delivery, one order."""
+async def test_broker_drops_a_copy_inside_the_detection_window(desk):
     before = (await desk.stack.service_bus.statistics())["orders"]
     for _ in range(2):
         await desk.send("orders", place_order_body("A2"), "A2/placed")
@@ -38,34 +40,34 @@ async def test_a_copy_inside_the_detection_window_never_reaches_us(desk):
     after = (await desk.stack.service_bus.statistics())["orders"]
     assert after.dropped_as_duplicate - before.dropped_as_duplicate == 1
     assert after.deliveries - before.deliveries == 1
-    assert await effects(desk, "A2") == ONE_EFFECT
+    assert await document_counts(desk, "A2") == PROCESSED_ONCE
 
 
-async def test_a_copy_outside_the_window_is_absorbed_by_the_marker(desk):
-    """It is delivered, completed, and changes nothing, also for a worker that never saw the first."""
+async def test_marker_stops_a_copy_outside_the_detection_window(desk):
+    """The worker is restarted first, so that only the stored marker can identify the copy."""
     await desk.send("orders", place_order_body("A3"), "A3/placed")
     await desk.until_quiet()
     killed = await desk.kill_worker()
     await desk.host.wait_running(after=killed)
     await desk.resend("orders", place_order_body("A3"), "A3/placed")
     await desk.until_quiet()
-    assert await effects(desk, "A3") == ONE_EFFECT
+    assert await document_counts(desk, "A3") == PROCESSED_ONCE
     assert await desk.dead_letters("orders", "A3/placed") == []
 
 
 async def test_many_copies_at_once_have_one_effect(desk):
-    """Copies of which none has committed when the last one begins, in one worker: one order."""
+    """All four copies are in progress in one worker before any of them commits."""
     await desk.hold_commits("A4")
     for copy in range(4):
         await desk.resend("orders", place_order_body("A4"), "A4/placed")
         await desk.until_held("A4", copy + 1)
-    await desk.let_go()
+    await desk.release_all()
     await desk.until_quiet()
-    assert await effects(desk, "A4") == ONE_EFFECT
+    assert await document_counts(desk, "A4") == PROCESSED_ONCE
 
 
-async def test_a_reused_id_is_dead_lettered_with_both_prints(desk):
-    """Same id, other content: the first order stands, the second is kept for a person, without its body in the text."""
+async def test_reused_id_is_dead_lettered_with_both_fingerprints(desk):
+    """The first order is unchanged, and the dead-letter description does not quote the body."""
     await desk.send("orders", place_order_body("A5"), "A5/placed")
     await desk.until_quiet()
     await desk.resend("orders", place_order_body("A5", lines=4), "A5/placed")
@@ -74,7 +76,7 @@ async def test_a_reused_id_is_dead_lettered_with_both_prints(desk):
     assert letter.dead_letter_reason == "FingerprintMismatch"
     assert letter.dead_letter_error_description.count("json.v1:") == 2
     assert "sku" not in letter.dead_letter_error_description
-    assert await effects(desk, "A5") == ONE_EFFECT
+    assert await document_counts(desk, "A5") == PROCESSED_ONCE
 
 
 @pytest.mark.parametrize(
@@ -90,7 +92,7 @@ async def test_a_reused_id_is_dead_lettered_with_both_prints(desk):
     ],
 )
 async def test_a_message_that_can_never_succeed_is_dead_lettered_at_once(desk, body, message_id, reason):
-    """One delivery, a reason from the closed list, a description for a person, the body untouched, nothing written."""
+    """The dead-lettered message has a reason, a description and its original body. Nothing is written."""
     await desk.send("orders", body, message_id)
     await desk.until_quiet()
     (letter,) = await desk.dead_letters("orders", message_id)
@@ -101,8 +103,8 @@ async def test_a_message_that_can_never_succeed_is_dead_lettered_at_once(desk, b
     assert await desk.documents("orders", message_id.partition("/")[0]) == {}
 
 
-async def test_a_customer_is_its_own_marker(desk):
-    """One document and its news, one create; a copy is a duplicate, other content under the same id a mismatch."""
+async def test_customer_document_serves_as_its_own_marker(desk):
+    """An identical copy is a duplicate. Different content with the same id is dead-lettered."""
     await desk.send("customers", register_customer_body("C1"), "C1")
     await desk.until_quiet()
     await desk.resend("customers", register_customer_body("C1"), "C1")
@@ -110,18 +112,18 @@ async def test_a_customer_is_its_own_marker(desk):
     await desk.until_quiet()
     found = await desk.documents("customers", "C1")
     assert [customer["name"] for customer in found.pop("customer")] == ["Ada Lovelace"]
-    assert [len(news) for news in found.values()] == [1]
+    assert [len(outbox) for outbox in found.values()] == [1]
     assert [letter.dead_letter_reason for letter in await desk.dead_letters("customers", "C1")] == [
         "FingerprintMismatch"
     ]
 
 
 async def test_a_burst_of_orders_and_copies_is_processed_once_each(desk):
-    """Sixty orders, each sent three times outside the window, all in flight together."""
+    """Sixty orders are each sent three times, outside the duplicate detection window, and processed concurrently."""
     ids = [f"D{n}" for n in range(60)]
     for _ in range(3):
         await desk.stack.service_bus.advance_clock(WINDOW_SECONDS)
         bodies = {f"{id}/placed": place_order_body(id) for id in ids}
         await desk.senders["orders"].send_messages([ServiceBusMessage(b, message_id=m) for m, b in bodies.items()])
     await desk.until_quiet()
-    assert await asyncio.gather(*(effects(desk, id) for id in ids)) == [ONE_EFFECT] * len(ids)
+    assert await asyncio.gather(*(document_counts(desk, id) for id in ids)) == [PROCESSED_ONCE] * len(ids)

@@ -1,4 +1,4 @@
-"""Services that are gone for a while: the stream waits, and goes on where it was."""
+"""During a storage or database outage, an Event Hubs partition waits and then continues without losing events."""
 
 import logging
 from collections.abc import AsyncIterator
@@ -12,17 +12,17 @@ from local.host.host import FunctionsHost
 from local.stack import Stack
 from local.stack.launcher import ROOT
 
-from .cable import Cable, cabled
+from .cable import Cable, proxied
 from .desk import Desk
-from .movements import level, movements, of
+from .movements import expected_level, level, movements
 from .stream import Stream
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
-    """An app whose cables to storage and database can be pulled."""
+class ProxiedApp:
+    """An app that reaches storage and the database through proxies that a test can disconnect."""
 
     desk: Desk
     stream: Stream
@@ -41,31 +41,31 @@ class Site:
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def shared_site(tmp_path_factory) -> AsyncIterator[Site]:
-    """The whole stack with the host in this process, everything cabled."""
+async def shared_site(tmp_path_factory) -> AsyncIterator[ProxiedApp]:
+    """The whole stack, with the host in this process and proxies in front of storage and the database."""
     logs = tmp_path_factory.mktemp("logs")
     async with AsyncExitStack() as cables, Stack.running(host=False, azurite=True, logs=logs) as stack:
         settings = stack.services.settings()
-        settings["AzureWebJobsStorage"], storage = await cabled(cables, settings["AzureWebJobsStorage"])
-        settings["CosmosConnection"], (database,) = await cabled(cables, settings["CosmosConnection"])
+        settings["AzureWebJobsStorage"], storage = await proxied(cables, settings["AzureWebJobsStorage"])
+        settings["CosmosConnection"], (database,) = await proxied(cables, settings["CosmosConnection"])
         async with (
             FunctionsHost.running(ROOT, settings),
             Desk.at(stack) as desk,
             Stream.at(desk, "stock-movements") as stream,
         ):
-            yield Site(desk, stream, storage, database)
+            yield ProxiedApp(desk, stream, storage, database)
 
 
 @pytest.fixture
-def site(shared_site: Site) -> Site:
-    """With every cable plugged in, even if the previous test failed."""
+def site(shared_site: ProxiedApp) -> ProxiedApp:
+    """Reconnect all proxies, in case the previous test failed during an outage."""
     for cable in (*shared_site.storage, shared_site.database):
         cable.plug()
     return shared_site
 
 
-async def test_storage_is_gone_while_an_event_has_to_be_parked(site):
-    """The good event counts once; the poison is parked when storage is back, and only then the checkpoint moves."""
+async def test_storage_outage_holds_the_checkpoint_until_the_event_is_parked(site):
+    """The valid event of the same batch is committed during the outage, and counts once."""
     await site.stream.send("A1", movements("A1", 1))
     await site.until_read()
     for cable in site.storage:
@@ -75,7 +75,7 @@ async def test_storage_is_gone_while_an_event_has_to_be_parked(site):
     await site.stream.send("A1", [("A1-bad", b"A1 is broken"), good])
 
     async def parking_was_tried() -> bool:
-        written = await level(site.desk, "A1") == of(2)
+        written = await level(site.desk, "A1") == expected_level(2)
         return written and sum(cable.refused for cable in site.storage) > refused
 
     await site.desk.until(parking_was_tried)
@@ -84,25 +84,25 @@ async def test_storage_is_gone_while_an_event_has_to_be_parked(site):
         cable.plug()
     await site.until_read()
     assert [row["Reason"] for row in await site.stream.parked("A1")] == ["Malformed"]
-    assert await level(site.desk, "A1") == of(2)
+    assert await level(site.desk, "A1") == expected_level(2)
 
 
-async def test_the_database_is_gone_for_longer_than_our_patience(site, caplog):
-    """The invocation gives up, the retry policy does not: the same batch runs again until the database is back."""
+async def test_database_outage_longer_than_the_retry_budget_loses_no_events(site, caplog):
+    """The invocation fails, and the trigger's retry policy repeats the batch until the database is back."""
     caplog.set_level(logging.INFO, "local.host")
     await site.stream.send("A2", movements("A2", 3))
     await site.until_read()
     site.database.pull()
     await site.stream.send("A2", movements("A2", 10))
 
-    async def given_up_once() -> bool:
+    async def host_has_retried() -> bool:
         return any(
             "record_movement" in record.getMessage() and "retr" in record.getMessage() for record in caplog.records
         )
 
-    await site.desk.until(given_up_once)
-    assert await level(site.desk, "A2") == of(3)
+    await site.desk.until(host_has_retried)
+    assert await level(site.desk, "A2") == expected_level(3)
     site.database.plug()
     await site.until_read()
-    assert await level(site.desk, "A2") == of(10)
+    assert await level(site.desk, "A2") == expected_level(10)
     assert await site.stream.parked("A2") == []

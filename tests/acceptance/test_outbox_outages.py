@@ -1,4 +1,4 @@
-"""Relays whose broker, leases or neighbours are not what they should be: everything arrives, once in effect."""
+"""Outbox messages take effect once despite a broker outage, lost leases or competing relays."""
 
 import logging
 from collections import defaultdict
@@ -21,44 +21,43 @@ from shared.idempotency import OutboxMessage
 from shared.retail.events import CUSTOMER_EVENTS
 from tests.clock import ManualClock
 
-from .cable import Cable, cabled
+from .cable import Cable, proxied
 from .desk import Desk
-from .orders import HEARD, effects
-from .publishing import counts, events, news, publish
+from .orders import SUBSCRIBER_DOCUMENTS, document_counts
+from .publishing import counts, events, order_event, publish
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 APP = Path(__file__).parent / "impatient_app"
-EXPIRED = timedelta(minutes=2)
-"""More than the time after which a lease that nobody renews is free."""
-LONGEST_PAUSE = timedelta(minutes=1)
-"""Of the retry policy of the relays."""
-RENEWED = timedelta(seconds=20)
-"""More than the time between two renewals of a lease, or two looks for leases that are free."""
-OWNED = "SELECT VALUE COUNT(1) FROM c WHERE IS_STRING(c.Owner)"
-"""Leases that some host has; each relay has one."""
+LEASE_EXPIRY = timedelta(minutes=2)
+"""Longer than the time after which a change feed lease expires if it is not renewed."""
+MAX_RETRY_INTERVAL = timedelta(minutes=1)
+"""The maximum interval in the relay triggers' retry policy."""
+LEASE_RENEWAL = timedelta(seconds=20)
+"""Longer than the intervals at which a host renews its leases and looks for free ones."""
+COUNT_OWNED_LEASES = "SELECT VALUE COUNT(1) FROM c WHERE IS_STRING(c.Owner)"
+"""Each relay has one lease."""
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
-    """Services, and a host whose relays do not wait out anything themselves."""
+class ProxiedApp:
+    """The local services, and a host whose relays have a retry budget of zero."""
 
     desk: Desk
-    """The services."""
     broker: Cable
-    """Between every host and Service Bus."""
+    """The proxy through which every host reaches Service Bus."""
     settings: dict[str, str]
-    """That lead a host to the services."""
+    """The app settings for connecting a host to the services."""
     host: FunctionsHost
-    """Runs through all tests."""
+    """The host that all tests of this module share."""
 
     async def until_quiet(self, *others: FunctionsHost) -> None:
-        """Wait until there is nothing left to do."""
+        """Wait until all messages are processed and all hosts are idle."""
         await self.desk.until_quiet(self.host, *others)
 
     @asynccontextmanager
     async def another_host(self, *, ahead: timedelta = timedelta()) -> AsyncIterator[FunctionsHost]:
-        """A second one, whose clock is so far ahead of the first one's."""
+        """Start a second host whose clock is `ahead` of the first host's clock."""
         host = FunctionsHost(APP, self.settings)
         host.advance_clock(self.host.now() - host.now() + ahead)
         try:
@@ -69,7 +68,7 @@ class Site:
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def site(tmp_path_factory) -> AsyncIterator[Site]:
+async def site(tmp_path_factory) -> AsyncIterator[ProxiedApp]:
     """A stack with the host in this process."""
     logs = tmp_path_factory.mktemp("logs")
     async with (
@@ -78,42 +77,42 @@ async def site(tmp_path_factory) -> AsyncIterator[Site]:
         Desk.at(stack) as desk,
     ):
         settings = stack.services.settings() | {"PYTHONPATH": str(ROOT), "WHOLE_APP": str(ROOT / "function_app.py")}
-        settings["ServiceBusConnection"], (broker,) = await cabled(cables, settings["ServiceBusConnection"])
+        settings["ServiceBusConnection"], (broker,) = await proxied(cables, settings["ServiceBusConnection"])
         async with FunctionsHost.running(APP, settings) as host:
-            yield Site(desk, broker, settings, host)
+            yield ProxiedApp(desk, broker, settings, host)
 
 
-async def test_the_broker_is_gone_for_longer_than_our_patience(site, caplog):
-    """The relay gives up again and again, its retry policy never: once the broker is back all is sent, and once."""
+async def test_broker_outage_longer_than_the_retry_budget_loses_no_messages(site, caplog):
+    """The invocation fails repeatedly, and the trigger's retry policy repeats it until the broker is back."""
     caplog.set_level(logging.INFO, "local.host")
     desk, ids = site.desk, ["P1-a", "P1-b", "P1-c"]
     before = await counts(desk)
     site.broker.pull()
-    await publish(desk, "orders", "P1", *(news(id) for id in ids))
+    await publish(desk, "orders", "P1", *(order_event(id) for id in ids))
 
-    async def given_up_thrice() -> bool:
-        site.host.advance_clock(LONGEST_PAUSE)
+    async def retried_three_times() -> bool:
+        site.host.advance_clock(MAX_RETRY_INTERVAL)
         return any("relay_orders_outbox: retry 3 of" in each.getMessage() for each in caplog.records)
 
-    await desk.until(given_up_thrice)
+    await desk.until(retried_three_times)
     assert (await counts(desk), await desk.unsent()) == (before, 3)
     site.broker.plug()
 
     async def all_sent() -> bool:
-        site.host.advance_clock(LONGEST_PAUSE)
+        site.host.advance_clock(MAX_RETRY_INTERVAL)
         return not await desk.unsent()
 
     await desk.until(all_sent)
     await site.until_quiet()
-    assert [await effects(desk, id) for id in ids] == [HEARD] * 3
+    assert [await document_counts(desk, id) for id in ids] == [SUBSCRIBER_DOCUMENTS] * 3
     assert await counts(desk) - before == {"sent": 6}
 
 
 async def test_killed_in_the_middle_of_a_send(site):
-    """The broker has half of a message and forgets it; the next worker sends it whole."""
+    """The broker discards the partly received message, and the next worker sends it again."""
     before = await counts(site.desk)
-    site.broker.narrow(100_000)
-    await publish(site.desk, "orders", "P2", news("P2-a", padding=200_000))
+    site.broker.stall_after(100_000)
+    await publish(site.desk, "orders", "P2", order_event("P2-a", padding=200_000))
 
     async def is_stuck() -> bool:
         return site.broker.is_stuck
@@ -122,44 +121,49 @@ async def test_killed_in_the_middle_of_a_send(site):
     site.host.kill_worker()
     site.broker.plug()
     await site.until_quiet()
-    assert await effects(site.desk, "P2-a") == HEARD
+    assert await document_counts(site.desk, "P2-a") == SUBSCRIBER_DOCUMENTS
     assert await counts(site.desk) - before == {"sent": 2}
 
 
 async def test_two_hosts_relay_the_same_messages(site):
-    """One takes the other's lease over while nothing is marked: both send, one marks, each subscriber hears once."""
+    """The second host takes over the lease before any message is marked as sent, so both hosts send them.
+
+    Each subscriber still processes each message once.
+    """
     desk, ids = site.desk, ["P3-a", "P3-b", "P3-c"]
     before = await counts(desk)
-    await desk.stack.cosmos.fault(operation="Batch", partition_key="P3", delay_ms=1)  # the commit itself
+    await desk.stack.cosmos.fault(operation="Batch", partition_key="P3", delay_ms=1)  # let the first commit pass
     await desk.hold_commits("P3")
-    await publish(desk, "orders", "P3", *(news(id) for id in ids))
+    await publish(desk, "orders", "P3", *(order_event(id) for id in ids))
     await desk.until_held("P3")
 
     async def both_have_sent() -> bool:
-        return (await counts(desk) - before)["sent"] == 3 * len(ids)  # and once what came of each
+        return (await counts(desk) - before)["sent"] == 3 * len(
+            ids
+        )  # per order: one send by each host, and one payment event
 
-    async with site.another_host(ahead=EXPIRED) as second:
+    async with site.another_host(ahead=LEASE_EXPIRY) as second:
         await desk.until(both_have_sent)
-        await desk.let_go()
+        await desk.release_all()
         await site.until_quiet(second)
 
     async def leases_are_back() -> bool:
-        site.host.advance_clock(RENEWED)
-        return await count_documents(desk.database, ("leases",), OWNED) == 2
+        site.host.advance_clock(LEASE_RENEWAL)
+        return await count_documents(desk.database, ("leases",), COUNT_OWNED_LEASES) == 2
 
     await desk.until(leases_are_back)
-    assert [await effects(desk, id) for id in ids] == [HEARD] * 3
+    assert [await document_counts(desk, id) for id in ids] == [SUBSCRIBER_DOCUMENTS] * 3
     assert await counts(desk) - before == {"sent": 9, "dropped": 3}
 
 
-async def test_thousands_of_messages_are_behind(site):
-    """Committed while nobody relayed: each arrives once, those of one key in their order."""
+async def test_backlog_of_thousands_of_messages_is_sent_once_and_in_order(site):
+    """Order is guaranteed among the messages of one partition key."""
     desk, keys, each = site.desk, [f"P4-{n}" for n in range(25)], 80
     await desk.hold_feed("customers")
     for key in keys:
         messages = [OutboxMessage(destination=CUSTOMER_EVENTS, body=b"%d" % n, partition_key=key) for n in range(each)]
         await publish(desk, "customers", key, *messages)
-    await desk.let_go()
+    await desk.release_all()
     await site.until_quiet()
     arrived: defaultdict[str, list[int]] = defaultdict(list)
     for event in await events(desk):
@@ -167,37 +171,39 @@ async def test_thousands_of_messages_are_behind(site):
     assert arrived == {key: list(range(each)) for key in keys}
 
 
-async def test_the_leases_are_gone(site, caplog):
-    """The feed stands still and the sweep sends; with new leases the feed is read from its beginning, nothing twice."""
+async def test_sweep_sends_messages_while_the_leases_are_missing(site, caplog):
+    """With new leases, the change feed is then read from the beginning, and nothing is sent twice."""
     caplog.set_level(logging.INFO, "local.host")
     desk, ids = site.desk, ["P5-a", "P5-b", "P5-c"]
     before = await counts(desk)
-    await publish(desk, "orders", "P5-1", news("P5-a"))
+    await publish(desk, "orders", "P5-1", order_event("P5-a"))
     await site.until_quiet()
     await desk.database.delete_container("leases")
 
-    async def stands_still() -> bool:
-        site.host.advance_clock(RENEWED)
-        said = [each.getMessage() for each in caplog.records]
-        return any("lease relay-orders" in text and "is gone" in text for text in said)
+    async def feed_has_stopped() -> bool:
+        site.host.advance_clock(LEASE_RENEWAL)
+        logged = [each.getMessage() for each in caplog.records]
+        return any("lease relay-orders" in text and "is gone" in text for text in logged)
 
-    await desk.until(stands_still)
-    await publish(desk, "orders", "P5-2", news("P5-b"), clock=ManualClock())  # long ago: a sweep's
+    await desk.until(feed_has_stopped)
+    await publish(
+        desk, "orders", "P5-2", order_event("P5-b"), clock=ManualClock()
+    )  # old enough for the sweep to send it
     async with (
         aiohttp.ClientSession() as session,
-        session.post(f"{site.host.url}/admin/functions/sweep_outbox", json={}) as answer,
+        session.post(f"{site.host.url}/admin/functions/sweep_outbox", json={}) as response,
     ):
-        assert answer.status == 202
+        assert response.status == 202
 
     async def is_swept() -> bool:
-        # What came of it is just now, and not a sweep's yet.
-        return await effects(desk, "P5-b") == HEARD and await desk.unsent() == 1
+        # The resulting payment event stays unsent, because it is too recent for the sweep.
+        return await document_counts(desk, "P5-b") == SUBSCRIBER_DOCUMENTS and await desk.unsent() == 1
 
     await desk.until(is_swept)
-    await publish(desk, "orders", "P5-3", news("P5-c"))
+    await publish(desk, "orders", "P5-3", order_event("P5-c"))
     assert await desk.unsent() == 2
     await desk.database.create_container("leases", PartitionKey("/id"), default_ttl=-1)
     async with site.another_host() as second:
         await site.until_quiet(second)
-    assert [await effects(desk, id) for id in ids] == [HEARD] * 3
+    assert [await document_counts(desk, id) for id in ids] == [SUBSCRIBER_DOCUMENTS] * 3
     assert await counts(desk) - before == {"sent": 6}

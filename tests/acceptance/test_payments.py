@@ -1,4 +1,4 @@
-"""An order is charged once, by the provider's own books, whoever dies or falls silent; or a person is asked."""
+"""Each order is charged once despite crashes and timeouts. If the result cannot be determined, an operator decides."""
 
 import json
 import logging
@@ -16,23 +16,23 @@ from shared.idempotency import Done, resolve
 from shared.retail.payments import CHARGE, Receipt
 from shared.stores.cosmos import CosmosStore
 
-from .charging import charges, claim_of, let_time_pass, until_asked, until_called
+from .charging import age_claim, charges, claim_of, until_called, until_looked_up
 from .desk import PAYMENTS, Desk
-from .orders import HEARD, ONE_EFFECT, effects, place
-from .publishing import counts, news, news_of, publish
+from .orders import PROCESSED_ONCE, SUBSCRIBER_DOCUMENTS, document_counts, place
+from .publishing import counts, order_event, outbox_of, publish
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
-ENDED = timedelta(minutes=1)
-"""More than a claim lasts when nobody renews it."""
-FORGOTTEN = timedelta(days=2)
-"""More than the time for which the provider is said to honour keys."""
-CALLS_OF_A_HOST = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]["maxConcurrentCalls"]
+CLAIM_EXPIRY = timedelta(minutes=1)
+"""Longer than a claim lasts if it is not renewed."""
+KEY_EXPIRY = timedelta(days=2)
+"""Longer than the effect's `keys_honoured_for`, after which the provider may have forgotten an idempotency key."""
+MAX_CONCURRENT_CALLS = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]["maxConcurrentCalls"]
 
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def provider(desk: Desk) -> AsyncIterator[Payments]:
-    """It charges for every call, whatever its key: nobody but the app sees to it that there is one."""
+    """A provider that ignores idempotency keys, so that only the app can prevent a second charge."""
     provider = desk.stack.payments
     await provider.switch(honours_keys=False)
     yield provider
@@ -41,58 +41,58 @@ async def provider(desk: Desk) -> AsyncIterator[Payments]:
     await provider.switch(honours_keys=True, can_be_asked=True)
 
 
-async def kill(desk: Desk, *order_ids: str, after: timedelta = ENDED) -> None:
-    """The worker dies while it charges these orders; the next one gets them after so long."""
+async def kill(desk: Desk, *order_ids: str, after: timedelta = CLAIM_EXPIRY) -> None:
+    """Kill the worker, age the claims of these orders by `after`, and have the broker redeliver the messages."""
     killed = await desk.kill_worker()
     for order_id in order_ids:
-        await let_time_pass(desk, order_id, after)
-    await desk.let_go()
+        await age_claim(desk, order_id, after)
+    await desk.release_all()
     await desk.host.wait_running(after=killed)
     await desk.expire_locks()
 
 
 async def test_killed_before_the_call(desk, provider):
-    """The claim stands and nobody was called: the next delivery asks, and charges."""
+    """The claim was written, but the provider was not called. The redelivery looks up the key and then charges."""
     await desk.hold_commits("T1-a", when="after", drop=True)
-    await publish(desk, "orders", "T1", news("T1-a"))
+    await publish(desk, "orders", "T1", order_event("T1-a"))
     await desk.until(partial(claim_of, desk, "T1-a"))
     assert await charges(provider, "T1-a") == [0]
     await kill(desk, "T1-a")
     await desk.until_quiet()
-    assert await effects(desk, "T1-a") == HEARD
+    assert await document_counts(desk, "T1-a") == SUBSCRIBER_DOCUMENTS
     assert await charges(provider, "T1-a") == [1]
 
 
 async def test_killed_during_the_call(desk, provider):
-    """The provider is still at it: the next delivery asks until it has charged, and does not call again."""
+    """The charge is still in progress. The redelivery repeats the look-up until it is done, and does not charge."""
     await provider.fault(order_id="T2", hold=True)
     await place(desk, "T2")
     await until_called(desk, "T2")
     await provider.fault(call="look_up", hold=True, times=2)
     await kill(desk, "T2")
-    await provider.release(await until_asked(desk))
-    await until_asked(desk)  # so the first one was told that the call is under way
+    await provider.release(await until_looked_up(desk))
+    await until_looked_up(desk)  # a second look-up shows that the first found the charge in progress
     assert await charges(provider, "T2") == [0]
     await provider.release()
     await desk.until_quiet()
-    assert await effects(desk, "T2") == ONE_EFFECT
+    assert await document_counts(desk, "T2") == PROCESSED_ONCE
     assert await charges(provider, "T2") == [1]
 
 
 async def test_killed_after_the_charge_before_the_confirmation(desk, provider):
-    """Nothing here knows of the charge: the next delivery asks, and writes down what it is told."""
+    """The app has no record of the result. The redelivery looks it up and stores the receipt."""
     await provider.fault(order_id="T3", when="after", hold=True)
     await place(desk, "T3")
     await until_called(desk, "T3")
-    assert "payment" not in await effects(desk, "T3")
+    assert "payment" not in await document_counts(desk, "T3")
     await kill(desk, "T3")
     await desk.until_quiet()
-    assert await effects(desk, "T3") == ONE_EFFECT
+    assert await document_counts(desk, "T3") == PROCESSED_ONCE
     assert await charges(provider, "T3") == [1]
 
 
 async def test_killed_after_the_confirmation_before_the_settlement(desk, provider):
-    """The receipt is there, and the broker was told nothing: the next delivery is a duplicate."""
+    """The receipt is committed, but the message was not completed. The redelivery is a duplicate."""
     await provider.fault(order_id="T4", when="after", hold=True)
     await place(desk, "T4")
     await until_called(desk, "T4")
@@ -100,32 +100,32 @@ async def test_killed_after_the_confirmation_before_the_settlement(desk, provide
     await provider.release()
 
     async def confirmed() -> bool:
-        return "payment" in await effects(desk, "T4")
+        return "payment" in await document_counts(desk, "T4")
 
     await desk.until(confirmed)
     assert await claim_of(desk, "T4") is None
     before = await counts(desk)
     await kill(desk)
     await desk.until_quiet()
-    assert await effects(desk, "T4") == ONE_EFFECT
+    assert await document_counts(desk, "T4") == PROCESSED_ONCE
     assert await charges(provider, "T4") == [1]
     assert (await counts(desk))["payments"] == before["payments"]
 
 
-async def test_the_provider_charges_and_does_not_answer(desk, provider):
-    """The call is given up at its deadline, its claim renewed until then; asked, the provider knows of the charge."""
+async def test_charge_whose_response_times_out_is_found_by_look_up(desk, provider):
+    """The worker renews its claim until the call times out, and finishes within the same delivery."""
     before = (await desk.stack.service_bus.statistics())[PAYMENTS]
     await provider.fault(order_id="T5", when="after", hold=True)
     await place(desk, "T5")
     await desk.until_quiet()
     after = (await desk.stack.service_bus.statistics())[PAYMENTS]
-    assert await effects(desk, "T5") == ONE_EFFECT
+    assert await document_counts(desk, "T5") == PROCESSED_ONCE
     assert await charges(provider, "T5") == [1]
     assert after.deliveries - before.deliveries == 1
 
 
-async def test_the_provider_is_down_for_a_while(desk, provider):
-    """Out of reach, then unwell: orders are held, not burnt, and charged when it is over."""
+async def test_provider_outage_is_retried_within_one_delivery(desk, provider):
+    """The provider first drops connections and then returns 503."""
     ids = ["T6-a", "T6-b", "T6-c"]
     before = (await desk.stack.service_bus.statistics())[PAYMENTS]
     await provider.fault(drop=True, times=9)
@@ -134,51 +134,51 @@ async def test_the_provider_is_down_for_a_while(desk, provider):
     await desk.until_quiet()
     after = (await desk.stack.service_bus.statistics())[PAYMENTS]
     assert await charges(provider, *ids) == [1, 1, 1]
-    assert [await effects(desk, id) for id in ids] == [ONE_EFFECT] * 3
+    assert [await document_counts(desk, id) for id in ids] == [PROCESSED_ONCE] * 3
     assert after.deliveries - before.deliveries == 3
 
 
-async def test_two_workers_have_the_same_orders(desk, provider, caplog):
-    """The second one meets the claims of the first and waits; it calls nobody."""
+async def test_two_workers_with_the_same_orders_charge_once(desk, provider, caplog):
+    """The second worker finds the first worker's claims and waits, without calling the provider."""
     caplog.set_level(logging.INFO, "local.host")
-    ids = [f"T7-{n}" for n in range(CALLS_OF_A_HOST)]  # one host takes no more: the copies go to the other
+    ids = [f"T7-{n}" for n in range(MAX_CONCURRENT_CALLS)]  # fills the first host, so the copies go to the second
     await provider.fault(call="charge", hold=True, times=None)
     await place(desk, *ids)
     await until_called(desk, *ids)
 
-    async def met() -> bool:
+    async def all_are_waiting() -> bool:
         waiting = [each for each in caplog.messages if "is claimed by another worker" in each]
         return len({each.split('"')[1] for each in waiting}) == len(ids)
 
     async with FunctionsHost.running(ROOT, desk.stack.services.settings()) as second:
         await desk.expire_locks()
-        await desk.until(met)
+        await desk.until(all_are_waiting)
         await provider.clear_faults()
         await provider.release()
         await desk.until_quiet(second)
     assert await charges(provider, *ids) == [1] * len(ids)
-    assert [await effects(desk, id) for id in ids] == [ONE_EFFECT] * len(ids)
+    assert [await document_counts(desk, id) for id in ids] == [PROCESSED_ONCE] * len(ids)
 
 
-async def test_nobody_can_say_whether_it_was_charged(desk, provider):
-    """Both are dead-lettered and never charged again, until a person has found out; sent again, they go on."""
-    charged, forgotten = ids = ["T8-a", "T8-b"]
+async def test_uncertain_charge_is_dead_lettered_until_an_operator_resolves_it(desk, provider):
+    """The provider offers no look-up and the keys have expired. One of the two orders was charged, and one was not."""
+    charged, uncharged = ids = ["T8-a", "T8-b"]
     await provider.switch(can_be_asked=False)
     await provider.fault(order_id=charged, when="after", hold=True)
-    await provider.fault(order_id=forgotten, hold=True, drop=True)
+    await provider.fault(order_id=uncharged, hold=True, drop=True)
     await place(desk, *ids)
     await until_called(desk, *ids)
-    await kill(desk, *ids, after=FORGOTTEN)
+    await kill(desk, *ids, after=KEY_EXPIRY)
     await desk.until_quiet()
     assert await charges(provider, *ids) == [1, 0]
 
     orders = CosmosStore(container=desk.database.get_container_client("orders"), partition_property="orderId")
-    for order_id, answer in ((charged, Done(Receipt("ch-by-phone", True).to_json())), (forgotten, None)):
-        told, *_ = await news_of(desk, "orders", order_id)
-        (letter,) = await desk.dead_letters(PAYMENTS, told["id"].removeprefix("outbox-"))
+    for order_id, result in ((charged, Done(Receipt("ch-by-phone", True).to_json())), (uncharged, None)):
+        published, *_ = await outbox_of(desk, "orders", order_id)
+        (letter,) = await desk.dead_letters(PAYMENTS, published["id"].removeprefix("outbox-"))
         assert letter.dead_letter_reason == "Uncertain"
         claimed = await claim_of(desk, order_id)
-        await resolve(orders, order_id, claimed["id"], CHARGE, answer)
+        await resolve(orders, order_id, claimed["id"], CHARGE, result)
         await desk.resend(
             "order-events",
             b"".join(letter.body),
@@ -188,5 +188,5 @@ async def test_nobody_can_say_whether_it_was_charged(desk, provider):
         )
     await desk.until_quiet()
     assert await charges(provider, *ids) == [1, 1]
-    assert [await effects(desk, id) for id in ids] == [ONE_EFFECT] * 2
+    assert [await document_counts(desk, id) for id in ids] == [PROCESSED_ONCE] * 2
     assert (await desk.documents("orders", charged))["payment"][0]["chargeId"] == "ch-by-phone"

@@ -1,4 +1,4 @@
-"""Prices from a stream: the newest stands, whatever comes late, twice or to another worker."""
+"""The newest price from the event hub is kept, even if events arrive late, twice or at another worker."""
 
 import json
 from typing import Any
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 def price(sku: str, revision: int, amount: str | None = None) -> tuple[None, bytes]:
-    """An event without an id: what it says is enough."""
+    """Build a price event. It needs no message id, because its revision identifies it."""
     body = {
         "sku": sku,
         "price": amount or f"{revision}.50",
@@ -23,14 +23,14 @@ def price(sku: str, revision: int, amount: str | None = None) -> tuple[None, byt
 
 
 async def stored(desk: Desk, sku: str) -> dict[str, Any]:
-    """All that is kept of an article."""
+    """Return the only document in the article's partition."""
     found = await desk.documents("prices", sku)
     [[document]] = found.values()
     return document
 
 
 async def test_a_batch_is_one_write_and_leaves_no_marker(desk, prices):
-    """Of ten prices of an article, in whatever order, the newest is written."""
+    """The batch has ten unordered prices of one article. Only the newest is written."""
     await prices.send("R1", [price("R1", revision) for revision in (3, 10, 1, 2, 7, 4, 5, 6, 9, 8)])
     await prices.until_read()
     assert (await stored(desk, "R1"))["price"] == "10.50"
@@ -38,7 +38,7 @@ async def test_a_batch_is_one_write_and_leaves_no_marker(desk, prices):
 
 
 async def test_an_old_price_changes_nothing_on_another_worker(desk, prices):
-    """One that remembers nothing meets what is stored; the same revision with another price is as old."""
+    """A restarted worker has only the stored revision to compare with. An equal revision is ignored too."""
     await prices.send("R2", [price("R2", 5)])
     await prices.until_read()
     before = await stored(desk, "R2")
@@ -54,19 +54,18 @@ async def test_an_old_price_changes_nothing_on_another_worker(desk, prices):
 
 
 async def test_killed_before_the_write_of_a_price(desk, prices):
-    """The batch is read again."""
+    """The batch is delivered again, and the newest price is written."""
     await desk.stack.cosmos.fault(partition_key="R3", when="before", hold=True, drop=True, times=None)
     await prices.send("R3", [price("R3", 1), price("R3", 2)])
     await desk.until_held("R3")
     killed = await desk.kill_worker()
-    await desk.let_go()
+    await desk.release_all()
     await desk.host.wait_running(after=killed)
     await prices.until_read()
     assert (await stored(desk, "R3"))["price"] == "2.50"
 
 
 async def test_a_replay_of_the_whole_hub_writes_nothing(desk, prices):
-    """Every event is delivered again, from the first one on, and no document is touched."""
     skus = [f"R4-{n}" for n in range(8)]
     for revision in (1, 2):
         for sku in skus:
@@ -80,7 +79,7 @@ async def test_a_replay_of_the_whole_hub_writes_nothing(desk, prices):
 
 
 async def test_a_price_that_cannot_be_read_is_parked(desk, prices):
-    """And the good one beside it counts."""
+    """The valid event of the same batch is still processed."""
     await prices.send("R5", [(None, b'{"sku": "R5"'), price("R5", 1)])
     await prices.until_read()
     [row] = await prices.parked("R5")

@@ -1,4 +1,4 @@
-"""A day's events out of their capture: through the command line, beside a broker that has forgotten them."""
+"""Tests the command that replays events from Event Hubs Capture files."""
 
 import asyncio
 import json
@@ -15,19 +15,19 @@ from tests.captured import captured
 from tests.event_batches import Sent, movement
 
 from .desk import Desk
-from .movements import level, of
+from .movements import expected_level, level
 from .stream import Stream
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 PATH = "shop/stock-movements/{partition}/2026/01/31/12/00/00.avro"
 
 
-def moved(sku: str, count: int) -> list[Sent]:
+def movement_events(sku: str, count: int) -> list[Sent]:
     return [movement(f"{sku}-m{n}", sku, quantity=str(n + 1)) for n in range(count)]
 
 
 async def replay(desk: Desk, *arguments: str) -> tuple[int | None, dict[str, Any], str]:
-    """Exit status, report, and what it says beside."""
+    """Run the command, and return its exit status, its JSON report and its standard error."""
     command = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "ops.replay", "record_movement", *arguments),
         cwd=ROOT,
@@ -35,30 +35,30 @@ async def replay(desk: Desk, *arguments: str) -> tuple[int | None, dict[str, Any
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
-    out, said = await command.communicate()
-    return command.returncode, json.loads(out or "{}"), said.decode()
+    out, stderr = await command.communicate()
+    return command.returncode, json.loads(out or "{}"), stderr.decode()
 
 
-async def test_a_day_is_replayed_twice(desk: Desk, tmp_path: Path) -> None:
-    """First it is only looked at; then it is done, once."""
+async def test_replaying_twice_processes_each_event_once(desk: Desk, tmp_path: Path) -> None:
+    """A dry run reports the events as missing before the replay, and as duplicates afterwards."""
     for partition, sku in enumerate(("RP1", "RP2")):
         file = tmp_path / PATH.format(partition=partition)
         file.parent.mkdir(parents=True)
-        file.write_bytes(captured(moved(sku, 120), at="2099-01-31T12:00:00"))
+        file.write_bytes(captured(movement_events(sku, 120), at="2099-01-31T12:00:00"))
     for arguments, status, counted in (
         (["--dry-run"], 1, "missing"),
         ([], 0, "processed"),
         ([], 0, "duplicates"),
         (["--dry-run"], 0, "duplicates"),
     ):
-        ended, report, said = await replay(desk, *arguments, str(tmp_path))
-        assert (ended, report[counted], report["read"]) == (status, 240, 240), said
-    assert [await level(desk, sku) for sku in ("RP1", "RP2")] == [of(120)] * 2
+        exit_code, report, stderr = await replay(desk, *arguments, str(tmp_path))
+        assert (exit_code, report[counted], report["read"]) == (status, 240, 240), stderr
+    assert [await level(desk, sku) for sku in ("RP1", "RP2")] == [expected_level(120)] * 2
 
 
 async def test_a_replay_beside_the_running_app_does_nothing_twice(desk: Desk, tmp_path: Path) -> None:
-    """Both are at the same events at once: whoever commits second finds them done."""
-    events = moved("RP5", 30)
+    """The command and the app process the same events at once. The one that commits second finds duplicates."""
+    events = movement_events("RP5", 30)
     file = tmp_path / "events.avro"
     file.write_bytes(captured(events, at="2099-01-31T12:00:00"))
     await desk.hold_commits("RP5")
@@ -67,26 +67,26 @@ async def test_a_replay_beside_the_running_app_does_nothing_twice(desk: Desk, tm
         await desk.until_held("RP5")
         replaying = asyncio.create_task(replay(desk, str(file)))
         await desk.until_held("RP5", 2)
-        await desk.let_go()
-        ended, report, said = await replaying
+        await desk.release_all()
+        exit_code, report, stderr = await replaying
         await stream.until_read()
-    assert (ended, report["processed"] + report["duplicates"]) == (0, 30), said
-    assert await level(desk, "RP5") == of(30)
+    assert (exit_code, report["processed"] + report["duplicates"]) == (0, 30), stderr
+    assert await level(desk, "RP5") == expected_level(30)
 
 
 async def test_blobs_are_replayed_as_files_are(desk: Desk) -> None:
-    """From the app's storage account: an empty window, a cut one, and one that is too old for its markers."""
+    """The blobs include empty capture windows, a truncated file, and events so old that their markers have expired."""
     storage = desk.stack.services.settings()["AzureWebJobsStorage"]
-    young = captured(moved("RP3", 3), at="2099-01-31T12:00:00")
-    blobs = {"0": young, "1": b"", "2": captured([]), "3": young[:-20], "4": captured(moved("RP4", 2))}
+    recent = captured(movement_events("RP3", 3), at="2099-01-31T12:00:00")
+    blobs = {"0": recent, "1": b"", "2": captured([]), "3": recent[:-20], "4": captured(movement_events("RP4", 2))}
     async with BlobServiceClient.from_connection_string(storage) as service:
         container = await service.create_container("captures")
         for partition, content in blobs.items():
             await container.upload_blob(PATH.format(partition=partition), content)
-    ended, report, said = await replay(desk, "blob:captures/shop")
-    assert ended == 1, said
+    exit_code, report, stderr = await replay(desk, "blob:captures/shop")
+    assert exit_code == 1, stderr
     assert (report["processed"], report["duplicates"], report["damaged"], report["too_old"]) == (3, 2, 1, 2)
-    assert await level(desk, "RP3") == of(3)
+    assert await level(desk, "RP3") == expected_level(3)
 
 
 @pytest.mark.parametrize(
@@ -97,9 +97,8 @@ async def test_blobs_are_replayed_as_files_are(desk: Desk) -> None:
         (["README.md"], "reads .jsonl"),
     ],
 )
-async def test_what_cannot_be_read_is_said(desk: Desk, arguments: list[str], why: str) -> None:
-    """And nothing is done."""
-    ended, _, said = await replay(desk, *arguments)
-    assert ended == 2
-    assert why in said
-    assert "Traceback" not in said
+async def test_unreadable_source_is_reported_without_a_traceback(desk: Desk, arguments: list[str], why: str) -> None:
+    exit_code, _, stderr = await replay(desk, *arguments)
+    assert exit_code == 2
+    assert why in stderr
+    assert "Traceback" not in stderr

@@ -1,5 +1,7 @@
-"""Every trigger and every failure reason: produce it, run the next steps as `status` prints them, and end with nothing
-that needs attention. The app runs in the real worker, and all cases share one run."""
+"""Causes each failure reason on each trigger, and checks that the commands suggested by `status` resolve them all.
+
+The app runs in the real worker, and all cases share one run.
+"""
 
 import asyncio
 import json
@@ -28,23 +30,23 @@ from tests.terminal import Terminal, side_by_side
 
 CONSUMERS = declarations_of(app).consumers
 EXPIRED, EXHAUSTED = "TTLExpiredException", "MaxDeliveryCountExceeded"
-ANYWHERE = (*(reason.value for reason in Reason if reason is not Reason.BLOCKED), "Declined")
+COMMON_FAULTS = (*(reason.value for reason in Reason if reason is not Reason.BLOCKED), "Declined")
 FAULTS = {
-    "bookings": (*ANYWHERE, EXPIRED, EXHAUSTED),
-    "news/billing": (*ANYWHERE, EXPIRED, EXHAUSTED),
-    "stays": (*ANYWHERE, EXPIRED, "Blocked", "OutOfOrder"),
-    "doors/$Default": ANYWHERE,
-    "portal": ANYWHERE,
-    "agency": ("NoStableKey",),  # neither its id property nor its partition key
+    "bookings": (*COMMON_FAULTS, EXPIRED, EXHAUSTED),
+    "news/billing": (*COMMON_FAULTS, EXPIRED, EXHAUSTED),
+    "stays": (*COMMON_FAULTS, EXPIRED, "Blocked", "OutOfOrder"),
+    "doors/$Default": COMMON_FAULTS,
+    "portal": COMMON_FAULTS,
+    "agency": ("NoStableKey",),  # the event has neither its id property nor its partition key
     "rates/$Default": ("Malformed",),
-    "desk": ("Unaccounted",),  # every other failure is the response, and leaves nothing behind
-    "night-audit": ("Unaccounted",),  # every other failure only fails the run
+    "desk": ("Unaccounted",),  # HTTP: other failures are returned to the client and leave no record
+    "night-audit": ("Unaccounted",),  # timer: other failures only fail the run
 }
 NO_MESSAGE = {"desk", "night-audit"}
 REASONS = {"Declined": "Refused", "OutOfOrder": "Blocked"}
-"""Where a fault is not named like the reason that it causes."""
+"""The failure reason of each fault whose name differs from its reason."""
 NIGHTS = {"TooLarge": 0, "Unaccounted": 0, "FingerprintMismatch": 3, "Blocked": 2, "OutOfOrder": 3}
-"""In the end, where it is not 1. Messages with 0 are discarded."""
+"""The expected final number of nights for each fault; the default is 1. A 0 means that the message is discarded."""
 MAX_ROUNDS = 10
 
 
@@ -53,7 +55,7 @@ def room_of(consumer, fault):
 
 
 def messages(room, fault):
-    """Message id and body."""
+    """Return the message ids and bodies that cause a fault."""
     return {
         "Malformed": [(room, booking(room, nights="many"))],
         "NoStableKey": [("null", booking(room))],
@@ -88,7 +90,7 @@ class Incident:
             for _, id, body in sent:
                 event = {"ce-specversion": "1.0", "ce-id": id, "ce-source": source, "ce-type": "booked"}
                 headers = {"Idempotency-Key": id, "Content-Type": "application/json", **event}
-                for _ in range(3):  # as Event Grid retries
+                for _ in range(3):  # retry a failed request, as Event Grid would
                     async with self.http.post(f"{self.host.url}/api/{source}", data=body, headers=headers) as response:
                         if response.ok:
                             break
@@ -131,7 +133,7 @@ class Incident:
         return ran.json["groups"]
 
     def as_typed(self, group):
-        """The printed command, with values for its placeholders."""
+        """Return the arguments of the suggested command, with its placeholders filled in."""
         blocking = re.match(r"Waits for .* \((\w+)\)", group["description"])
         room = room_of(group["owner"], blocking[1] if blocking else group["reason"])
         (file := self.folder / room).write_bytes(booking(room))
@@ -140,7 +142,10 @@ class Incident:
         return tuple(values.get(word, word) for word in words)
 
     async def follow(self, groups):
-        """One operator for each consumer works from the top. Only a later step may have to wait for the next round."""
+        """Run the suggested commands in order for each consumer, with the consumers in parallel.
+
+        Each consumer's first command must succeed. A later one may fail and be repeated in the next round.
+        """
         steps = defaultdict(dict)
         for group in groups:
             steps[group["owner"]][self.as_typed(group)] = None
@@ -183,7 +188,7 @@ async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident)
     listed = {(group["owner"], group["reason"]) for group in groups if group["command"] in ("dead-letters", "parked")}
     assert listed == {(consumer, REASONS.get(fault, fault)) for consumer, fault in cases if consumer not in NO_MESSAGE}
     assert {group["owner"] for group in groups if group["command"] == "effects"} >= NO_MESSAGE
-    for case in cases:  # "Remove the cause", "Fix the code"
+    for case in cases:  # simulates the manual steps "Remove the cause" and "Fix the code"
         await incident.rooms.commit(room_of(*case), [Create("fixed", {"id": "fixed"})])
     for _ in range(MAX_ROUNDS):
         await incident.follow(groups)

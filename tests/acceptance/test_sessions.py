@@ -1,4 +1,4 @@
-"""Steps of an order in its session: one after the other, whatever dies, and none past one that was refused."""
+"""An order's steps are processed in session order despite crashes, and a rejected step blocks the later ones."""
 
 import json
 
@@ -13,7 +13,9 @@ from .desk import Desk
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 STEPS = ["picked", "packed", "shipped"]
-SESSIONS_OF_A_HOST = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]["maxConcurrentSessions"]
+MAX_CONCURRENT_SESSIONS = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"][
+    "maxConcurrentSessions"
+]
 
 
 def step_body(order_id: str, step: str) -> bytes:
@@ -26,19 +28,19 @@ async def send(desk: Desk, order_id: str, *steps: str) -> None:
 
 
 async def resend(desk: Desk, order_id: str, step: str) -> None:
-    """As an operator does with what lies among the dead letters."""
+    """Send a step again, as an operator would resubmit a dead-lettered message."""
     await desk.resend("order-steps", step_body(order_id, step), f"{order_id}/{step}", session_id=order_id)
 
 
 async def place(desk: Desk, *order_ids: str) -> None:
-    """Orders as their consumer leaves them, without the traffic that one causes in its partition."""
+    """Write order documents directly, to avoid the events and extra documents that a real order causes."""
     orders = desk.database.get_container_client("orders")
     for order_id in order_ids:
         await orders.upsert_item({"id": order_id, "orderId": order_id, "type": "order"})
 
 
 async def steps_of(desk: Desk, order_id: str) -> list[str]:
-    """What the order has been through; each step has one marker."""
+    """Return the order's recorded steps, after checking that each has exactly one marker."""
     found = await desk.documents("orders", order_id)
     [order] = found["order"]
     steps = [step["step"] for step in order.get("steps", [])]
@@ -48,7 +50,7 @@ async def steps_of(desk: Desk, order_id: str) -> list[str]:
 
 
 async def test_a_step_waits_for_its_order(desk):
-    """It comes through another queue, and may be later: the step is held, and those behind it too."""
+    """The order arrives later through another queue. The first step is retried, and the others wait behind it."""
     await send(desk, "P1", *STEPS)
 
     async def held() -> bool:
@@ -63,7 +65,7 @@ async def test_a_step_waits_for_its_order(desk):
 
 @pytest.mark.parametrize("when", ["before", "after"])
 async def test_a_worker_dies_in_the_middle_of_a_session(desk, when):
-    """Before or after the commit of the second step: it comes again, and the third waits for it."""
+    """The worker dies before or after it commits the second step. That step is redelivered before the third."""
     order_id = f"P2-{when}"
     await place(desk, order_id)
     await send(desk, order_id, "picked")
@@ -72,34 +74,34 @@ async def test_a_worker_dies_in_the_middle_of_a_session(desk, when):
     await send(desk, order_id, "packed", "shipped")
     await desk.until_held(order_id)
     killed = await desk.kill_worker()
-    await desk.let_go()
+    await desk.release_all()
     await desk.host.wait_running(after=killed)
     await desk.expire_locks()
     await desk.until_empty()
     assert await steps_of(desk, order_id) == STEPS
 
 
-async def test_a_sessions_lock_is_lost_while_its_step_is_worked_on(desk):
-    """The session goes to somebody else, who does the steps; the first one's commit comes too late."""
+async def test_lost_session_lock_does_not_repeat_a_step(desk):
+    """Another receiver takes over the session and processes all steps. The first receiver's late commit fails."""
     await place(desk, "P3")
     await desk.hold_commits("P3", times=1)
     await send(desk, "P3", *STEPS)
     await desk.until_held("P3")
     await desk.expire_locks()
 
-    async def done_by_somebody_else() -> bool:
+    async def all_steps_are_done() -> bool:
         return await steps_of(desk, "P3") == STEPS
 
-    await desk.until(done_by_somebody_else)
-    await desk.let_go()
+    await desk.until(all_steps_are_done)
+    await desk.release_all()
     await desk.until_empty()
     assert await steps_of(desk, "P3") == STEPS
     assert 'complete failed for "P3/picked"' in desk.app_log()
 
 
 async def test_two_hosts_share_the_sessions_and_keep_their_order(desk):
-    """More sessions at once than one host takes; each has its steps once and in order."""
-    order_ids = [f"P4-{n}" for n in range(SESSIONS_OF_A_HOST + 2)]
+    """There are more sessions than one host accepts at once, so the second host must take some."""
+    order_ids = [f"P4-{n}" for n in range(MAX_CONCURRENT_SESSIONS + 2)]
     await place(desk, *order_ids)
     for order_id in order_ids:
         await desk.hold_commits(order_id)
@@ -108,14 +110,14 @@ async def test_two_hosts_share_the_sessions_and_keep_their_order(desk):
         for order_id in order_ids:
             await desk.until_held(order_id)
         assert second.in_flight
-        await desk.let_go()
+        await desk.release_all()
         await desk.until_empty()
         await desk.until_idle(second)
     assert [await steps_of(desk, order_id) for order_id in order_ids] == [STEPS] * len(order_ids)
 
 
-async def test_a_refused_step_stops_those_behind_it(desk):
-    """They are dead-lettered, told why, and go on in their order once what was refused is mended and sent again."""
+async def test_rejected_step_blocks_later_steps_until_it_is_resubmitted(desk):
+    """The later steps are dead-lettered as `Blocked`. They succeed when they are resent after the fixed step."""
     await place(desk, "P5")
     await send(desk, "P5", "picked")
     await desk.send("order-steps", b'{"orderId": "P5"', "P5/packed", session_id="P5")

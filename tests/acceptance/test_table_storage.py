@@ -1,4 +1,4 @@
-"""The documented app on Table storage, in the real worker and without a Cosmos DB connection."""
+"""Runs the docs' Table storage app in the real worker, without a Cosmos DB connection."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Timers through the real worker: what was due has one effect, whoever runs it, how often, and whatever dies."""
+"""Each scheduled occurrence of a timer takes effect once, despite repeated runs, concurrent hosts and crashes."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
@@ -22,12 +22,13 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 HOURLY_APP = Path(__file__).parent / "hourly_app"
 WAREHOUSES = ("north", "south")
 CLOSE = "close_of_day"
-RESTING = {f"AzureWebJobs.{CLOSE}.Disabled": "true"}
-"""Its own hour could strike while movements are still on their way."""
+TIMER_DISABLED = {f"AzureWebJobs.{CLOSE}.Disabled": "true"}
+"""Disables the schedule, because a scheduled run could start while a test is still sending movements."""
 
 
-async def test_a_run_that_dies_after_its_commit_is_a_duplicate_when_it_comes_again(tmp_path: Path) -> None:
-    """The host hands over the same time once more, past due. By hand it hands over a time to come: refused."""
+async def test_run_repeated_after_a_crash_is_a_duplicate(tmp_path: Path) -> None:
+    """The host repeats the occurrence as past due. A manual run is refused, because its scheduled time is in the
+    future."""
     ahead = tmp_path / "ahead"
     ahead.write_text("0")
     async with Stack.running(host=False, azurite=True, logs=tmp_path) as stack, Desk.at(stack) as desk:
@@ -47,14 +48,14 @@ async def test_a_run_that_dies_after_its_commit_is_a_duplicate_when_it_comes_aga
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def desk(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Desk]:
-    """The whole app, in which days are closed only by hand. Each test has later days than those before it."""
+    """The sample app, with the close of day run only manually. Each test must use later days than the previous test."""
     logs = tmp_path_factory.mktemp("days")
-    async with Stack.running(azurite=True, settings=RESTING, logs=logs) as stack, Desk.at(stack) as desk:
+    async with Stack.running(azurite=True, settings=TIMER_DISABLED, logs=logs) as stack, Desk.at(stack) as desk:
         yield desk
 
 
 async def move(desk: Desk, *days: str) -> None:
-    """On each day one piece comes to each of two warehouses, and two leave."""
+    """For each day and warehouse, send one incoming movement of 1 and one outgoing movement of 2."""
     async with Stream.at(desk, "stock-movements") as stream:
         for day in days:
             at = f"2026-03-{day}T12:00:00Z"
@@ -68,7 +69,7 @@ async def move(desk: Desk, *days: str) -> None:
 
 
 async def closed(desk: Desk, since: str) -> list[tuple[str, int, str, str]]:
-    """Every summary from a day on."""
+    """Return the stored summaries from day `since` of March 2026 onwards."""
     partitions = [await desk.documents("warehouses", warehouse) for warehouse in WAREHOUSES]
     summaries = [each for documents in partitions for each in documents.get("closed-day", [])]
     found = sorted((each["warehouseDay"], each["movements"], each["came"], each["left"]) for each in summaries)
@@ -76,19 +77,19 @@ async def closed(desk: Desk, since: str) -> list[tuple[str, int, str, str]]:
 
 
 def summaries(*days: str) -> list[tuple[str, int, str, str]]:
-    """Those that there have to be."""
+    """Return the expected summaries of these days."""
     return [(f"2026-03-{day}/{warehouse}", 2, "1", "2") for day in days for warehouse in WAREHOUSES]
 
 
-async def test_killed_in_the_middle_the_next_run_goes_on_there(desk: Desk) -> None:
-    """Days before stay as they were, the one that was under way is closed once, and the missed ones follow."""
+async def test_next_run_continues_where_a_killed_run_stopped(desk: Desk) -> None:
+    """Existing summaries are unchanged. The interrupted summary and the remaining days are each written once."""
     await move(desk, "01", "02", "03")
     await desk.hold_commits("south", drop=True, container="warehouses")
     await desk.host.run(CLOSE)
     await desk.until_held("south")
     assert await closed(desk, "01") == summaries("01")[:1]
     killed = await desk.kill_worker()
-    await desk.let_go()
+    await desk.release_all()
     await desk.host.wait_running(after=killed)
     await desk.host.run(CLOSE)
 
@@ -99,15 +100,15 @@ async def test_killed_in_the_middle_the_next_run_goes_on_there(desk: Desk) -> No
 
 
 async def test_two_instances_at_once_close_each_day_once(desk: Desk) -> None:
-    """Both find the same days to close, and one of them wins each."""
+    """Both instances find the same days due, and only one commit succeeds for each day."""
     await move(desk, "04", "05")
     await desk.hold_commits("north", container="warehouses")
-    async with FunctionsHost.running(ROOT, desk.stack.services.settings() | RESTING) as second:
-        by_hand = f"{second.url}/admin/functions/{CLOSE}"
-        async with aiohttp.ClientSession() as session, session.post(by_hand, json={"input": ""}) as answer:
-            assert answer.status == 202
+    async with FunctionsHost.running(ROOT, desk.stack.services.settings() | TIMER_DISABLED) as second:
+        admin_url = f"{second.url}/admin/functions/{CLOSE}"
+        async with aiohttp.ClientSession() as session, session.post(admin_url, json={"input": ""}) as response:
+            assert response.status == 202
         await desk.host.run(CLOSE)
         await desk.until_held("north", 2)
-        await desk.let_go()
+        await desk.release_all()
         await desk.until_idle(second)
     assert await closed(desk, "04") == summaries("04", "05")

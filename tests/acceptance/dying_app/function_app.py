@@ -1,5 +1,7 @@
-"""The real consumer in an app whose worker dies at the one moment no fault from outside can hit: after the commit has
-been answered, before the settlement is sent. Once; the next worker settles."""
+"""An app whose worker kills itself after the commit has succeeded and before it completes the message.
+
+An externally injected fault cannot hit that moment. Only the first worker dies; the next one completes the message.
+"""
 
 import os
 import signal
@@ -15,15 +17,15 @@ app = func.FunctionApp()
 
 
 class DyingSettlement:
-    """Dies instead of settling the first message, and says which worker it was."""
+    """Writes the worker's process id to a file and kills the worker, instead of completing the first message."""
 
-    def __init__(self, settlement: Settlement, grave: Path) -> None:
+    def __init__(self, settlement: Settlement, pid_file: Path) -> None:
         self._settlement = settlement
-        self._grave = grave
+        self._pid_file = pid_file
 
     async def complete(self, lock_token: str) -> None:
-        if not self._grave.exists():
-            self._grave.write_text(str(os.getpid()))
+        if not self._pid_file.exists():
+            self._pid_file.write_text(str(os.getpid()))
             os.kill(os.getpid(), signal.SIGKILL)
         await self._settlement.complete(lock_token)
 
@@ -36,5 +38,5 @@ class DyingSettlement:
     auto_complete_messages=False,
 )
 async def place_order(message: func.ServiceBusMessage, settlement: Settlement) -> None:
-    dying = DyingSettlement(settlement, Path(os.environ["GRAVE"]))
+    dying = DyingSettlement(settlement, Path(os.environ["PID_FILE"]))
     await service_bus.consume(wiring.consumer("place_order"), message, dying)

@@ -1,4 +1,4 @@
-"""An hourly report whose first run dies after its commit, before the host has heard of its end."""
+"""An hourly timer whose first run is killed after its commit, before the host records the run as complete."""
 
 import json
 import os
@@ -21,7 +21,7 @@ runs = Path(os.environ["SEEN"])
 
 
 class HostsClock(SystemClock):
-    """As far ahead as the test has moved the host's."""
+    """Runs ahead of real time by as much as the test has advanced the host's clock."""
 
     def now(self) -> datetime:
         return super().now() + timedelta(seconds=float(Path(os.environ["AHEAD"]).read_text()))
@@ -51,8 +51,8 @@ HOURLY = timers.TimerConsumer(
 )
 
 
-def write_down(end: str, timer: func.TimerRequest) -> None:
-    """Says how a run ended; the first one dies with that."""
+def record_run(end: str, timer: func.TimerRequest) -> None:
+    """Append the result of a run to a file for the test. After the first run, kill the worker."""
     first = not runs.exists()
     with runs.open("a") as file:
         file.write(json.dumps({"function": "hourly", "end": end, "past_due": timer.past_due}) + "\n")
@@ -65,6 +65,6 @@ async def hourly(timer: func.TimerRequest) -> None:
     try:
         await timers.consume(HOURLY, timer)
     except timers.NoOccurrence as refusal:
-        write_down(type(refusal).__name__, timer)
+        record_run(type(refusal).__name__, timer)
     else:
-        write_down("done", timer)
+        record_run("done", timer)

@@ -1,5 +1,7 @@
-"""The whole app, but its relays wait for nothing themselves: a short outage is to them what a long one is to the real
-ones, and all of it is left to the trigger's retry policy."""
+"""The sample app with the outbox relay's retry budget set to zero.
+
+Even a short outage then fails the invocation, so a test can exercise the trigger's retry policy without a long wait.
+"""
 
 import os
 from importlib.util import module_from_spec, spec_from_file_location

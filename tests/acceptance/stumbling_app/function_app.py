@@ -1,6 +1,6 @@
-"""The real consumers with a bug: their handlers stumble over whatever speaks of `stumble`, and get the rest through.
+"""The sample's consumers with a planted bug: their handlers raise for any message that contains `stumble`.
 
-They are held for one retry only: long enough for the next message to succeed meanwhile.
+The retry budget for unexpected exceptions allows one retry, which is long enough for the next message to succeed.
 """
 
 import typing
