@@ -1,4 +1,4 @@
-"""The wheel, built once from a copy of the project in which the sample has been deleted."""
+"""Fixtures that build and install the wheel once, from a copy of the project without the sample."""
 
 import shutil
 import subprocess
@@ -15,7 +15,7 @@ SAMPLE = ("shared/retail", "tests/retail", "tests/acceptance", "tests/compat")
 
 
 def run(*command: str | Path, **changes: Any) -> str:
-    """Return a command's output, or fail with it."""
+    """Run a command and return its output. If the command fails, fail the test and show the output."""
     ran = subprocess.run(command, capture_output=True, text=True, check=False, **changes)  # noqa: S603
     assert ran.returncode == 0, ran.stdout + ran.stderr
     return ran.stdout

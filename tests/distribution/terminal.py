@@ -1,4 +1,4 @@
-"""A user's shell, with the installed command on the PATH."""
+"""Runs shell commands as a user would, with the installed CLI on the PATH."""
 
 import json
 import re
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from azure.cosmos import CosmosClient
 
-SECONDS = 300
+TIMEOUT_SECONDS = 300
 
 
 @dataclass
@@ -35,7 +35,7 @@ class Terminal:
         try:
             yield Dev(process, log)
             process.send_signal(signal.SIGINT)
-            assert process.wait(SECONDS) == 0, log.read_text()
+            assert process.wait(TIMEOUT_SECONDS) == 0, log.read_text()
         finally:
             process.kill()
             process.wait()
@@ -53,8 +53,8 @@ class Dev:
     position: int = 0
 
     def until(self, pattern):
-        """The new output, up to the next match."""
-        deadline = time.monotonic() + SECONDS / 2
+        """Wait until the log matches `pattern`, and return the output from the previous match to this one."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS / 2
         while not (found := re.search(pattern, text := self.log.read_text()[self.position :])):
             assert self.process.poll() is None, text
             assert time.monotonic() < deadline, f"No {pattern!r} in:\n{text}"

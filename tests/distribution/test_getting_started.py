@@ -1,4 +1,4 @@
-"""The tutorial, followed with the built wheel outside the checkout."""
+"""Follows docs/getting-started.md with the built wheel, outside the checkout."""
 
 import json
 import os
@@ -21,6 +21,7 @@ STARTER, OUTBOX = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
 def documented(words):
+    """Return the one shell command in the tutorial that contains `words`."""
     [line] = [line for line in "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines() if words in line]
     return line
 
@@ -108,7 +109,7 @@ def test_the_project_is_packaged_and_its_templates_compile(shop, ca_bundle):
     shop.run(documented("topology"))
     shop.run(f"env -u XDG_CACHE_HOME SSL_CERT_FILE={shlex.quote(ca_bundle)} sh infra/hooks/package.sh")
     assert not list(shop.folder.glob(".python_packages/lib/site-packages/watchfiles*"))
-    if sysconfig.get_platform() == "linux-x86_64":  # the platform that the package is for
+    if sysconfig.get_platform() == "linux-x86_64":  # the package's binaries are for this platform
         names = "import function_app; print([f.get_function_name() for f in function_app.app.get_functions()])"
         assert "relay_customers_outbox" in shop.run(
             f"PYTHONPATH=.python_packages/lib/site-packages python -S -c '{names}'"

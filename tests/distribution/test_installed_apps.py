@@ -1,4 +1,4 @@
-"""Apps that use the installed wheel outside the checkout, under the real worker and with this project's host.json."""
+"""Runs example apps on the installed wheel, outside the checkout, in the real worker with this project's host.json."""
 
 import asyncio
 import json
@@ -49,7 +49,10 @@ async def eventually(observe, expected):
 
 
 async def send_twice(stack, runtime, queue, bodies):
-    """The copies come after the broker's duplicate detection window, so the app has to detect them."""
+    """Send the messages twice, and return how many the app completed and dead-lettered.
+
+    The copies arrive after the broker's duplicate detection window, so the app has to detect them.
+    """
 
     async def waiting():
         return sum(each.waiting for each in (await stack.service_bus.statistics()).values())
@@ -63,7 +66,7 @@ async def send_twice(stack, runtime, queue, bodies):
     return counts.completed, counts.dead_letter
 
 
-async def test_the_introductory_example(running):
+async def test_bank_example_applies_and_publishes_a_duplicated_deposit_once(running):
     async with running("bank.py", "bank.py") as (stack, runtime):
         assert await send_twice(stack, runtime, "deposits", {"m1": '{"account_id": "a", "cents": 5}'}) == (2, 0)
         assert (await runtime.stores["accounts"].read("a", "balance")).body["cents"] == 5

@@ -1,4 +1,4 @@
-"""The wheel, built from a checkout and installed where nothing else is."""
+"""Tests the wheel's contents, and that it works when installed in an empty virtual environment."""
 
 import asyncio
 import json
@@ -21,8 +21,8 @@ from tests.settlement_service import serving
 from .conftest import APPS, ROOT, build, run
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-OF_THE_APP = {"payments", "retail"}
-"""Folders of `shared` that are not for others."""
+SAMPLE_FOLDERS = {"payments", "retail"}
+"""The folders of `shared` that belong to the sample and are left out of the wheel."""
 APP = (APPS / "without_settlement.py").read_text()
 SETTLING = """
 from idempotent_consumers.transports.settlement import Settlement
@@ -51,14 +51,14 @@ print(__version__)
 
 
 def test_the_wheel_holds_one_package_with_the_library_and_without_the_sample(wheel: Path, tmp_path: Path) -> None:
-    held = set(zipfile.ZipFile(build(ROOT, tmp_path)).namelist())
-    assert held == set(zipfile.ZipFile(wheel).namelist()), "deleting the sample changes the wheel"
-    assert {name.split("/")[0] for name in held if ".dist-info/" not in name} == {"idempotent_consumers"}
-    held = {name.removeprefix("idempotent_consumers/") for name in held}
+    packaged = set(zipfile.ZipFile(build(ROOT, tmp_path)).namelist())
+    assert packaged == set(zipfile.ZipFile(wheel).namelist()), "deleting the sample changes the wheel"
+    assert {name.split("/")[0] for name in packaged if ".dist-info/" not in name} == {"idempotent_consumers"}
+    packaged = {name.removeprefix("idempotent_consumers/") for name in packaged}
     files = [file.relative_to(ROOT / "shared") for file in (ROOT / "shared").glob("*/**/*.*")]
-    assert held >= {str(file) for file in files if not {"__pycache__", *OF_THE_APP} & set(file.parts)}
-    assert held >= {"py.typed", "infra/main.bicep", "local/azurite/package-lock.json"}
-    assert not [name for name in held if re.match(r"wiring|payments|local/(demo|\.run)|.*node_modules", name)]
+    assert packaged >= {str(file) for file in files if not {"__pycache__", *SAMPLE_FOLDERS} & set(file.parts)}
+    assert packaged >= {"py.typed", "infra/main.bicep", "local/azurite/package-lock.json"}
+    assert not [name for name in packaged if re.match(r"wiring|payments|local/(demo|\.run)|.*node_modules", name)]
 
 
 def test_every_library_module_imports_from_the_wheel(python: Path, installed: Path, tmp_path: Path) -> None:
@@ -69,7 +69,7 @@ def test_every_library_module_imports_from_the_wheel(python: Path, installed: Pa
 
 
 def test_the_tests_and_templates_do_not_need_the_sample(without_sample: Path) -> None:
-    """Every remaining test module is imported; those of the app layer's runtime and of the template references run."""
+    """Pytest imports every remaining test module, but runs only the runtime and template reference tests."""
     chosen = "test_runtime or test_references"
     assert " passed" in run(sys.executable, "-m", "pytest", "-k", chosen, cwd=without_sample)
     names = re.compile("retail|place_order|charge_payment|record_movement|register_customer|PaymentsUrl")
@@ -82,17 +82,16 @@ def test_the_extras_allow_the_pinned_versions() -> None:
     pinned = {canonicalize_name(name): version for name, version in lines} | {PROJECT["name"]: PROJECT["version"]}
     assert PROJECT["dependencies"] == []
     for requirements in PROJECT["optional-dependencies"].values():
-        for asked in map(Requirement, requirements):
-            assert asked.specifier.contains(pinned[asked.name]), asked
+        for requirement in map(Requirement, requirements):
+            assert requirement.specifier.contains(pinned[requirement.name]), requirement
 
 
-def test_the_base_needs_the_standard_library_only(python: Path, tmp_path: Path) -> None:
-    """A consumer over the memory store runs where nothing else is installed, and the version is known."""
+def test_base_install_needs_only_the_standard_library(python: Path, tmp_path: Path) -> None:
     assert run(python, "-c", CONSUMER, cwd=tmp_path).split() == ["Processed", "Duplicate", PROJECT["version"]]
 
 
-async def invoked(python: Path, app: Path, function: str, *arguments: str, **settings: str) -> dict[str, Any]:
-    """What Microsoft's worker reports of one message, from the environment of the wheel with Azure's packages added."""
+async def invoke(python: Path, app: Path, function: str, *arguments: str, **settings: str) -> dict[str, Any]:
+    """Invoke a function in Microsoft's worker with the wheel and the Azure SDKs on its path, and return the report."""
     worker = await asyncio.create_subprocess_exec(
         *(python, "-m", "tests.run_in_worker", "--invoke", function, *arguments),
         cwd=app,
@@ -105,25 +104,27 @@ async def invoked(python: Path, app: Path, function: str, *arguments: str, **set
     return dict(report)
 
 
-async def test_a_rejected_message_is_never_acknowledged_by_a_plain_app(
+async def test_rejected_message_is_never_completed_by_an_auto_completing_trigger(
     python: Path, installed: Path, tmp_path: Path
 ) -> None:
-    """A hand-wired app, whose trigger completes what returns: a good message returns; one without an id is raised, or
-    dead-lettered where there is a settlement."""
+    """The host completes a message when the function returns, so a rejection must raise an exception.
+
+    If the function takes a `Settlement`, the message is dead-lettered instead.
+    """
     (tmp_path / "function_app.py").write_text(APP + SETTLING)
-    (tmp_path / installed.name).symlink_to(installed)  # ahead of the checkout, which provides the test driver
+    (tmp_path / installed.name).symlink_to(installed)  # shadows the checkout, which is on the path for the driver
     async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
         host, port = service.address.split(":")
 
         async def failure(function: str, *arguments: str) -> str | None:
             at = ("--host", host, "--port", port)
-            report = await invoked(
+            report = await invoke(
                 python, tmp_path, function, *at, *arguments, CosmosConnection=cosmos.connection_string
             )
             [trigger] = report["functions"][function]
             assert trigger.get("autoCompleteMessages", True), "the host's default is to complete"
-            told: str | None = report["failure"]
-            return told
+            error: str | None = report["failure"]
+            return error
 
         good, rejected, settled = await asyncio.gather(
             failure("keep_order", "--message-id", "1001/placed"),
@@ -134,4 +135,4 @@ async def test_a_rejected_message_is_never_acknowledged_by_a_plain_app(
         assert "MessageRejected: NoStableKey" in (rejected or "")
         service.locked.add(LOCK_TOKEN)
         assert await failure("keep_order_and_settle") is None
-        assert [told[:2] for told in service.settled] == [("complete",), ("dead_letter", "NoStableKey")]
+        assert [call[:2] for call in service.settled] == [("complete",), ("dead_letter", "NoStableKey")]

@@ -15,7 +15,8 @@ def path_of(page: str) -> Path:
 
 
 def source_of(page: str) -> str:
-    """The Python blocks, with blank lines in place of the prose, so that tracebacks point into the page."""
+    """Return the page's Python blocks. Blank lines replace the prose, so that tracebacks show the page's line
+    numbers."""
     text, source = path_of(page).read_text(encoding="utf-8"), ""
     for block in _BLOCK.finditer(text):
         source += "\n" * (text.count("\n", 0, block.start(1)) - source.count("\n")) + block[1]
@@ -32,7 +33,7 @@ def load(page: str) -> ModuleType:
 
 
 def runnable_pages() -> list[str]:
-    """Every page with a Python example."""
+    """Return every page that has a Python example."""
     docs = ROOT / "docs"
     pages = ["README.md", *sorted(path.relative_to(docs).as_posix() for path in docs.rglob("*.md"))]
     return [page for page in pages if "node_modules" not in page and source_of(page)]

@@ -31,7 +31,7 @@ async def test_concurrent_payments_and_their_retries_add_up_exactly(harness):
 @pytest.mark.parametrize(
     "amount", [b'"NaN"', b"NaN", b'"Infinity"', b"1e999", b"12.100000000000000001", b"-1", b"true"]
 )
-async def test_an_amount_is_exact_and_finite(harness, amount):
+async def test_invalid_amount_returns_400(harness, amount):
     assert (await harness.request("POST", PAYMENTS, b'{"amount": %b}' % amount, idempotency_key="k")).status_code == 400
 
 
@@ -61,7 +61,7 @@ async def test_a_declared_caller_survives_key_rotation(harness):
         ("to=a&Access_Token=1", "to=a&Access_Token=2", 200),
     ],
 )
-async def test_the_query_string_counts(harness, first, second, status):
+async def test_query_string_is_part_of_the_fingerprint(harness, first, second, status):
     for query, expected in ((first, 200), (second, status)):
         response = await harness.request("POST", f"{PAYMENTS}?{query}", {"amount": 1}, idempotency_key="k")
         assert response.status_code == expected

@@ -1,4 +1,4 @@
-"""The recipes of docs/producers.md. Each gets messages and copies as its producer sends them, concurrently."""
+"""Tests the recipes of docs/producers.md with concurrent messages and duplicates in each producer's own format."""
 
 import asyncio
 import hmac
@@ -79,7 +79,7 @@ async def test_copies_count_once_and_a_reused_id_is_rejected(harness, send):
 
 
 @pytest.mark.parametrize("send", [debezium, iot_hub])
-async def test_rows_and_devices_can_share_a_number(harness, send):
+async def test_different_rows_or_devices_can_use_the_same_sequence_number(harness, send):
     await asyncio.gather(send(harness, 0, 0), send(harness, 0, 0, row="b"))
     assert sorted(each["owner"] for each in await harness.documents("totals")) == ["a", "b"]
 
@@ -95,7 +95,7 @@ async def test_a_missing_secret_makes_the_sender_retry():
     assert (await github(Harness(load("producers.md").app), 0, 0)).status_code == 503
 
 
-async def test_both_event_grid_handshakes(harness):
+async def test_both_event_grid_validation_handshakes_succeed(harness):
     response = await harness.request(
         "OPTIONS", "events/blobs", headers={"WebHook-Request-Origin": "eventgrid.azure.net"}
     )

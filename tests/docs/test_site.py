@@ -1,4 +1,4 @@
-"""What `make docs` hands to the site generator."""
+"""Tests the staging of pages for the site that `make docs` builds."""
 
 import click
 import pytest
@@ -22,7 +22,7 @@ def test_a_linked_source_file_becomes_a_page(tmp_path):
 
 
 @pytest.mark.parametrize("link", ["[a](gone.md#b)", '<img src="gone.png">'])
-def test_a_broken_link_is_named_and_code_is_not_a_link(tmp_path, link):
+def test_broken_link_is_reported_and_code_is_not_treated_as_a_link(tmp_path, link):
     (tmp_path / "docs").mkdir()
     (tmp_path / "docs/index.md").write_text(f"`f[T](x)`\n```python\nf[T](x)\n```\n{link}")
     with pytest.raises(FileNotFoundError, match=r"docs/index\.md links to gone"):

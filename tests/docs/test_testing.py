@@ -1,11 +1,11 @@
-"""docs/testing.md shows what `verify` really prints."""
+"""Checks that the failure report in docs/testing.md is the real output of `verify`."""
 
 import pytest
 
 from .pages import path_of, source_of
 
 
-async def test_the_report_of_write_skew():
+async def test_documented_write_skew_report_matches_the_real_output():
     page = {"__name__": __name__}
     exec(source_of("testing.md").replace(", for_update=True", ""), page)  # noqa: S102
     with pytest.raises(AssertionError) as raised:

@@ -1,4 +1,4 @@
-"""The documents speak of what is: every test they name exists, and every crash that is tested is explained."""
+"""Checks that the docs' links resolve, and that docs/concepts/failure-modes.md lists exactly the crash tests."""
 
 import re
 from pathlib import Path
@@ -11,7 +11,6 @@ def names_of_tests_in(*files: str) -> set[str]:
 
 
 def test_failure_modes_names_every_crash_test_and_no_other():
-    """The table of failures and the acceptance tests of crashes have the same rows."""
     named = set(re.findall(r"`(test_\w+)`", (ROOT / "docs/concepts/failure-modes.md").read_text()))
     crashes = ("test_crashes", "test_death_before_settlement", "test_stream_crashes", "test_outages")
     published = ("test_outbox", "test_outbox_outages", "test_payments")
@@ -19,8 +18,7 @@ def test_failure_modes_names_every_crash_test_and_no_other():
     assert named == names_of_tests_in(*(f"tests/acceptance/{file}.py" for file in files))
 
 
-def test_links_between_documents_lead_somewhere():
-    """A relative link in a document points to a file or folder of the project."""
+def test_relative_links_point_to_existing_files():
     documents = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("local/**/README.md")]
     documents = [path for path in documents if "node_modules" not in path.parts]
     broken = [

@@ -1,4 +1,4 @@
-"""The front door of the library: what `shared.idempotency` offers, and nothing else."""
+"""Checks the public API of `shared.idempotency`, and that the package imports only the standard library."""
 
 import ast
 import sys
@@ -9,8 +9,7 @@ import shared.idempotency as library
 FOLDER = Path(library.__file__).parent
 
 
-def test_the_front_door_offers_what_it_lists():
-    """Every name of `__all__` is there, in order, and every public name that is imported is listed."""
+def test_all_is_sorted_and_lists_every_public_import():
     imported = {
         alias.name
         for node in ast.parse((FOLDER / "__init__.py").read_text()).body
@@ -23,12 +22,12 @@ def test_the_front_door_offers_what_it_lists():
 
 
 def test_the_api_is_pinned():
-    """A name that appears or goes is a decision: change it here, and say so in the changelog."""
+    """To add or remove a public name, update `API` below and describe the change in the changelog."""
     assert set(library.__all__) == API
 
 
 def test_the_library_needs_the_standard_library_only():
-    """A person who copies the folder needs nothing else."""
+    """Users can copy the folder into their own project without installing anything."""
     for file in FOLDER.rglob("*.py"):
         for node in ast.walk(ast.parse(file.read_text())):
             match node:

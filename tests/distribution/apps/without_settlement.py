@@ -25,12 +25,12 @@ async def open_orders() -> CosmosStore:
 def read(delivery: Delivery) -> dict[str, Any]:
     try:
         return dict(json.loads(delivery.body))
-    except (TypeError, ValueError, RecursionError) as error:  # the last where it is nested too deeply
+    except (TypeError, ValueError, RecursionError) as error:  # RecursionError: the JSON is nested too deeply
         raise Malformed("The body is not a JSON object.") from error
 
 
 async def keep(order: dict[str, Any], work: UnitOfWork) -> None:
-    work.create({"id": "order", "order": order})  # in the partition of the message's order, whatever its body says
+    work.create({"id": "order", "order": order})  # the partition comes from the message id, not the body
 
 
 ORDERS = service_bus.QueueConsumer(
