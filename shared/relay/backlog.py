@@ -1,4 +1,4 @@
-"""Reads unsent messages from the index, in the order of their commits."""
+"""Queries the store for unsent outbox messages, in commit order."""
 
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
@@ -28,7 +28,8 @@ class Backlog:
         while page := entries_of(await self._store.unsent(self.position, self._until)):
             page.sort(key=lambda entry: (entry.staged_at, entry.sequence))
             self.position, full = page[-1].staged_at, len(page) == _PAGE
-            # The index returns a commit's documents in any order, and a full page may end in the middle of them.
+            # The query returns a commit's documents in any order, and a full page may end in the middle of a commit.
+            # That last commit is left for the next page.
             cut = full and page[0].staged_at < self.position
             page = [entry for entry in page if not cut or entry.staged_at < self.position]
             new = [entry for entry in page if (entry.partition, entry.id) not in self._seen]

@@ -52,7 +52,7 @@ async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) 
             released[partition] = block
 
     async def remove(partition: str, block: Document) -> None:
-        with suppress(CommitConflict):  # removed already, or another message was refused
+        with suppress(CommitConflict):  # the block is already deleted, or now names another refused message
             await store.commit(partition, [Delete(block.id, block.etag)])
 
     await side_by_side(firsts, check_block)
@@ -64,7 +64,11 @@ async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) 
 
 
 async def _earlier(store: OutboxStore, firsts: Mapping[str, Unsent], known: Sequence[Unsent]) -> list[Unsent]:
-    """The other unsent messages of these partitions and their destination, committed no later than `firsts`."""
+    """Find the messages that waited behind a block.
+
+    For each message in `firsts`, these are the unsent messages of its partition and destination that were committed no
+    later than it. Messages in `known` are left out.
+    """
     if not firsts:
         return []
     backlog = Backlog(store, max(first.staged_at for first in firsts.values()))

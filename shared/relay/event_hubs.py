@@ -19,9 +19,7 @@ class EventHubs:
     """An Event Hubs namespace and its credential. Each sender has its own connection: the SDK cannot share one."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
-        """`namespace` returns the connection settings. It is not called until a client is needed, and may
-        raise then.
-        """
+        """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed."""
         self._namespace = namespace
         self._identity: Identity | None = None
 

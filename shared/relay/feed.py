@@ -21,9 +21,7 @@ _UNLIMITED_RETRIES = -1
 
 
 class PagesAreLost(Exception):
-    """The trigger's retry policy is not unlimited, so the messages of a failed page would have to wait for
-    the sweep.
-    """
+    """The trigger has no unlimited retry policy, so the messages of a failed page would wait for the sweep."""
 
 
 async def relay(outbox: OutboxRelay, documents: Sequence[func.Document], context: func.Context) -> None:
@@ -58,5 +56,7 @@ def entries_in(documents: Sequence[func.Document], partition_property: str) -> l
 def _partition_of(body: Mapping[str, object], partition_property: str) -> str:
     try:
         return PartitionKey.parse(partition_property).of(body)
-    except ValueError:  # another application's document, or an outbox message that stores its own partition
+    # The document has no valid partition key. Either it belongs to another application, or it is an outbox message,
+    # whose partition is also stored inside the message.
+    except ValueError:
         return ""
