@@ -1,4 +1,4 @@
-"""Parked events for whoever looks after them: found, opened, and marked as dealt with."""
+"""Lists and reads parked events for operators, and records how each was resolved."""
 
 import base64
 import json
@@ -15,36 +15,36 @@ from ..idempotency import Delivery, Property
 from ..transports.parking import Kept, Position
 from .storage_account import Clients
 
-_KNOWN = (
+_SUMMARY_COLUMNS = (
     *("PartitionKey", "RowKey", "Consumer", "Reason", "Description", "Hub", "Partition", "SequenceNumber", "Part"),
     *("MessageId", "BodyBytes", "State", "Timestamp"),
 )
-"""The columns of `Kept`: a body is fetched by whoever needs it."""
+"""The columns that `Kept` needs. Bodies are left out; `ParkedRows.opened` fetches them."""
 
 
 class ParkedRows:
-    """The table of parked events. A row stays when its event was dealt with, and says so in its column `State`."""
+    """The table of parked events. A resolved event keeps its row, and the `State` column records the resolution."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
 
     async def all(self) -> AsyncIterator[Kept]:
-        """All rows, by consumer and in the order of their streams; none where nothing was ever parked."""
+        """Yield all rows, ordered by consumer and stream position. Yields nothing if the table does not exist yet."""
         try:
-            async for entity in self._clients.table.list_entities(select=list(_KNOWN)):
+            async for entity in self._clients.table.list_entities(select=list(_SUMMARY_COLUMNS)):
                 yield _kept(entity)
         except ResourceNotFoundError:
             return
 
     async def opened(self, kept: Kept) -> Delivery:
-        """What came, as the consumer got it."""
+        """Load a parked event in full, as the consumer received it."""
         entity = await self._clients.table.get_entity(*kept.place)
         message = entity["Message"] if "Message" in entity else await self._blob(entity["MessageBlob"])
         body = entity["Body"] if "Body" in entity else await self._blob(entity["BodyBlob"])
         return _delivery(json.loads(message), body)
 
     async def mark(self, kept: Kept, state: str) -> bool:
-        """Write down what was done about an event; false when somebody else has written since it was read."""
+        """Set the row's `State`. Return False, without writing, if the row has changed since it was read."""
         partition_key, row_key = kept.place
         try:
             await self._clients.table.update_entity(
@@ -63,7 +63,7 @@ class ParkedRows:
 
 
 def _kept(entity: TableEntity) -> Kept:
-    changed_at: datetime = entity.metadata["timestamp"]  # type: ignore[assignment]  # always there in what is read
+    changed_at: datetime = entity.metadata["timestamp"]  # type: ignore[assignment]  # always set by a read
     return Kept(
         place=(entity["PartitionKey"], entity["RowKey"]),
         version=entity.metadata["etag"] or "",
@@ -84,13 +84,16 @@ def _kept(entity: TableEntity) -> Kept:
 
 
 def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
-    """What `rows` has written. A property of a type that JSON does not know is left out: only its text was kept."""
+    """Rebuild a delivery from the JSON that `rows.py` wrote.
+
+    Bytes properties are decoded. Properties of other non-JSON types are left out, because only their text was stored.
+    """
     enqueued_at = message["enqueuedAt"]
     return Delivery(
         source=message["source"],
         message_id=message["messageId"],
         body=body,
-        attempt=2,  # it was delivered before: so its marker is looked for first
+        attempt=2,  # a redelivery, so the consumer checks for its marker first
         properties=_properties(message["properties"]),
         system_properties=_properties(message.get("systemProperties", {})),
         headers=message.get("headers", {}),
@@ -105,9 +108,9 @@ def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
 
 
 def _properties(stored: Mapping[str, Any]) -> Mapping[str, Property]:
-    told = {name: _told(value) for name, value in stored.items()}
-    return MappingProxyType({name: value for name, value in told.items() if not isinstance(value, dict)})
+    decoded = {name: _decode_value(value) for name, value in stored.items()}
+    return MappingProxyType({name: value for name, value in decoded.items() if not isinstance(value, dict)})
 
 
-def _told(value: Any) -> Property | dict[str, str]:
+def _decode_value(value: Any) -> Property | dict[str, str]:
     return base64.b64decode(value["base64"]) if isinstance(value, dict) and value.keys() == {"base64"} else value

@@ -1,8 +1,8 @@
-"""A parked event as a row of a table, and as blobs where a row has no room.
+"""Converts a parked event to a Table storage row, with blobs for the parts that are too large for a row.
 
-Sources of the limits: Microsoft Learn, "Understanding the Table service data model" (keys of at most 1 KiB without
-`/ \\ # ?` and control characters, properties of 64 KiB, entities of 1 MiB) and "Naming and referencing containers,
-blobs, and metadata".
+The limits are from Microsoft Learn, "Understanding the Table service data model" and "Naming and referencing
+containers, blobs, and metadata". A key has at most 1 KiB and no `/ \\ # ?` or control characters. A property has at
+most 64 KiB, and an entity 1 MiB.
 """
 
 import base64
@@ -16,38 +16,47 @@ from ..idempotency import Delivery
 from ..transports.parking import ParkedEvent
 
 VERSION = 2
-"""Of the row and its message. Rows without one lack system properties, headers and query; the oldest, `meaning` too."""
+"""The format version of the row and its `Message` JSON.
+
+Rows without a version have no system properties, headers or query. The oldest of them also have no `meaning`.
+"""
 MAX_BODY_BYTES = 64 * 1024
-"""The largest binary property."""
+"""The size limit of a binary property. A larger body is stored in a blob."""
 MAX_MESSAGE_CHARACTERS = 32 * 1024
-"""The largest text property, in UTF-16 units; the message is written in ASCII, one unit a character."""
+"""The size limit of a string property, in UTF-16 code units. `Message` is ASCII, so each character is one unit."""
 _LONGEST_TEXT = 1024
-"""Characters of a property that people search and read; two UTF-16 units each at most. Seven of them, a message and a
-body of full size are a quarter of what an entity takes. The message has every text in full length."""
+"""The most characters in a column that operators search and read. `Message` keeps the event's fields untruncated.
+
+A character takes at most two UTF-16 code units. Seven such columns, plus the largest `Message` and `Body`, use less
+than a quarter of the entity size limit.
+"""
 _LONGEST_NAME = 100
-"""Characters of a part of a partition key: three of them stay far below 1 KiB."""
+"""The most characters in each of the three parts of a partition key, which keeps the key well below 1 KiB."""
 _UNSAFE = re.compile(r"[^A-Za-z0-9_-]")
 _DIGEST_DIGITS = 40
-"""160 bits, as of a marker's id."""
+"""160 bits, the same length as the digest in a marker's id."""
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """What is written for one parked event."""
+    """The table row and blobs for one parked event."""
 
     entity: dict[str, Any]
-    """The row. `Message` is JSON of all but the body; `MessageBlob` and `BodyBlob` name blobs that stand in for it."""
+    """The row. `Message` holds everything except the body, as JSON.
+
+    If the message or the body is too large for the row, `MessageBlob` or `BodyBlob` names the blob that holds it.
+    """
     blobs: dict[str, bytes] = field(repr=False)
-    """By name; must be there before the row that refers to them."""
+    """Blob contents by name. They must be written before the row that refers to them."""
 
 
 def row_of(event: ParkedEvent) -> Row:
-    """The row of a parked event; the same event has the same keys whenever it is read again.
+    """Build the row for a parked event. A redelivery of the same event gets the same keys.
 
-    Keys follow from consumer, position, identity and body: two consumers have a row each, and so have two events that a
-    hub, deleted and made anew, put in one place.
+    The keys are derived from the consumer, the stream position, and the event's identity and body. So each consumer
+    gets its own row, and so does a different event at the same position in a hub that was deleted and recreated.
     """
-    from azure.data.tables import EdmType  # late, as in storage_account.py
+    from azure.data.tables import EdmType  # imported on first use; see storage_account.py
 
     partition_key, row_key = _keys(event)
     delivery, position = event.delivery, event.position
@@ -68,7 +77,8 @@ def row_of(event: ParkedEvent) -> Row:
     if delivery.message_id is not None:
         entity["MessageId"] = _readable(delivery.message_id)
     if delivery.enqueued_at:
-        entity["EnqueuedAt"] = delivery.enqueued_at.isoformat()  # text: a table knows no time before 1601
+        # Stored as a string, because Table storage has no dates before 1601.
+        entity["EnqueuedAt"] = delivery.enqueued_at.isoformat()
     blobs: dict[str, bytes] = {}
     message = _message(delivery)
     if len(message) <= MAX_MESSAGE_CHARACTERS:
@@ -85,7 +95,7 @@ def row_of(event: ParkedEvent) -> Row:
 
 
 def _keys(event: ParkedEvent) -> tuple[str, str]:
-    """Readable and in the order of the stream; what makes them unique is the digest."""
+    """Return the partition key and row key. They are readable and sort in stream order; a digest makes them unique."""
     position = event.position
     names = (event.consumer, position.hub, position.partition)
     partition_key = "~".join(_UNSAFE.sub("_", name)[:_LONGEST_NAME] for name in names)
@@ -98,7 +108,7 @@ def _keys(event: ParkedEvent) -> tuple[str, str]:
 
 
 def _message(delivery: Delivery) -> str:
-    """All but the body, nothing shortened, as JSON in ASCII: any text survives, half a surrogate pair included."""
+    """Serialize everything except the body as ASCII JSON, which preserves any string, even an unpaired surrogate."""
     return json.dumps(
         {
             "source": delivery.source,
@@ -114,23 +124,23 @@ def _message(delivery: Delivery) -> str:
             "headers": dict(delivery.headers),
             "query": dict(delivery.query),
         },
-        default=_told,
+        default=_encode_value,
     )
 
 
 def _name(name: object) -> str:
-    """Of a property; a bridge may carry it over as bytes."""
+    """Return a property name as a string. A bridge from another broker may deliver names as bytes."""
     return name.decode(errors="backslashreplace") if isinstance(name, bytes) else str(name)
 
 
-def _told(value: object) -> dict[str, str]:
-    """A property's value that JSON does not know: whatever it is, the event is parked."""
+def _encode_value(value: object) -> dict[str, str]:
+    """Encode a property value that JSON cannot represent, so that no value prevents an event from being parked."""
     if isinstance(value, bytes):
         return {"base64": base64.b64encode(value).decode()}
     return {type(value).__name__: str(value)}
 
 
 def _readable(text: str) -> str:
-    """Text for people: bounded, and without characters that a table, or a terminal, might trip over."""
+    """Truncate text for display, and escape non-printable characters that could break the table or a terminal."""
     shown = "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in text[:_LONGEST_TEXT])
     return shown[:_LONGEST_TEXT]

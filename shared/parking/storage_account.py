@@ -1,6 +1,7 @@
-"""The way to the table and the container of parked events: with a connection string, or without a key.
+"""Connects to the table and blob container for parked events, with a connection string or a Microsoft Entra identity.
 
-The SDKs are a tenth of what the app imports, and most instances never park an event: who connects imports them.
+The storage SDKs are imported on first use. They make up a tenth of the app's imports, and most instances never park an
+event.
 """
 
 from dataclasses import dataclass, field
@@ -16,25 +17,29 @@ if TYPE_CHECKING:
 TABLE = "ParkedEvents"
 CONTAINER = "parked-events"
 _NO_RETRIES = 0
-"""The SDKs would wait up to a minute, unseen, inside the invocation. The trigger's retry policy waits better."""
+"""The SDKs' retries could silently delay an invocation by up to a minute. The trigger's retry policy
+retries instead.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyedAccount:
-    """A storage account and its key."""
+    """A storage account that is accessed with an account key."""
 
     connection_string: str = field(repr=False)
-    """`AccountName=…;AccountKey=…`, with endpoints where they are not Azure's, or `UseDevelopmentStorage=true`."""
+    """`AccountName=…;AccountKey=…`, optionally with custom endpoints, or `UseDevelopmentStorage=true`."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeylessAccount:
-    """A storage account in Azure's public cloud, entered as the managed identity or the developer who is signed in."""
+    """A storage account that is accessed with a managed identity or as the signed-in developer.
+
+    The endpoints default to those of Azure's public cloud.
+    """
 
     name: str
-    """Of the account."""
     client_id: str | None = None
-    """Client id of a user-assigned managed identity; None for whatever identity there is."""
+    """The client id of a user-assigned managed identity, or None to use `DefaultAzureCredential`."""
     blob_uri: str | None = None
     """Replaces the blob endpoint derived from the name."""
     table_uri: str | None = None
@@ -46,14 +51,14 @@ type StorageAccount = KeyedAccount | KeylessAccount
 
 @dataclass(frozen=True, slots=True)
 class Clients:
-    """Connect on first use, and stay connected until they are closed."""
+    """The table and blob clients. They connect on first use and stay connected until they are closed."""
 
     table: "TableClient"
-    """`ParkedEvents`, unless another was asked for."""
+    """The client for the table, which is `ParkedEvents` by default."""
     container: "ContainerClient"
-    """`parked-events`, unless another was asked for."""
+    """The client for the blob container, which is `parked-events` by default."""
     identity: DefaultAzureCredential | ManagedIdentityCredential | None = None
-    """Where both get their tokens, if they need any."""
+    """The credential that both clients share, or None if they use a connection string."""
 
     async def close(self) -> None:
         await self.table.close()
@@ -63,9 +68,9 @@ class Clients:
 
 
 def connect(account: StorageAccount, container: str = CONTAINER, table: str = TABLE) -> Clients:
-    """Clients for an account. Nothing is sent yet. Raises `ValueError` for a connection string that is none.
+    """Create the clients without sending a request. Raises `ValueError` for an invalid connection string.
 
-    `container` and `table` default to those of parked events.
+    `container` and `table` default to those for parked events.
     """
     from azure.data.tables.aio import TableClient
     from azure.storage.blob.aio import ContainerClient

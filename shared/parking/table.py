@@ -1,6 +1,7 @@
-"""Parked events in Azure Table storage, one row each; what a row cannot hold is in blobs, written first.
+"""Stores each parked event as a row in Azure Table storage. Parts that do not fit are first written to blobs.
 
-docs/decisions/0004-parking.md says why. Status codes and error classes decide, never the text of a message.
+docs/decisions/0004-parking.md explains the design. Errors are classified by status code and exception class, never by
+their text.
 """
 
 import asyncio
@@ -21,29 +22,33 @@ from .rows import Row, row_of
 from .storage_account import Clients
 
 _SECONDS = 10.0
-"""For a write of at most 1 MB, which takes tens of milliseconds: one that takes longer is better begun anew."""
+"""The timeout for one write. A write of up to 1 MB normally takes tens of milliseconds, so a slow one is retried."""
 _REFUSED = frozenset({400, 405, 411, 412, 413, 414, 416})
-"""The request itself is wrong and would be refused again: a programmer must look. Any other failure passes, or a person
-mends it while the events wait: a role not yet assigned, a firewall, a table that is just being deleted."""
+"""Status codes for an invalid request. They indicate a bug, and a retry would fail again.
+
+Every other failure is treated as transient, because it either clears up or an operator can fix it while the events
+wait. Examples are a missing role assignment, a firewall rule and a table that is being deleted.
+"""
 
 
 class TableParkingLot:
-    """A `ParkingLot` in a storage account. Opened by the first event that comes; belongs to one event loop.
+    """A `ParkingLot` in a storage account. It connects on the first event and must be used from one event loop.
 
-    Table and container are made when a write finds them missing.
+    The table and the blob container are created when a write finds them missing.
     """
 
     def __init__(self, connect: Callable[[], Clients], *, seconds: float = _SECONDS) -> None:
-        """`connect` may raise `TransientFailure`; the next event tries again. `seconds`: for each write.
+        """`connect` creates the clients. `seconds` is the timeout for each write.
 
-        Whatever else it raises is no fault of the event either: its class is told, as transient.
+        If `connect` fails, `park` raises `TransientFailure`, and the next event tries again. An unexpected exception is
+        treated the same way, because the event did not cause it; only its class name is reported.
         """
         self._connect = connect
         self._seconds = seconds
         self._clients: Clients | None = None
 
     async def park(self, event: ParkedEvent) -> bool:
-        """As `ParkingLot.park`."""
+        """See `ParkingLot.park`."""
         if self._clients is None:
             self._clients = self._connected()
         row = row_of(event)
@@ -52,7 +57,7 @@ class TableParkingLot:
         return await self._write_row(self._clients, row)
 
     async def close(self) -> None:
-        """Give the connections back. A worker keeps them for life; a test does not."""
+        """Close the connections. Tests need this; a worker keeps them open until it exits."""
         if self._clients:
             await self._clients.close()
 
@@ -68,11 +73,11 @@ class TableParkingLot:
 
     async def _write_blob(self, clients: Clients, name: str, content: bytes) -> None:
         async with self._deadline("blob"):
-            # Names follow from the content: whatever is overwritten is the same.
+            # Overwriting is safe because a blob's name is derived from the event that it holds.
             try:
                 await clients.container.upload_blob(name, content, overwrite=True)
             except ResourceNotFoundError:
-                with suppress(ResourceExistsError):  # another worker was faster
+                with suppress(ResourceExistsError):  # another worker created it first
                     await clients.container.create_container()
                 await clients.container.upload_blob(name, content, overwrite=True)
 
@@ -81,7 +86,7 @@ class TableParkingLot:
             try:
                 return await _insert(clients, row)
             except ResourceNotFoundError:
-                with suppress(ResourceExistsError):  # another worker was faster
+                with suppress(ResourceExistsError):  # another worker created it first
                     await clients.table.create_table()
                 return await _insert(clients, row)
 
@@ -94,14 +99,15 @@ class TableParkingLot:
             status = error.status_code if isinstance(error, HttpResponseError) else None
             if status in _REFUSED and not isinstance(error, ClientAuthenticationError):
                 raise
-            told = f"status {status}" if status else f"no response ({type(error).__name__})"
-            raise TransientFailure(f"The {what} of a parked event was not written: {told}.") from error
+            cause = f"status {status}" if status else f"no response ({type(error).__name__})"
+            raise TransientFailure(f"The {what} of a parked event was not written: {cause}.") from error
 
 
 async def _insert(clients: Clients, row: Row) -> bool:
-    """Write the row unless it is there: what people noted on it stays. Answers whether it was written.
+    """Insert the row and return whether it was new. An existing row is kept, with any notes from operators.
 
-    A conflict alone does not say that it is there, for a table that is being deleted answers 409 as well.
+    A 409 does not prove that the row exists, because a table that is being deleted also returns 409. So the row is read
+    to confirm it.
     """
     try:
         await clients.table.create_entity(row.entity)

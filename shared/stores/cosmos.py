@@ -1,7 +1,8 @@
-"""Documents and markers in Azure Cosmos DB for NoSQL, committed together in one transactional batch.
+"""Stores documents and markers in Azure Cosmos DB for NoSQL, and commits them together in one transactional batch.
 
-A commit is one request. The SDK repeats little here (see `cosmos_account`), and its batch layer repeats nothing: what
-time may heal is the consumer's to wait out, with the marker telling apart a lost answer and somebody else's commit.
+A commit is one request. Most of the SDK's retries are off (see `cosmos_account`), and its batch code adds none. The
+consumer retries transient failures instead, and reads the marker to tell whether an existing commit is its own, whose
+response was lost, or another worker's.
 """
 
 import asyncio
@@ -50,38 +51,40 @@ from .items import (
 
 _LIMITS = Limits()
 _ALWAYS_CURRENT = frozenset({"Strong", "BoundedStaleness"})
-"""These levels read from a quorum of the write region, which is where the client reads."""
+"""Consistency levels whose reads are never stale: they use a quorum in the write region, where the client reads."""
 _BARRIER = Delete("marker-barrier", '"never"')
-"""A write that always fails, and so changes nothing. No document has this id."""
-_FEWEST_IN_A_QUERY = 8
-"""For each physical partition, since every one of them answers. Reading a small document by its place costs 1 RU. A
-query costs 2.3 and more in each of them, but little for each document: 25 were seen to cost 7 to 9
-(azure-cosmos-dotnet-v3, discussion 3610)."""
+"""A write that always fails, because no document has this id. `latest_bookmark` uses it to get a session token."""
+_MIN_DOCUMENTS_FOR_QUERY = 8
+"""The number of documents per physical partition at which `read_across` switches from point reads to a query.
+
+A point read of a small document costs 1 RU. A query costs at least 2.3 RU in every physical partition, but little for
+each document: 25 documents were reported to cost 7 to 9 RU (azure-cosmos-dotnet-v3, discussion 3610).
+"""
 _COMMIT_SECONDS = 10.0
-"""The service ends a batch after 5 s ("Transactional batch operations"); twice that, and far below a lock of 60 s."""
+"""Twice the service's 5 s limit for a batch ("Transactional batch operations"), and well below a 60 s message lock."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CosmosStore:
-    """A `Store` over one container.
+    """A `Store` backed by one Cosmos DB container.
 
-    Expiry is judged by `clock` as well as by the database. Where they differ, a document is gone as soon as either says
-    so; a create that still meets it is then a conflict whose marker cannot be read, which the consumer waits out. The
-    difference is seconds and retention is days.
+    A document counts as expired as soon as either `clock` or the database says so. If `clock` is ahead, creating a
+    marker can conflict with an old one that reads no longer return, and the consumer retries until the database expires
+    it too. Clock skew is a matter of seconds, while retention lasts days.
     """
 
     container: ContainerProxy
-    """Of an open client, checked with `open_container`."""
+    """A container of an open client, already validated by `open_container`."""
     partition_property: str
     """The container's partition key, such as `orderId`; see `PartitionKey.parse`. The store adds it to documents."""
     clock: Clock = field(default_factory=SystemClock)
-    """Judges expiry and measures calls."""
+    """Used to check expiry and to time requests."""
     hook: Hook = silent
-    """Told of every round trip."""
+    """Receives a `StoreCall` for every request."""
     read_seconds: float = READ_SECONDS
-    """A read without an answer by then is a `TransientFailure`."""
+    """The read timeout. A read that times out raises `TransientFailure`."""
     commit_seconds: float = _COMMIT_SECONDS
-    """A commit without an answer by then is `Doubtful`."""
+    """The commit timeout. A commit that times out raises `Doubtful`, because it may have succeeded."""
     _session: Session = field(init=False, repr=False, compare=False, default_factory=Session)
 
     @property
@@ -89,7 +92,7 @@ class CosmosStore:
         return PartitionKey.parse(self.partition_property)
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
-        """As `Store.read`. `bookmark` is a session token, which the SDK would not carry over from a batch by itself."""
+        """See `Store.read`. `bookmark` is a session token; the SDK does not keep the token of a batch by itself."""
         check_partition(partition)
         check_id(id)
         trips = RoundTrips("read", self.container.id, self.clock, self._session)
@@ -112,7 +115,7 @@ class CosmosStore:
     async def read_many(
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
-        """As `Store.read_many`: a query inside the partition, which ids answer from the index."""
+        """See `Store.read_many`. Runs one indexed query by id within the partition."""
         check_ids(partition, ids)
         found = self._query("read_many", cosmos_sql.by_ids(ids), partition, bookmark=bookmark, page_size=len(ids))
         return {document.id: document async for document in found}
@@ -120,7 +123,7 @@ class CosmosStore:
     async def find(
         self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
     ) -> Sequence[Document]:
-        """As `FilteringStore.find`. A field that is not indexed costs a scan of the partition."""
+        """See `FilteringStore.find`. Filtering on a field that is not indexed scans the partition."""
         check_partition(partition)
         documents: list[Document] = []
         query = self._query("find", cosmos_sql.by_fields(where), partition, bookmark=bookmark, page_size=limit)
@@ -133,7 +136,10 @@ class CosmosStore:
         return documents
 
     async def latest_bookmark(self, partition: str) -> str | None:
-        """As `ReplicatedStore.latest_bookmark`. Only a write is sure to reach the primary replica."""
+        """See `ReplicatedStore.latest_bookmark`.
+
+        This sends a write that always fails, because only a write is certain to reach the primary replica.
+        """
         if self.container.client_connection.default_headers.get("x-ms-consistency-level") in _ALWAYS_CURRENT:
             return None
         with suppress(CommitConflict):
@@ -141,16 +147,16 @@ class CosmosStore:
         return self._session.token()
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        """As `Store.read_across`: a query that every physical partition answers from its index."""
+        """See `Store.read_across`. Uses point reads for a few documents, and a cross-partition query for many."""
         check_places(places)
-        if len(places) < _FEWEST_IN_A_QUERY * await self._physical_partitions():
+        if len(places) < _MIN_DOCUMENTS_FOR_QUERY * await self._physical_partitions():
             each = await asyncio.gather(*(self.read(partition, id) for partition, id in places))
             return {place: document for place, document in zip(places, each, strict=True) if document}
         found = self._query("read_many", cosmos_sql.by_places(places, self._key))
         return {(self._key.of(document.body), document.id): document async for document in found}
 
     async def _physical_partitions(self) -> int:
-        """As the SDK remembers them."""
+        """Return the number of physical partitions, from the SDK's cache."""
         try:
             async with asyncio.timeout(self.read_seconds):
                 return len([each async for each in self.container.read_feed_ranges()])
@@ -160,61 +166,64 @@ class CosmosStore:
             raise
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
-        """As `Store.commit`."""
+        """See `Store.commit`."""
         return await self._execute("commit", partition, operations)
 
     async def _execute(self, name: str, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         bodies = Intake(self.partition_property, _LIMITS).bodies(partition, operations)
         batch = list(map(_sdk_operation, operations, bodies))
         trips = RoundTrips(name, self.container.id, self.clock, self._session)
-        # Without a token, the SDK hashes the partition key in Python to choose one: a tenth of the call's CPU time.
+        # Always pass the session token. Otherwise the SDK hashes the partition key in Python to choose one, which takes
+        # a tenth of the call's CPU time.
         key, token = self._key.value(partition), self._session.token()
-        decided: int | None = None
+        failed_status: int | None = None
         try:
             async with asyncio.timeout(self.commit_seconds):
                 results = await self.container.execute_item_batch(batch, key, session_token=token, **trips.hooks)
         except (AzureError, OSError) as error:
-            decided = status_of(error)
+            failed_status = status_of(error)
             failure = partition_failure(error, self.container.id, self._key, partition)
             if failure := failure or commit_failure(error, sent=trips.sent):
                 raise failure from error
             raise
         finally:
-            trips.report(self.hook, decided)
+            trips.report(self.hook, failed_status)
         return [result.get("eTag", "") for result in results]
 
     async def unsent(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """As `OutboxStore.unsent`."""
-        return await self._waiting("outbox", "unsent", since, until)
+        """See `OutboxStore.unsent`."""
+        return await self._oldest_in_range("outbox", "unsent", since, until)
 
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """As `ClaimStore.claimed`."""
-        return await self._waiting("marker", "claimedUntil", since, until)
+        """See `ClaimStore.claimed`."""
+        return await self._oldest_in_range("marker", "claimedUntil", since, until)
 
     async def lowest(self, member: str, *, above: str, below: str) -> str | None:
-        """As `IndexedStore.lowest`. The index of the member answers it, and `highest`."""
-        query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above AND c.{member} < @below ORDER BY c.{member}"  # noqa: S608 - a name of ours
-        return await _first(member, self._query("lowest", (query, {"above": above, "below": below}), patient=True))
+        """See `IndexedStore.lowest`. Like `highest`, it uses the index on the field."""
+        query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above AND c.{member} < @below ORDER BY c.{member}"  # noqa: S608 - not user input
+        return await _first(
+            member, self._query("lowest", (query, {"above": above, "below": below}), retry_first_page=True)
+        )
 
     async def highest(self, member: str) -> str | None:
-        """As `IndexedStore.highest`."""
-        query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above ORDER BY c.{member} DESC"  # noqa: S608 - as above
-        return await _first(member, self._query("highest", (query, {"above": ""}), patient=True))
+        """See `IndexedStore.highest`."""
+        query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above ORDER BY c.{member} DESC"  # noqa: S608 - not user input
+        return await _first(member, self._query("highest", (query, {"above": ""}), retry_first_page=True))
 
     def having(self, member: str, value: str) -> AsyncIterator[Document]:
-        """As `IndexedStore.having`."""
-        query = f"SELECT * FROM c WHERE c.{member} = @value"  # noqa: S608 - as above
-        return self._query("having", (query, {"value": value}), patient=True)
+        """See `IndexedStore.having`."""
+        query = f"SELECT * FROM c WHERE c.{member} = @value"  # noqa: S608 - not user input
+        return self._query("having", (query, {"value": value}), retry_first_page=True)
 
-    async def _waiting(
+    async def _oldest_in_range(
         self, type: str, member: str, since: datetime, until: datetime
     ) -> Sequence[tuple[str, Document]]:
-        """A query over all partitions, which the index of the member answers.
+        """Query all partitions for the oldest documents of a type whose indexed time field, `member`, is in the range.
 
-        No second page of a query is asked for: what is marked meanwhile might make it skip others.
+        Only one page is requested. Documents that are updated between pages could make a second page skip others.
         """
         query = (
-            f"SELECT TOP {MOST_WAITING} * FROM c WHERE c.type = @type "  # noqa: S608 - a number and names of ours
+            f"SELECT TOP {MOST_WAITING} * FROM c WHERE c.type = @type "  # noqa: S608 - not user input
             f"AND c.{member} >= @since AND c.{member} <= @until ORDER BY c.{member}"
         )
         values = {"type": type, "since": since.timestamp(), "until": until.timestamp()}
@@ -227,16 +236,16 @@ class CosmosStore:
         sql: cosmos_sql.Sql,
         partition: str | None = None,
         *,
-        patient: bool = False,
+        retry_first_page: bool = False,
         **options: Any,
     ) -> AsyncGenerator[Document]:
-        """The results that have not expired. `patient`: wait out throttling of the first page too."""
+        """Yield the unexpired results of a query. `retry_first_page` also retries a throttled first page."""
         query = Query(
             self.container,
             *sql,
             partition_key=None if partition is None else self._key.value(partition),
             page_seconds=self.read_seconds,
-            retry_first_page=patient,
+            retry_first_page=retry_first_page,
             operation=operation,
             session=self._session,
             clock=self.clock,
@@ -255,7 +264,7 @@ async def _first(member: str, documents: AsyncIterator[Document]) -> str | None:
 
 
 def _sdk_operation(operation: Operation, body: Mapping[str, Any] | None) -> tuple[Any, ...]:
-    """Made anew for every commit: the SDK takes the etag out of what it is given."""
+    """Convert an operation to the SDK's format. Do not reuse the result: the SDK removes the ETag from it."""
     match operation:
         case Create():
             return ("create", (body,))

@@ -1,4 +1,4 @@
-"""The way to an account and its containers: who we are, how patient the SDK is, and whether a container is fit."""
+"""Opens a Cosmos DB client with its credential, timeouts and retry settings, and validates containers."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
@@ -17,37 +17,43 @@ from .cosmos_errors import read_failure, status_of
 from .errors import ContainerUnusable as ContainerUnusable
 
 _CONNECT_SECONDS = 3
-"""Inside one Azure region a connection takes milliseconds; one that takes this long is tried anew."""
-_SILENCE_SECONDS = 8.0
-"""On a socket. The service ends a batch after 5 s; the store's own deadline for a commit, 10 s, comes later."""
+"""The connect timeout. Within an Azure region, connecting takes milliseconds, so a slow attempt is retried."""
+_SOCKET_READ_SECONDS = 8.0
+"""The socket read timeout. It lies between the service's 5 s limit for a batch and the store's 10 s commit timeout."""
 _START_SECONDS = 15.0
-"""For each step of the start: the SDK asks for the account several times before it gives up."""
-_KEEPS_DOCUMENTS = -1
-"""The `defaultTtl` that lets an item's own time to live count and keeps all others for ever."""
+"""The timeout for each start-up step. It is long because the SDK requests the account several times before it fails."""
+_PER_ITEM_TTL = -1
+"""The `defaultTtl` that enables per-item TTL, while items without a TTL never expire."""
 _SAMPLE = 20
-"""Documents read at start-up to learn the type of the partition key, which the container does not record."""
-_NEVER = -1
-"""Retries on 429. The SDK takes 0 for "not given" and would retry nine times in 30 s, hidden from us and our lock."""
-_GO_BACKWARDS = frozenset({"ConsistentPrefix", "Eventual"})
-"""Where a read may show less than the one before it (Microsoft Learn, "Consistency levels in Azure Cosmos DB"): a
-refusal would stand although the marker is there."""
+"""How many documents to read at start-up to detect the partition key's type, which the container does not record."""
+_NO_THROTTLE_RETRIES = -1
+"""Turns off the SDK's retries on 429.
+
+The SDK treats 0 as "not set" and would silently retry nine times over 30 s, while the message lock runs down.
+"""
+_NON_MONOTONIC_LEVELS = frozenset({"ConsistentPrefix", "Eventual"})
+"""Consistency levels at which a read can return older data than the read before it.
+
+The consumer could then miss an existing marker and reject a duplicate as invalid. See Microsoft Learn, "Consistency
+levels in Azure Cosmos DB".
+"""
 _TURN_TTL_ON = "Run `az cosmosdb sql container update --ttl -1`."
 
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """Where a Cosmos DB account is and as whom to go there."""
+    """The endpoint and credentials of a Cosmos DB account."""
 
     endpoint: str
-    """Such as `https://<account>.documents.azure.com:443/`."""
+    """For example, `https://<account>.documents.azure.com:443/`."""
     key: str | None = field(default=None, repr=False)
-    """The account key; None to go without: as the managed identity, or as the developer who is signed in."""
+    """The account key, or None to use a managed identity or the signed-in developer."""
     client_id: str | None = None
-    """Client id of a user-assigned managed identity; None for whatever identity there is."""
+    """The client id of a user-assigned managed identity, or None to use `DefaultAzureCredential`."""
 
     @classmethod
     def from_connection_string(cls, text: str) -> "Account":
-        """Read `AccountEndpoint=…;AccountKey=…;`. Raises `ValueError` for anything else, and tells no values."""
+        """Parse `AccountEndpoint=…;AccountKey=…;`. Anything else raises a `ValueError` that quotes no values."""
         pairs = [part.partition("=") for part in text.removesuffix(";").split(";")]
         parts = {name: value for name, _, value in pairs}
         for name in ("AccountEndpoint", "AccountKey"):
@@ -62,32 +68,32 @@ class Account:
 
 @asynccontextmanager
 async def open_client(account: Account) -> AsyncIterator[CosmosClient]:
-    """A connected client, closed at the end with all it holds. One serves a whole process.
+    """Open a client, and close it and its credential on exit. Share one client across the process.
 
-    The SDK's own retries are off where it lets us, so that the consumer sees what happens and waits it out. What
-    remains of them: a 503 is sent once more after 0.5 s, even for a commit; reads are sent again on 408, 5xx and
-    404/1002, to another region where there is one, and by aiohttp when a kept connection broke; a write met by 403/3
-    follows the write region. The stores' deadlines bound them all.
+    The SDK's retries are turned off where possible, so that the consumer sees each failure and does the retrying. Some
+    cannot be turned off, but the store's timeouts limit them all. Any request, even a commit, is resent once after a
+    503, 0.5 s later. Reads are resent after 408, 5xx and 404/1002, to another region if there is one, and aiohttp
+    resends them if a reused connection breaks. A write that gets 403/3 is resent to the new write region.
 
-    Proxies of the environment are not used: looking them up for every request halves the throughput.
+    Proxy environment variables are ignored, because looking them up for every request halves the throughput.
 
-    Raises `ContainerUnusable` when the account does not let us in, `TransientFailure` when it does not answer.
+    Raises `ContainerUnusable` if the account denies access, and `TransientFailure` if it does not respond.
     """
-    async with AsyncExitStack() as held:
+    async with AsyncExitStack() as stack:
         client = CosmosClient(
             account.endpoint,
-            account.key if account.key else await held.enter_async_context(_identity(account)),
+            account.key if account.key else await stack.enter_async_context(_identity(account)),
             transport=AioHttpTransport(use_env_settings=False),
             connection_timeout=_CONNECT_SECONDS,
-            read_timeout=_SILENCE_SECONDS,
-            retry_throttle_total=_NEVER,
+            read_timeout=_SOCKET_READ_SECONDS,
+            retry_throttle_total=_NO_THROTTLE_RETRIES,
             retry_connect=0,
             retry_read=0,
             no_response_on_write=True,
             enable_compact_utf8_item_writes=True,
         )
-        held.push_async_callback(client.close)
-        async with _told_apart(account.endpoint):
+        stack.push_async_callback(client.close)
+        async with _startup_step(account.endpoint):
             await client.__aenter__()
         yield client
 
@@ -95,19 +101,19 @@ async def open_client(account: Account) -> AsyncIterator[CosmosClient]:
 async def open_container(
     client: CosmosClient, database: str, container: str, *, partition_key_path: str
 ) -> ContainerProxy:
-    """A container that was found fit to hold markers and documents. Raises as `check_container` does."""
+    """Return a container after validating it with `check_container`, whose exceptions propagate."""
     proxy = client.get_database_client(database).get_container_client(container)
     await check_container(proxy, partition_key_path)
     return proxy
 
 
 async def check_container(container: ContainerProxy, partition_key_path: str) -> None:
-    """Read the container and its account once, and refuse what would break the promise without anybody noticing.
+    """Check the container and its account for settings that would silently break deduplication.
 
-    Raises `ContainerUnusable` with every fault and its remedy, `TransientFailure` when nobody answers.
+    Raises `ContainerUnusable`, listing every problem and its remedy, or `TransientFailure` if there is no response.
     """
     name = container.container_link
-    async with _told_apart(name):
+    async with _startup_step(name):
         properties = await container.read()
         account = await container.client_connection.GetDatabaseAccount()
     if faults := faults_of(properties, account, partition_key_path):
@@ -115,11 +121,11 @@ async def check_container(container: ContainerProxy, partition_key_path: str) ->
 
 
 async def check_contents(container: ContainerProxy, partition_key_path: str, *, library_documents: bool) -> None:
-    """Refuse a container whose unique keys or existing documents do not fit the app. Raises as `check_container` does.
+    """Check that the container's unique keys and existing documents fit the app. Raises like `check_container`.
 
-    `library_documents`: whether markers, outbox or version documents are stored beside the business documents.
+    `library_documents` says whether markers, outbox or version documents are stored beside the business documents.
     """
-    async with _told_apart(container.container_link):
+    async with _startup_step(container.container_link):
         properties = await container.read()
         page = await anext(container.read_all_items(max_item_count=_SAMPLE).by_page(), None)
         sample = [] if page is None else [item async for item in page]
@@ -146,8 +152,10 @@ def _identity(account: Account) -> ManagedIdentityCredential | DefaultAzureCrede
 
 
 @asynccontextmanager
-async def _told_apart(what: str) -> AsyncIterator[None]:
-    """Tell a configuration that a person must mend from an outage that passes."""
+async def _startup_step(what: str) -> AsyncIterator[None]:
+    """Apply the start-up timeout. Raise `ContainerUnusable` for a configuration error and `TransientFailure` for an
+    outage.
+    """
     try:
         async with asyncio.timeout(_START_SECONDS):
             yield
@@ -181,7 +189,7 @@ def faults_of(properties: Mapping[str, Any], account: DatabaseAccount, partition
     match properties.get("defaultTtl"):
         case None:
             faults.append("Its time to live is off, so markers would never expire. " + _TURN_TTL_ON)
-        case seconds if seconds != _KEEPS_DOCUMENTS:
+        case seconds if seconds != _PER_ITEM_TTL:
             faults.append(f"Its documents expire after {seconds} s, business documents included. " + _TURN_TTL_ON)
     if len(account.WritableLocations) > 1:
         regions = ", ".join(location["name"] for location in account.WritableLocations)
@@ -189,7 +197,7 @@ def faults_of(properties: Mapping[str, Any], account: DatabaseAccount, partition
             f"Its account writes in several regions ({regions}), so two copies of a message could both commit. Run"
             " `az cosmosdb update --enable-multiple-write-locations false`."
         )
-    if (level := (account.ConsistencyPolicy or {}).get("defaultConsistencyLevel")) in _GO_BACKWARDS:
+    if (level := (account.ConsistencyPolicy or {}).get("defaultConsistencyLevel")) in _NON_MONOTONIC_LEVELS:
         faults.append(
             f"Its account uses {level} consistency, so a read could miss a marker. Run `az cosmosdb update "
             "--default-consistency-level Session`."

@@ -1,8 +1,8 @@
-"""What an answer of Cosmos DB means, or the lack of one. The only place that knows status codes.
+"""Maps Cosmos DB errors and timeouts to the store's exceptions.
 
-Codes and classes decide, never the text of a message (Microsoft Learn, "HTTP status codes for Azure Cosmos DB" and
-"Transactional batch operations"). Three questions, in this order: did a whole request fail or one operation in it; was
-anything written; can time heal it.
+Errors are classified by status code and exception class, never by their text (Microsoft Learn, "HTTP status codes for
+Azure Cosmos DB" and "Transactional batch operations"). The mapping depends on whether the whole request or one
+operation failed, whether anything may have been written, and whether a retry can succeed.
 """
 
 from collections.abc import Mapping
@@ -22,49 +22,54 @@ _MILLISECONDS = 1000.0
 
 _UNAUTHORISED, _TOO_LARGE = 401, 413
 _NOT_EXECUTED = frozenset({401, 403, 404, 429, 449})
-"""Turned away at the door, and let in later: throttled (429), another write of the same documents in flight (449), a
-replica behind the session token (404/1002); or a person mends it while the messages wait: a key rolled, a role not yet
-assigned, a firewall, a full partition, a container not yet made."""
-_UNSETTLED = frozenset({408, 410})
-"""Request timeout; gone, the partition was moving. Like a server error: executed or not, nobody can say."""
+"""Status codes for a request that was not executed and may succeed later.
+
+Some causes clear up by themselves: throttling (429), a concurrent write to the same documents (449), or a replica that
+is behind the session token (404/1002). An operator can fix the others while the messages wait: a rotated key, a missing
+role assignment, a firewall rule, a full partition or a missing container.
+"""
+_OUTCOME_UNKNOWN = frozenset({408, 410})
+"""After a timeout (408) or a partition move (410), as after a server error, the request may or may not have run."""
 _FIRST_ERROR, _FIRST_SERVER_ERROR = 400, 500
 
 
 def is_absence(error: Exception) -> bool:
-    """Whether a read was answered with "no such document".
+    """Whether a read failed because the document does not exist.
 
-    A missing container (1003), a replica that lags behind the session token (1002) and an identity endpoint that is not
-    there are 404 as well; only the database's bare one says that the document is not there.
+    Only a Cosmos DB 404 without a substatus means that. A missing container (1003), a replica that is behind the
+    session token (1002) and a missing identity endpoint also return 404.
     """
     return isinstance(error, CosmosResourceNotFoundError) and not error.sub_status
 
 
 def read_failure(error: Exception) -> TransientFailure | None:
-    """What a failed read means; None where a programmer must look at the error itself."""
-    if _is_final(status_of(error)):
+    """Return the exception to raise for a failed read, or None if the error indicates a bug and should propagate."""
+    if _is_permanent(status_of(error)):
         return None
-    return TransientFailure(f"A Cosmos DB read failed: {_told(error)}", retry_after=_retry_after(error))
+    return TransientFailure(f"A Cosmos DB read failed: {_describe(error)}", retry_after=_retry_after(error))
 
 
 def commit_failure(error: Exception, *, sent: bool) -> CommitConflict | TooLarge | TransientFailure | None:
-    """What a failed commit means; None where a programmer must look at the error itself.
+    """Return the exception to raise for a failed commit, or None if the error indicates a bug and should propagate.
 
-    `sent`: whether the commit left this process at all.
+    `sent` says whether the request was handed to the network.
     """
     if isinstance(error, CosmosBatchOperationError):
         return _operation_failure(error)
     status = status_of(error)
     if status == _TOO_LARGE:
         return TooLarge("The commit exceeds the 2 MB limit of Cosmos DB. Write fewer or smaller documents.")
-    if _is_final(status):
+    if _is_permanent(status):
         return None
     if sent and status not in _NOT_EXECUTED:
-        return Doubtful(f"The result of a Cosmos DB commit is unknown: {_told(error)}", retry_after=_retry_after(error))
-    return TransientFailure(f"A Cosmos DB commit was not executed: {_told(error)}", retry_after=_retry_after(error))
+        return Doubtful(
+            f"The result of a Cosmos DB commit is unknown: {_describe(error)}", retry_after=_retry_after(error)
+        )
+    return TransientFailure(f"A Cosmos DB commit was not executed: {_describe(error)}", retry_after=_retry_after(error))
 
 
 def partition_failure(error: Exception, container: str, key: PartitionKey, partition: str) -> Exception | None:
-    """The failure of a commit that was refused because of its partition; otherwise None."""
+    """Return the exception to raise if the partition is full or the partition key is wrong, and None otherwise."""
     match status_of(error), _sub_status(error):
         case 403, 1014:
             return PartitionFull(
@@ -79,9 +84,9 @@ def partition_failure(error: Exception, container: str, key: PartitionKey, parti
 
 
 def status_of(error: Exception) -> int:
-    """The status code that decided: of the operation that failed, else of the whole request; 0 for no answer.
+    """Return the status code of the failed batch operation or else of the request, or 0 if there was no response.
 
-    Whoever gets no token is not let in: that the identity provider may call it a 400 changes nothing.
+    A failure to get a token counts as 401, even if the identity provider returned 400.
     """
     if isinstance(error, ClientAuthenticationError):
         return _UNAUTHORISED
@@ -89,7 +94,7 @@ def status_of(error: Exception) -> int:
 
 
 def _operation_failure(error: CosmosBatchOperationError) -> CommitConflict | TooLarge | TransientFailure | None:
-    """One operation was refused, and with it the batch: whatever the code, nothing was written."""
+    """Map the failure of one batch operation. Whatever its status code, the whole batch was rolled back."""
     index: int = error.error_index
     match status_of(error):
         case 409:
@@ -102,14 +107,16 @@ def _operation_failure(error: CosmosBatchOperationError) -> CommitConflict | Too
             )
         case 413:
             return TooLarge(f"Operation {index} exceeds the 2 MB limit of Cosmos DB. Write a smaller document.")
-        case status if _is_final(status):
+        case status if _is_permanent(status):
             return None
-    return TransientFailure(f"Operation {index} of a commit failed: {_told(error)}", retry_after=_retry_after(error))
+    return TransientFailure(
+        f"Operation {index} of a commit failed: {_describe(error)}", retry_after=_retry_after(error)
+    )
 
 
-def _is_final(status: int) -> bool:
-    """Whether the database refused for good. No answer is not final, nor is a broken answer to a success."""
-    if status in _NOT_EXECUTED or status in _UNSETTLED:
+def _is_permanent(status: int) -> bool:
+    """Whether the status is a permanent rejection. A missing response or an unreadable success response is not."""
+    if status in _NOT_EXECUTED or status in _OUTCOME_UNKNOWN:
         return False
     return _FIRST_ERROR <= status < _FIRST_SERVER_ERROR
 
@@ -121,7 +128,7 @@ def _sub_status(error: Exception) -> int:
 
 
 def _retry_after(error: Exception) -> float | None:
-    """Seconds that the database asked us to wait: said for one operation, or for the whole request."""
+    """Return the retry delay in seconds that Cosmos DB requested, for the failed operation or for the whole request."""
     if isinstance(error, CosmosBatchOperationError):
         operation: Mapping[str, Any] = error.operation_responses[error.error_index]
         if milliseconds := operation.get(_RETRY_AFTER_OF_OPERATION):
@@ -131,8 +138,8 @@ def _retry_after(error: Exception) -> float | None:
     return float(milliseconds) / _MILLISECONDS if milliseconds else None
 
 
-def _told(error: Exception) -> str:
-    """For a person. A message of the database may quote a document, so its codes must do."""
+def _describe(error: Exception) -> str:
+    """Describe the error by its status codes only, because a Cosmos DB error message may quote a document."""
     status = status_of(error)
     if status:
         return f"status {status}/{_sub_status(error)}."

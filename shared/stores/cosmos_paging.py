@@ -19,33 +19,31 @@ from .cosmos_round_trips import RoundTrips
 from .cosmos_session import Session
 
 READ_SECONDS = 5.0
-"""Reads take milliseconds; one that takes this long is better sent again."""
+"""The read timeout. Reads normally take milliseconds, so a slow one is retried."""
 _PAGE_SIZE = 1000
 _MAX_RETRIES = 9
 _RETRY_SECONDS = 30.0
-"""Retries and their total time for one page: the SDK's defaults for throttling."""
+"""The limits on the number and total time of retries for one page. They match the SDK's defaults for throttling."""
 _FIRST_DELAY = 0.05
-"""Seconds before a retry if the service names none; doubles each time."""
+"""The first retry delay in seconds, if the service does not specify one. It doubles with each retry."""
 
 type Item = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """One query of one container."""
-
     container: ContainerProxy
     text: str
     parameters: Mapping[str, Any] = field(default_factory=dict)
-    """By name, without the `@`."""
+    """Parameter values by name, without the `@`."""
     partition_key: Any = None
-    """As the SDK takes it; None for all partitions."""
+    """The partition key value in the SDK's format, or None to query all partitions."""
     page_size: int = _PAGE_SIZE
     page_seconds: float = READ_SECONDS
     retry_first_page: bool = True
-    """Whether to wait out throttling before any progress is made. False if the caller has its own retry budget."""
+    """Whether to retry the first page if it is throttled. Set it to False if the caller has its own retry budget."""
     operation: str = "query"
-    """The name in telemetry."""
+    """The operation name to report in telemetry."""
     session: Session = field(default_factory=Session)
     bookmark: str | None = None
     clock: Clock = field(default_factory=SystemClock)
@@ -84,7 +82,9 @@ class Query:
         raise TransientFailure("A Cosmos DB query failed: the partition is still splitting (status 410). Retry later.")
 
     async def _page(self, continuation: str | None, trips: RoundTrips) -> list[Item]:
-        """A query that the SDK merges from several ranges, as for ORDER BY, cannot be resumed: it is read whole."""
+        """Read one page. A query that the SDK merges across ranges, such as ORDER BY, cannot resume and is read in
+        full.
+        """
         scope: dict[str, Any] = {} if self.partition_key is None else {"partition_key": self.partition_key}
         pages = self.container.query_items(
             self.text,

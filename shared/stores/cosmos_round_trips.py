@@ -1,4 +1,4 @@
-"""Every request that one store call makes, as the SDK's pipeline sees it pass: nothing it repeats stays hidden."""
+"""Records every HTTP request of a store call, including the SDK's retries, through hooks in the SDK's pipeline."""
 
 from dataclasses import replace
 from http import HTTPStatus
@@ -8,7 +8,7 @@ from ..idempotency import Clock, Hook, StoreCall
 from .cosmos_session import Session
 
 _REQUEST_CHARGE = "x-ms-request-charge"
-_NO_ANSWER = 0
+_NO_RESPONSE = 0
 
 
 class PipelineHooks(TypedDict):
@@ -19,16 +19,15 @@ class PipelineHooks(TypedDict):
 
 
 class RoundTrips:
-    """The requests of one call; told to a hook when the call has ended.
+    """Collects the requests of one store call, and reports them to a hook when the call ends.
 
-    The headers that the client remembers belong to whichever call was answered last, so they are taken from each
-    answer as it passes.
+    Headers are taken from each response. The client's own copy of the last headers may belong to a concurrent call.
     """
 
     def __init__(self, operation: str, container: str, clock: Clock, session: Session | None = None) -> None:
         self._session = session
         self.continuation: str | None = None
-        """Where a query goes on, according to the last response."""
+        """The continuation token of the last response."""
         self._operation = operation
         self._container = container
         self._clock = clock
@@ -56,7 +55,10 @@ class RoundTrips:
         return any(call.status == status for call in self._ended)
 
     def report(self, hook: Hook, decided: int | None = None) -> None:
-        """Tell what happened, once. `decided`: the code of the operation that failed, which says more than a 207."""
+        """Send a `StoreCall` to the hook for each request. Call this once.
+
+        `decided` is the status of the batch operation that failed. It replaces the batch's less specific 207.
+        """
         if self._open or not self._ended:
             self._end()
         last = self._ended[-1]
@@ -65,7 +67,7 @@ class RoundTrips:
         for call in self._ended:
             hook(call)
 
-    def _on_request(self, request: Any) -> None:  # noqa: ARG002 - the pipeline's signature
+    def _on_request(self, request: Any) -> None:  # noqa: ARG002 - required by the SDK's hook
         if self._open:
             self._end()
         self._open = True
@@ -73,13 +75,13 @@ class RoundTrips:
         self._started = self._clock.monotonic()
 
     def _on_response(self, response: Any) -> None:
-        answer = response.http_response
-        self.continuation = answer.headers.get("x-ms-continuation")
+        http_response = response.http_response
+        self.continuation = http_response.headers.get("x-ms-continuation")
         if self._session:
-            self._session.observe(answer.status_code, answer.headers)
-        self._end(answer.status_code, float(answer.headers.get(_REQUEST_CHARGE, 0.0)))
+            self._session.observe(http_response.status_code, http_response.headers)
+        self._end(http_response.status_code, float(http_response.headers.get(_REQUEST_CHARGE, 0.0)))
 
-    def _end(self, status: int = _NO_ANSWER, charge: float = 0.0) -> None:
+    def _end(self, status: int = _NO_RESPONSE, charge: float = 0.0) -> None:
         self._open = False
         self._ended.append(
             StoreCall(

@@ -1,14 +1,14 @@
-"""Session tokens, so that a process reads its own commits. The SDK drops the token of a transactional batch."""
+"""Tracks session tokens so that a process reads its own commits. The SDK drops the token of a transactional batch."""
 
 from collections.abc import Mapping
 
 SESSION_TOKEN = "x-ms-session-token"  # noqa: S105 - a header's name
 _READ_SESSION_NOT_AVAILABLE = (404, "1002")
 _MAX_RANGES = 200
-"""The most recently used partition key ranges are kept: their tokens fit into a header of about 4 KB."""
+"""How many recently used partition key ranges to track. Their tokens fit into a header of about 4 KB."""
 
 type _Tokens = dict[str, tuple[list[int], str]]
-"""Progress and token, by range."""
+"""Maps a partition key range id to its token's version and log sequence number, and the token itself."""
 
 
 class Session:
@@ -18,14 +18,15 @@ class Session:
         self._tokens: _Tokens = {}
 
     def observe(self, status: int, headers: Mapping[str, str]) -> None:
-        """Learn from a response."""
+        """Update the tokens from a response."""
         if (status, headers.get("x-ms-substatus")) == _READ_SESSION_NOT_AVAILABLE:
-            self._tokens.clear()  # no replica has them, as after a restore: keeping them would fail every read
+            # No replica has reached these tokens, for example after a restore. Keeping them would make every read fail.
+            self._tokens.clear()
         else:
             _merge(self._tokens, headers.get(SESSION_TOKEN))
 
     def token(self, bookmark: str | None = None) -> str | None:
-        """The token for a read that must see everything observed so far, and the bookmark."""
+        """Return a token that makes a read see everything observed so far, and everything that `bookmark` covers."""
         tokens = dict(self._tokens)
         _merge(tokens, bookmark)
         return ",".join([token for _, token in tokens.values()]) or None
@@ -41,5 +42,5 @@ def _merge(tokens: _Tokens, compound: str | None) -> None:
 
 
 def _progress(token: str) -> list[int]:
-    """Version and log sequence number of `range:version#lsn#region=lsn`."""
+    """Parse the version and log sequence number from a token of the form `range:version#lsn#region=lsn`."""
     return [int(part) for part in token.partition(":")[2].split("#")[:2] if part.removeprefix("-").isdecimal()]

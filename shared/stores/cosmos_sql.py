@@ -13,7 +13,7 @@ _SELECT = "SELECT * FROM c WHERE "
 
 
 def field(names: Sequence[str]) -> str:
-    """A field of document `c`. Brackets also take SQL keywords, such as `order` and `value`."""
+    """Return the SQL for a field of document `c`. Bracket notation also works for keywords such as `order`."""
     return "c" + "".join(f"[{json.dumps(name)}]" for name in names)
 
 
@@ -27,12 +27,15 @@ def by_places(places: Sequence[Place], key: PartitionKey) -> Sql:
     for partition, id in places:
         partitions.setdefault(id, []).append(partition)
     values: dict[str, Any] = {}
-    conditions = [f"(c.id = {_bind(id, values)} AND {_in(homes, key, values)})" for id, homes in partitions.items()]
+    conditions = [
+        f"(c.id = {_bind(id, values)} AND {_in(id_partitions, key, values)})"
+        for id, id_partitions in partitions.items()
+    ]
     return _SELECT + " OR ".join(conditions), values
 
 
 def by_fields(where: Where) -> Sql:
-    """Markers and outbox documents are excluded here because they can far outnumber the business documents."""
+    """Build the query for `find`. It excludes markers and outbox documents, which can far outnumber the others."""
     values: dict[str, Any] = {}
     conditions = [f"{field(name.split('.'))} = {_bind(value, values)}" for name, value in where.items()]
     conditions += [f"NOT STARTSWITH(c.id, {_bind(prefix, values)})" for prefix in LIBRARY_PREFIXES]

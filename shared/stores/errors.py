@@ -4,7 +4,7 @@ from ..idempotency import TransientFailure
 
 
 class ContainerUnusable(Exception):
-    """A container cannot support the guarantee. The message names each problem and its remedy."""
+    """A container is inaccessible or unsuitable for deduplication. The message names each problem and its remedy."""
 
 
 class PartitionFull(TransientFailure):

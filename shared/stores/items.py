@@ -1,6 +1,6 @@
-"""What goes into a database and what comes out: checked, completed and measured before anything is sent.
+"""Validates, completes and measures documents before they are written, and strips system fields from those read.
 
-Shared by the stores, so that the one in memory refuses exactly what Cosmos DB would refuse.
+All stores share this code, so the in-memory store rejects exactly what the Cosmos DB store rejects.
 """
 
 import json
@@ -17,56 +17,56 @@ _MEBIBYTE = 1024 * 1024
 _MAX_PARTITION_BYTES = 2048
 """Longest partition key value (Microsoft Learn, "Azure Cosmos DB service quotas")."""
 _MAX_ID_BYTES = 1023
-"""Longest document id (the same page)."""
+"""The longest document id (Microsoft Learn, "Azure Cosmos DB service quotas")."""
 _FORBIDDEN_IN_IDS = "/\\#?"
-"""Characters that create but cannot be read back (the same page)."""
+"""Cosmos DB can create a document with these characters in its id, but cannot read it back (see the service quotas)."""
 _MAX_TTL = 2**31 - 1
 """Longest time to live in seconds (Microsoft Learn, "Time to Live (TTL) in Azure Cosmos DB")."""
-_MOST_IDS = 100
-"""As many as a commit can write; a page of a query returns as many."""
+_MAX_IDS = 100
+"""The most documents to read in one request. It matches the limit of a commit and the default page size of a query."""
 MOST_WAITING = 100
-"""Messages found by one look, as the port says."""
+"""The most documents that `OutboxStore.unsent` and `ClaimStore.claimed` return."""
 _LONGEST_CHARACTER = 6
-"""Bytes of one character in JSON, escaped as control characters are."""
+"""The most bytes that one character takes in JSON, which is the length of an escaped control character."""
 _LONGEST_NUMBER = 32
-"""Characters of a number, a truth value or null, with what separates it from the next."""
+"""The most characters that a number, boolean or null takes in JSON, including its separator."""
 _PUNCTUATION = 6
-"""Quotes, colon and comma around a member's name and its text, or the brackets of a list or an object."""
+"""The characters to allow for a field's quotes, colon and comma, or for the brackets of an array or object."""
 _ENVELOPE_BYTES = 512
-"""What an operation adds to the request beside its id and its document, generously: kind, etag, punctuation."""
+"""A generous estimate of an operation's size apart from its id and document: its type, ETag and punctuation."""
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 _NEVER_EXPIRES = -1
-"""The same as no `ttl`, because the container's default must be -1."""
-_STORE_MEMBERS = frozenset({"_rid", "_self", "_etag", "_ts", "_attachments", "_lsn", TTL})
-"""Members of a stored document that belong to the store."""
+"""A `ttl` of -1 is equivalent to no `ttl`, because the container's default TTL must be -1."""
+_SYSTEM_FIELDS = frozenset({"_rid", "_self", "_etag", "_ts", "_attachments", "_lsn", TTL})
+"""The system fields of a stored document, which the store manages."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """How much one commit may carry. The defaults are those of Cosmos DB ("Transactional batch operations")."""
+    """The size limits of one commit. The defaults are those of Cosmos DB ("Transactional batch operations")."""
 
     operations: int = 100
-    """Operations in a commit, the marker included."""
+    """The most operations in a commit, including the marker."""
     request_bytes: int = 2 * _MEBIBYTE
-    """The whole request as UTF-8 JSON."""
+    """The largest request, measured as UTF-8 JSON."""
     item_bytes: int = 2 * _MEBIBYTE
-    """One document as UTF-8 JSON."""
+    """The largest document, measured as UTF-8 JSON."""
 
 
 @dataclass(frozen=True, slots=True)
 class Intake:
-    """What one container accepts."""
+    """Validates a commit's operations for one container, and prepares the documents to write."""
 
     partition_property: str
-    """The member that names a document's partition; the store writes it, so that nobody can disagree."""
+    """The container's partition key. The store sets it in each document, so that it always matches the partition."""
     limits: Limits
 
     def bodies(self, partition: str, operations: Sequence[Operation]) -> list[dict[str, Any] | None]:
-        """The documents that the operations write, with partition and time to live, in order; None for a delete.
+        """Return the document for each operation, with its partition key and TTL filled in, or None for a delete.
 
-        Raises `TooLarge` for what no retry can make fit, `Malformed` for text that cannot be stored and that a message
-        must have brought, `ValueError` or `TypeError` for what a programmer must mend.
+        Raises `TooLarge` if a limit is exceeded, and `Malformed` for invalid Unicode, which is assumed to come from the
+        message. `ValueError` and `TypeError` indicate a bug in the calling code.
         """
         check_partition(partition)
         if not operations:
@@ -74,9 +74,11 @@ class Intake:
         if len(operations) > self.limits.operations:
             raise TooLarge(f"The commit has {len(operations)} operations; the limit is {self.limits.operations}.")
         bodies = [self._body(partition, operation) for operation in operations]
-        most = _LONGEST_CHARACTER * sum(map(_characters, bodies)) + len(bodies) * (_MAX_ID_BYTES + _ENVELOPE_BYTES)
-        if most > min(self.limits.item_bytes, self.limits.request_bytes):
-            self._measure(operations, bodies)  # few commits come near a limit
+        upper_bound = _LONGEST_CHARACTER * sum(map(_estimate_length, bodies)) + len(bodies) * (
+            _MAX_ID_BYTES + _ENVELOPE_BYTES
+        )
+        if upper_bound > min(self.limits.item_bytes, self.limits.request_bytes):
+            self._measure(operations, bodies)  # the exact check is slower and rarely needed
         return bodies
 
     def _body(self, partition: str, operation: Operation) -> dict[str, Any] | None:
@@ -88,8 +90,8 @@ class Intake:
             raise ValueError(f"Document {operation.id!r} carries another id in its body.")
         body = PartitionKey.parse(self.partition_property).fill(body, partition)
         own_ttl = body.pop(TTL, None)
-        if not _STORE_MEMBERS.isdisjoint(body):
-            reserved = sorted(_STORE_MEMBERS.intersection(body))
+        if not _SYSTEM_FIELDS.isdisjoint(body):
+            reserved = sorted(_SYSTEM_FIELDS.intersection(body))
             raise ValueError(f"Document {operation.id!r} has fields that the store reserves. Remove {reserved}.")
         ttl = None if isinstance(operation, Upsert) else operation.ttl
         if ttl is None and own_ttl != _NEVER_EXPIRES:
@@ -101,7 +103,7 @@ class Intake:
         return body
 
     def _measure(self, operations: Sequence[Operation], bodies: Sequence[dict[str, Any] | None]) -> None:
-        """Write the documents down to see whether they fit."""
+        """Serialize the documents to measure their exact size, and raise `TooLarge` if they exceed a limit."""
         total = 0
         for operation, body in zip(operations, bodies, strict=True):
             size = len(as_json(body).encode()) if body else 0
@@ -115,24 +117,24 @@ class Intake:
 
 
 def as_json(body: Mapping[str, Any]) -> str:
-    """A document as it is sent: compact."""
+    """Serialize a document as compact JSON, the form in which it is sent."""
     return _ENCODER.encode(body)
 
 
 def document_of(item: Mapping[str, Any], etag: str) -> Document:
-    """A stored document without the store's own members."""
-    body = {name: value for name, value in item.items() if name not in _STORE_MEMBERS}
+    """Convert a stored item to a `Document`, without its system fields."""
+    body = {name: value for name, value in item.items() if name not in _SYSTEM_FIELDS}
     return Document(item["id"], body, etag, item.get(TTL))
 
 
 def has_expired(item: Mapping[str, Any], written_at: int, now: float) -> bool:
-    """Whether a document's own time to live has passed. `written_at` and `now` are seconds since 1970, UTC."""
+    """Whether the document's TTL has passed. `written_at` and `now` are Unix times in seconds."""
     ttl = item.get(TTL)
     return ttl is not None and ttl >= 0 and written_at + ttl <= now
 
 
 def check_partition(partition: str) -> None:
-    """Raises `TooLarge` for a partition key that the database does not take, `ValueError` for none at all."""
+    """Raise `TooLarge` if the partition key value is too long, or `ValueError` if it is empty."""
     if not partition:
         raise ValueError("A partition key value must be a non-empty string.")
     if (size := len(partition.encode())) > _MAX_PARTITION_BYTES:
@@ -140,7 +142,7 @@ def check_partition(partition: str) -> None:
 
 
 def check_id(id: str) -> None:
-    """Raises `ValueError` for an id that could be written but not read back, or not even written."""
+    """Raise `ValueError` for an id that Cosmos DB would reject or could not read back."""
     if not id:
         raise ValueError("A document's id must be a non-empty string.")
     if any(map(id.__contains__, _FORBIDDEN_IN_IDS)):
@@ -150,27 +152,28 @@ def check_id(id: str) -> None:
 
 
 def check_ids(partition: str, ids: Sequence[str]) -> None:
-    """Raises as `check_partition` and `check_id` do, and `ValueError` for none or for more than one request takes."""
+    """Apply `check_partition` and `check_id`, and raise `ValueError` unless there are 1 to 100 ids."""
     check_partition(partition)
-    if not 1 <= len(ids) <= _MOST_IDS:
-        raise ValueError(f"One request reads 1 to {_MOST_IDS} documents, not {len(ids)}.")
+    if not 1 <= len(ids) <= _MAX_IDS:
+        raise ValueError(f"One request reads 1 to {_MAX_IDS} documents, not {len(ids)}.")
     for id in ids:
         check_id(id)
 
 
 def check_places(places: Sequence[Place]) -> None:
-    """As `check_ids`, for documents of several partitions."""
-    if not 1 <= len(places) <= _MOST_IDS:
-        raise ValueError(f"One request reads 1 to {_MOST_IDS} documents, not {len(places)}.")
+    """Like `check_ids`, for documents in several partitions."""
+    if not 1 <= len(places) <= _MAX_IDS:
+        raise ValueError(f"One request reads 1 to {_MAX_IDS} documents, not {len(places)}.")
     for partition, id in places:
         check_partition(partition)
         check_id(id)
 
 
-def _characters(value: object, place: str = "") -> int:
-    """How many characters a value takes as JSON, roughly, and rather more than fewer: writing it down takes longer.
+def _estimate_length(value: object, place: str = "") -> int:
+    """Estimate a value's JSON length, erring on the high side. This is faster than serializing it.
 
-    Refuses what would come back as something else. The place is told, never the value.
+    Raises an error for a value that would not be read back unchanged. The error names the field's path, never its
+    value.
     """
     match value:
         case dict():
@@ -178,13 +181,15 @@ def _characters(value: object, place: str = "") -> int:
             for name, member in value.items():
                 if not isinstance(name, str):
                     raise TypeError(f"A field name at {place or 'the top'} is not a string.")
-                if isinstance(member, str) and member.isascii() and name.isascii():  # as nearly all are
+                if isinstance(member, str) and member.isascii() and name.isascii():  # the common case
                     count += len(name) + len(member) + _PUNCTUATION
                 else:
-                    count += _characters(name, place) + _characters(member, f"{place}.{name}" if place else name)
+                    count += _estimate_length(name, place) + _estimate_length(
+                        member, f"{place}.{name}" if place else name
+                    )
             return count
         case list() | tuple():
-            elements = (_characters(element, f"{place}[{position}]") for position, element in enumerate(value))
+            elements = (_estimate_length(element, f"{place}[{position}]") for position, element in enumerate(value))
             return _PUNCTUATION + sum(elements)
         case str():
             try:

@@ -1,7 +1,7 @@
-"""The reference store: what the port means, in one process and without a database.
+"""An in-memory `Store`, for users' tests and as the reference implementation in the contract tests.
 
-For the tests of those who use the library, and as the measure that the contract suite holds every other store to. It
-is as strict as Cosmos DB: same limits, same refusals, documents copied in and out.
+It is as strict as the Cosmos DB store: it has the same limits and errors, and it copies documents on every read and
+write.
 """
 
 import json
@@ -48,38 +48,38 @@ _OK, _NOT_FOUND, _CONFLICT, _PRECONDITION_FAILED = 200, 404, 409, 412
 
 @dataclass(frozen=True, slots=True)
 class _Version:
-    """One version of a document."""
-
     text: str
-    """The document as JSON: whoever reads it gets an own copy."""
+    """The document as JSON, so that each read returns a separate copy."""
     etag: str
-    """Never the same twice."""
+    """Unique for every write."""
     written_at: int
-    """Whole seconds since 1970, UTC: what a time to live counts from."""
+    """The Unix time of the write in whole seconds, from which the TTL is counted."""
     ttl: int | None
 
 
 @dataclass(slots=True)
 class MemoryStore:
-    """A `Store` that forgets everything when the process ends. For one event loop; a commit never awaits half-way."""
+    """A `Store` that keeps documents in memory. Use it from one event loop; commits are atomic because they never
+    await.
+    """
 
     partition_property: str
     """The partition key, such as `orderId`; see `PartitionKey.parse`. The store adds it to every document."""
     clock: Clock = field(default_factory=SystemClock)
-    """Judges expiry."""
+    """Used to check whether documents have expired."""
     hook: Hook = silent
-    """Told of every call that reached the documents."""
+    """Receives a `StoreCall` for every call that passes validation."""
     container: str = "memory"
-    """How the store is called in events."""
+    """The container name to use in hook events."""
     limits: Limits = field(default_factory=Limits)
-    """How much one commit may carry."""
+    """The size limits of one commit."""
     _partitions: dict[str, dict[str, _Version]] = field(init=False, default_factory=dict)
     _revision: int = field(init=False, default=0)
 
-    async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:  # noqa: ARG002 - there is one copy: a read always sees everything
+    async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:  # noqa: ARG002 - reads are never stale
         check_partition(partition)
         check_id(id)
-        version = self._living(self._documents(partition), id)
+        version = self._unexpired(self._documents(partition), id)
         self._report("read", _OK if version else _NOT_FOUND)
         return document_of(json.loads(version.text), version.etag) if version else None
 
@@ -88,17 +88,17 @@ class MemoryStore:
         partition: str,
         ids: Sequence[str],
         *,
-        bookmark: str | None = None,  # noqa: ARG002 - as in `read`
+        bookmark: str | None = None,  # noqa: ARG002 - reads are never stale
     ) -> Mapping[str, Document]:
         check_ids(partition, ids)
         documents = self._documents(partition)
-        living = {id: version for id in ids if (version := self._living(documents, id))}
+        unexpired = {id: version for id in ids if (version := self._unexpired(documents, id))}
         self._report("read_many", _OK)
-        return {id: document_of(json.loads(version.text), version.etag) for id, version in living.items()}
+        return {id: document_of(json.loads(version.text), version.etag) for id, version in unexpired.items()}
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         check_places(places)
-        found = {(partition, id): self._living(self._documents(partition), id) for partition, id in places}
+        found = {(partition, id): self._unexpired(self._documents(partition), id) for partition, id in places}
         self._report("read_many", _OK)
         return {
             place: document_of(json.loads(version.text), version.etag) for place, version in found.items() if version
@@ -110,12 +110,12 @@ class MemoryStore:
         where: Where,
         *,
         limit: int,
-        bookmark: str | None = None,  # noqa: ARG002 - as in `read`
+        bookmark: str | None = None,  # noqa: ARG002 - reads are never stale
     ) -> Sequence[Document]:
         check_partition(partition)
         versions = self._documents(partition)
-        living = filter(None, (self._living(versions, id) for id in versions))
-        documents = (document_of(json.loads(version.text), version.etag) for version in living)
+        unexpired = filter(None, (self._unexpired(versions, id) for id in versions))
+        documents = (document_of(json.loads(version.text), version.etag) for version in unexpired)
         self._report("find", _OK)
         return [document for document in documents if matches(document.whole, where)][:limit]
 
@@ -129,19 +129,19 @@ class MemoryStore:
         return [documents[operation.id].etag if operation.id in documents else "" for operation in operations]
 
     async def unsent(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        return self._waiting("outbox", "unsent", since, until)
+        return self._oldest_in_range("outbox", "unsent", since, until)
 
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        return self._waiting("marker", "claimedUntil", since, until)
+        return self._oldest_in_range("marker", "claimedUntil", since, until)
 
     async def lowest(self, member: str, *, above: str, below: str) -> str | None:
-        return min((value for value, _ in self._told("lowest", member) if above < value < below), default=None)
+        return min((value for value, _ in self._string_values("lowest", member) if above < value < below), default=None)
 
     async def highest(self, member: str) -> str | None:
-        return max((value for value, _ in self._told("highest", member)), default=None)
+        return max((value for value, _ in self._string_values("highest", member)), default=None)
 
     async def having(self, member: str, value: str) -> AsyncIterator[Document]:
-        for document in [document for told, document in self._told("having", member) if told == value]:
+        for document in [document for actual, document in self._string_values("having", member) if actual == value]:
             yield document
 
     def _canonical(self, partition: str) -> str:
@@ -150,19 +150,21 @@ class MemoryStore:
     def _documents(self, partition: str) -> Mapping[str, _Version]:
         return self._partitions.get(self._canonical(partition), {})
 
-    def _told(self, operation: str, member: str) -> Iterator[tuple[str, Document]]:
-        """Every document in which the member is a text, and that text."""
+    def _string_values(self, operation: str, member: str) -> Iterator[tuple[str, Document]]:
+        """Yield (value, document) for every document whose `member` field is a string."""
         self._report(operation, _OK)
         for documents in self._partitions.values():
-            for version in filter(None, (self._living(documents, id) for id in documents)):
+            for version in filter(None, (self._unexpired(documents, id) for id in documents)):
                 stored = json.loads(version.text)
                 if isinstance(value := stored.get(member), str):
                     yield value, document_of(stored, version.etag)
 
-    def _waiting(self, type: str, member: str, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
+    def _oldest_in_range(
+        self, type: str, member: str, since: datetime, until: datetime
+    ) -> Sequence[tuple[str, Document]]:
         found: list[tuple[float, str, Document]] = []
         for partition, documents in self._partitions.items():
-            for version in filter(None, (self._living(documents, id) for id in documents)):
+            for version in filter(None, (self._unexpired(documents, id) for id in documents)):
                 stored = json.loads(version.text)
                 moment = stored.get(member)
                 if stored.get("type") != type or not isinstance(moment, int | float) or isinstance(moment, bool):
@@ -176,7 +178,7 @@ class MemoryStore:
     def _apply(
         self, documents: dict[str, _Version], index: int, operation: Operation, body: dict[str, Any] | None
     ) -> None:
-        current = self._living(documents, operation.id)
+        current = self._unexpired(documents, operation.id)
         match operation:
             case Create():
                 if current:
@@ -197,7 +199,7 @@ class MemoryStore:
             now = int(self.clock.now().timestamp())
             documents[operation.id] = _Version(as_json(body), str(self._revision), now, body.get(TTL))
 
-    def _living(self, documents: Mapping[str, _Version], id: str) -> _Version | None:
+    def _unexpired(self, documents: Mapping[str, _Version], id: str) -> _Version | None:
         version = documents.get(id)
         if version is None or version.ttl is None:
             return version

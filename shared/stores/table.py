@@ -34,7 +34,10 @@ from .table_writes import Write, conflict, fold
 from .unindexed import Unindexed
 
 _ATTEMPTS = 5
-"""Transactions for one commit. A third is needed only if another writer or the purge changes an expired row."""
+"""The most transactions to try for one commit.
+
+A third is needed only if another writer or the purge changes an expired row.
+"""
 _MAX_REMEMBERED = 1_000
 
 
@@ -47,17 +50,18 @@ class TableStore(Unindexed):
     partition_property: str
     """The partition key, such as `orderId`; see `PartitionKey.parse`. The store adds it to documents."""
     clock: Clock = field(default_factory=SystemClock)
-    """Sets and judges expiry."""
+    """Used to set and check expiry times."""
     hook: Hook = silent
     """Receives a `StoreCall` for every request."""
     timeout: float = 10.0
-    """Seconds for a request: twice the time after which the service ends a page."""
+    """The request timeout in seconds, which is twice the service's time limit for one page of a query."""
     max_scanned: int = 10_000
-    """Documents that one `find` may compare."""
+    """The most documents that one `find` may scan."""
     _expired: dict[Place, str] = field(init=False, repr=False, compare=False, default_factory=dict)
-    """The ETags of expired rows that reads met, so that a create after a read overwrites one in its first request.
+    """The ETags of expired rows that reads have found, so that a later create can overwrite one in its first request.
 
-    Guarding an absent document leaves such a row, and every session message does that.
+    A `for_update` read of an absent document leaves an expired row behind at commit, and every session message makes
+    such a read.
     """
 
     @property
@@ -70,7 +74,7 @@ class TableStore(Unindexed):
         return encode_key(PartitionKey.parse(self.partition_property).text(partition))
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:  # noqa: ARG002
-        """As `Store.read`."""
+        """See `Store.read`."""
         check_ids(partition, [id])
         row = await self._row(partition, id)
         document = row.document(self.clock.now()) if row else None
@@ -87,12 +91,12 @@ class TableStore(Unindexed):
         *,
         bookmark: str | None = None,  # noqa: ARG002
     ) -> Mapping[str, Document]:
-        """As `Store.read_many`, but with one request for each document."""
+        """See `Store.read_many`. Makes one request for each document."""
         found = await self.read_across([(partition, id) for id in ids])
         return {id: document for (_, id), document in found.items()}
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        """As `Store.read_across`. Uses point reads, because the service answers a filter with `or` by a scan."""
+        """See `Store.read_across`. Uses point reads, because a filter with `or` makes the service scan the table."""
         check_places(places)
         documents = await for_each(places, lambda place: self.read(*place))
         return {place: document for place, document in zip(places, documents, strict=True) if document}
@@ -105,7 +109,7 @@ class TableStore(Unindexed):
         limit: int,
         bookmark: str | None = None,  # noqa: ARG002
     ) -> Sequence[Document]:
-        """As `FilteringStore.find`. Reads the partition's documents and compares them here."""
+        """See `FilteringStore.find`. Reads the partition's documents and filters them in this process."""
         check_partition(partition)
         scope = f"PartitionKey eq '{self.partition_key(partition)}' and RowKey lt '{FIRST_MARKER}' and {SCHEMA} ge 1"
         found: list[Document] = []
@@ -124,10 +128,13 @@ class TableStore(Unindexed):
         return found[:limit]
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
-        """As `Store.commit`. One request, unless a create meets a row: then a read decides whether it has expired."""
+        """See `Store.commit`. Takes one request, unless a create finds an existing row.
+
+        That row is then read, and the commit is retried if the row has expired.
+        """
         writes, contradiction = fold(operations, Intake(self.partition_property, LIMITS).bodies(partition, operations))
         if contradiction:
-            await self._check(partition, writes)  # an earlier operation may fail first
+            await self._check(partition, writes)  # a conflict in an earlier operation takes precedence
             raise contradiction
         expired = {each.id: etag for each in operations if (etag := self._expired.pop((partition, each.id), None))}
         for _ in range(_ATTEMPTS):
@@ -153,7 +160,9 @@ class TableStore(Unindexed):
         }
 
     async def _check(self, partition: str, writes: Sequence[Write]) -> dict[str, str]:
-        """Raise the first conflict with the stored rows. Otherwise return the ETags of rows that block creates."""
+        """Read the rows and raise the first conflict. Otherwise return the ETags of expired rows that creates must
+        replace.
+        """
         conditional = [each for each in writes if not isinstance(each.first, Upsert)]
         rows = await for_each(conditional, lambda each: self._row(partition, each.first.id))
         expired = {}

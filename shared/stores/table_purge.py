@@ -1,4 +1,4 @@
-"""Deletes a table's expired rows. Only storage cost depends on it: reads already ignore them."""
+"""Deletes a table's expired rows. This only reduces storage cost, because reads already ignore them."""
 
 import json
 import logging
@@ -11,10 +11,10 @@ from .table_rows import EXPIRES_AT, SCHEMA, VERSION
 
 _logger = logging.getLogger("idempotency.store")
 _CHECKPOINT = {"PartitionKey": "~purge", "RowKey": "checkpoint.v1"}
-"""No encoded partition key starts like this one."""
+"""The keys of the row that stores the scan position. No document's encoded partition key can start with `~p`."""
 _CLOCK_SKEW = timedelta(minutes=5)
 _SECONDS = 180.0
-"""Well below the shortest function timeout, five minutes."""
+"""The time limit for one run, well below the shortest function timeout of five minutes."""
 
 
 async def purge(table: TableRequests, *, seconds: float = _SECONDS, page_size: int = 1_000) -> int:

@@ -19,13 +19,16 @@ from .table_rows import Row
 
 type Continuation = Mapping[str, str]
 
-_AT_ONCE = 16
+_MAX_CONCURRENCY = 16
 _PAGE = 1_000
-"""The most that the service returns."""
+"""The most rows that the service returns in one page."""
 _ROW_CODES = frozenset(
     {"EntityAlreadyExists", "UpdateConditionNotSatisfied", "ConditionNotMet", "ResourceNotFound", "EntityNotFound"}
 )
-"""The status is not enough: a missing table is 404 too, and one that is being deleted is 409."""
+"""Error codes that concern a single row.
+
+The status alone is ambiguous: a missing table also returns 404, and a table that is being deleted returns 409.
+"""
 _SIZE_CODES = frozenset({"EntityTooLarge", "PropertyValueTooLarge", "RequestBodyTooLarge"})
 _NOT_EXECUTED = frozenset({400, 401, 403, 404, 409, 429})
 _CHECK_ACCESS = "Check the storage connection, the firewall and the role Storage Table Data Contributor."
@@ -38,18 +41,18 @@ _REMEDIES = {
 
 
 class RowMismatch(Exception):
-    """A row exists, is missing or has changed, contrary to the request. Nothing was written."""
+    """A request's condition failed because a row exists, is missing or has changed. Nothing was written."""
 
     def __init__(self, index: int, *, exists: bool) -> None:
         super().__init__(index)
         self.index = index
-        """In a transaction. The SDK also reports 0 if the response has no index."""
+        """The index of the failed operation in the transaction. The SDK also reports 0 if the response has no index."""
         self.exists = exists
 
 
 @dataclass(frozen=True, slots=True)
 class TableRequests:
-    """Takes encoded keys. Methods raise `TransientFailure`."""
+    """Row-level operations on one table. Keys must already be encoded. Any method can raise `TransientFailure`."""
 
     client: TableClient
     clock: Clock
@@ -65,7 +68,7 @@ class TableRequests:
     async def submit(self, operation: str, actions: Sequence[Any]) -> list[str]:
         """Run a transaction and return each row's ETag. Also raises `RowMismatch`, `TooLarge` and `Doubtful`."""
         async with self._request(operation, writes=True):
-            # After a retry by the SDK, a transaction would conflict with itself.
+            # The SDK's retries are off, because a retried transaction could conflict with its own first attempt.
             results = await self.client.submit_transaction(actions, retry_total=0)
             return [result.get("etag", "") for result, _ in zip(results, actions, strict=True)]
 
@@ -81,7 +84,7 @@ class TableRequests:
     async def pages(
         self, operation: str, where: str, *, start: Continuation | None = None, size: int = _PAGE, **options: Any
     ) -> AsyncGenerator[tuple[list[Row], Continuation | None]]:
-        """The rows that match an OData filter, and where the next page starts. Any page can be empty."""
+        """Yield each page of rows that match an OData filter, with its continuation token. Any page can be empty."""
         query: Any = self.client.query_entities(where, results_per_page=size, **options)
         pages = query.by_page(continuation_token=start)
         while True:
@@ -98,7 +101,7 @@ class TableRequests:
             async with asyncio.timeout(self.timeout):
                 yield
             status = HTTPStatus.OK.value
-        except Exception as error:  # a truncated multipart response raises whatever the SDK's parser does
+        except Exception as error:  # the SDK's parser can raise any exception for a truncated multipart response
             denied = isinstance(error, ClientAuthenticationError)
             status = HTTPStatus.UNAUTHORIZED.value if denied else getattr(error, "status_code", None) or 0
             code = getattr(error, "error_code", None) or type(error).__name__
@@ -131,8 +134,8 @@ class TableRequests:
 async def for_each[T, R](items: Sequence[T], request: Callable[[T], Awaitable[R]]) -> list[R]:
     """Make one request for each item, several at a time. None is left running after a failure."""
     results = []
-    for some in batched(items, _AT_ONCE):
-        for result in await asyncio.gather(*map(request, some), return_exceptions=True):
+    for batch in batched(items, _MAX_CONCURRENCY):
+        for result in await asyncio.gather(*map(request, batch), return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
             results.append(result)

@@ -23,12 +23,16 @@ from .items import Limits, as_json, document_of
 SCHEMA, EXPIRES_AT, MESSAGE_ID = "DocumentSchema", "ExpiresAt", "MessageId"
 VERSION = 1
 LIMITS = Limits(item_bytes=480 * 1024, request_bytes=1024 * 1024)
-"""A row holds 1 MiB as UTF-16. A transaction holds 4 MiB, and escaping can triple a document's size."""
+"""Conservative limits: a row holds 1 MiB as UTF-16, a transaction holds 4 MiB, and escaping can triple a document's
+size.
+"""
 FIRST_MARKER = "~" + MARKER_PREFIX
-"""Marker rows sort after all others, so a range query lists a partition's documents without scanning its markers."""
+"""The prefix of marker row keys. They sort after all others, so a range query can list documents without scanning
+markers.
+"""
 
 _CHUNK = 16_000
-"""Characters in one property, which holds 64 KiB. A character takes up to four bytes."""
+"""How many characters of JSON go into one property. A property holds 64 KiB, and a character takes up to four bytes."""
 _MAX_KEY, _KEY_PREFIX = 250, 100
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _NEVER_MATCHES = "W/\"datetime'2000-01-01T00%3A00%3A00.0000001Z'\""
@@ -44,7 +48,7 @@ class Row:
     written_at: datetime
 
     def document(self, now: datetime) -> Document | None:
-        """None if it has expired. Raises `TransientFailure` for a row that this version cannot read."""
+        """Return the row's document, or None if it has expired. Raises `TransientFailure` if the row is unreadable."""
         properties = self.properties
         if properties.get(SCHEMA) != VERSION:
             raise self._unreadable(f"has no {SCHEMA} {VERSION}. Upgrade the app, or give it a table of its own")
@@ -61,7 +65,10 @@ class Row:
 
 
 def encode_key(text: str) -> str:
-    """A key that needs no quoting in a URL or a filter: percent-encoding with `~`, and a digest if that is too long."""
+    """Encode text as a key that needs no quoting in a URL or a filter.
+
+    This is percent-encoding with `~` in place of `%`. A key that is too long is truncated and ends with a hash.
+    """
     key = quote(text, safe="", errors="surrogatepass").replace("~", "%7E").replace("%", "~")
     return key if len(key) <= _MAX_KEY else f"{key[:_KEY_PREFIX]}~~{sha256(key.encode()).hexdigest()}"
 
@@ -71,7 +78,7 @@ def row_key(id: str) -> str:
 
 
 def properties_of(partition_key: str, id: str, body: Mapping[str, Any] | None, now: datetime) -> dict[str, Any]:
-    """The row of a document. Without a body, a row that has already expired."""
+    """Build the row for a document. If `body` is None, build a row that has already expired."""
     row: dict[str, Any] = {"PartitionKey": partition_key, "RowKey": row_key(id), SCHEMA: VERSION}
     if body is None:
         return row | {EXPIRES_AT: _EPOCH}
@@ -84,13 +91,15 @@ def properties_of(partition_key: str, id: str, body: Mapping[str, Any] | None, n
 
 
 def document_etag(etag: str, properties: Mapping[str, Any]) -> str:
-    """A row's ETag with its expiry, which the service would not check. Valid inside an HTTP ETag header."""
+    """Combine a row's ETag with its expiry time, which the service does not check. The result is a valid HTTP ETag
+    value.
+    """
     expiry = int(properties[EXPIRES_AT].timestamp()) if EXPIRES_AT in properties else ""
     return f"{urlsafe_b64encode(etag.encode()).decode()}.{expiry}"
 
 
 def row_etag(etag: str, now: datetime) -> str:
-    """The inverse of `document_etag`. That of an expired version, or of another store, matches no row."""
+    """The inverse of `document_etag`. For an expired ETag or one from another store, the result matches no row."""
     parts = _ETAG.fullmatch(etag)
     if parts is None or (parts[2] and int(parts[2]) <= now.timestamp()):
         return _NEVER_MATCHES

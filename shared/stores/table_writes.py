@@ -11,21 +11,23 @@ from ..idempotency import CommitConflict, Conflict, Create, Delete, Operation, P
 from .table_rows import Row, properties_of, row_etag
 
 _BOOKMARK = "current"
-"""Every read is strongly consistent."""
+"""A placeholder. Table storage needs no bookmark, because every read is strongly consistent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """All operations on one document. The first sets the condition, and the last the content."""
+    """All of a commit's operations on one document. The first sets the condition, and the last sets the content."""
 
     index: int
     first: Operation
     body: Mapping[str, Any] | None
 
     def action(self, partition_key: str, expired: str | None, now: datetime) -> tuple[str, dict[str, Any], Any]:
-        """The SDK's operation. `expired` is the ETag of the row that a create must overwrite."""
+        """Build the SDK's transaction operation. `expired` is the ETag of an expired row that a create must
+        overwrite.
+        """
         row = properties_of(partition_key, self.first.id, self.body, now)
-        whole = {"mode": "replace"}  # the default merges, which would keep old chunks and an old expiry
+        whole = {"mode": "replace"}  # the default mode, merge, would keep old Body properties and an old expiry
         match self.first:
             case Create():
                 return ("update", row, whole | _if_match(expired)) if expired else ("create", row, {})
@@ -45,7 +47,10 @@ class Write:
 def fold(
     operations: Sequence[Operation], bodies: Sequence[Mapping[str, Any] | None]
 ) -> tuple[list[Write], CommitConflict | None]:
-    """One write for each document. Stops at an operation that contradicts an earlier one, and returns its conflict."""
+    """Merge the operations into one write for each document.
+
+    If an operation contradicts an earlier one, merging stops there and its conflict is returned too.
+    """
     writes: dict[str, Write] = {}
     for index, (operation, body) in enumerate(zip(operations, bodies, strict=True)):
         earlier = writes.get(operation.id)
@@ -62,7 +67,7 @@ def conflict(index: int, operation: Operation) -> CommitConflict:
 
 
 def _allowed(operation: Operation, etag: str | None) -> bool:
-    """`etag` is the document's; None if it does not exist."""
+    """Whether the operation's condition holds. `etag` is the document's current ETag, or None if it does not exist."""
     if isinstance(operation, Replace | Delete):
         return etag is not None and operation.etag in (None, etag)
     return etag is None or isinstance(operation, Upsert)

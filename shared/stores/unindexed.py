@@ -4,7 +4,7 @@ from typing import NoReturn
 
 
 class Unindexed:
-    """Each query raises `NotImplementedError`."""
+    """A mixin whose cross-partition query methods all raise `NotImplementedError`."""
 
     __slots__ = ()
 
