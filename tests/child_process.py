@@ -1,4 +1,4 @@
-"""A module of the tests in a process of its own, and what it reports."""
+"""Runs a test helper module in a separate process and returns its JSON output."""
 
 import asyncio
 import json
@@ -10,11 +10,11 @@ from typing import Any
 
 _ROOT = Path(__file__).parents[1]
 _SECONDS = 60
-"""For a process that takes a few: a hanging test says so instead of hanging."""
+"""The timeout for the process, which normally takes a few seconds. It turns a hang into a test failure."""
 
 
 async def report_of(module: str, *arguments: str, settings: Mapping[str, str] | None = None) -> Any:
-    """The JSON that `python -m module` prints. It knows no app setting but those given."""
+    """Run `python -m module` and parse its output as JSON. The process sees no app settings except `settings`."""
     environment = {name: os.environ[name] for name in ("PATH", "HOME", "SSL_CERT_FILE") if name in os.environ}
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", module, *arguments),

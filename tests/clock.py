@@ -1,11 +1,11 @@
-"""Time in the hands of a test."""
+"""A fake clock for tests."""
 
 import asyncio
 from datetime import UTC, datetime, timedelta
 
 
 class ManualClock:
-    """A clock that moves when told to, and when somebody sleeps on it: waiting takes no time."""
+    """A clock that moves only on `advance` or `sleep`. Sleeping returns immediately."""
 
     def __init__(self) -> None:
         self.moment = datetime(2026, 1, 31, 12, tzinfo=UTC)

@@ -1,4 +1,4 @@
-"""A store that fails as told, around one that works."""
+"""A wrapper that injects faults into a working store."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
@@ -6,12 +6,17 @@ from datetime import datetime
 from shared.idempotency import Document, Doubtful, Operation, OutboxStore, Place
 
 type Step = Callable[[], Awaitable[None]] | Exception | str
-"""An exception is raised instead of the call; "lose the answer" commits and then loses it; a coroutine function runs
-first and the call goes on."""
+"""One injected fault.
+
+An exception is raised in place of the call. A coroutine function runs before the call. The string "lose the answer"
+lets a commit succeed and then raises `Doubtful`, as if the response had been lost.
+"""
 
 
 class FaultyStore:
-    """Steps are used up one a call; without any the calls go through. Every call is counted."""
+    """Records every call. Each call consumes one step from `on_commit` or `on_read`, or runs normally if
+    there is none.
+    """
 
     def __init__(self, inner: OutboxStore) -> None:
         self.inner = inner
@@ -24,7 +29,7 @@ class FaultyStore:
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
         self.calls.append("read")
         self.bookmarks.append(bookmark)
-        await self._obey(self.on_read)
+        await self._run_next_step(self.on_read)
         return await self.inner.read(partition, id, bookmark=bookmark)
 
     async def read_many(
@@ -32,17 +37,17 @@ class FaultyStore:
     ) -> Mapping[str, Document]:
         self.calls.append("read_many")
         self.bookmarks.append(bookmark)
-        await self._obey(self.on_read)
+        await self._run_next_step(self.on_read)
         return await self.inner.read_many(partition, ids, bookmark=bookmark)
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         self.calls.append("read_across")
-        await self._obey(self.on_read)
+        await self._run_next_step(self.on_read)
         return await self.inner.read_across(places)
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         self.calls.append("commit")
-        step = await self._obey(self.on_commit)
+        step = await self._run_next_step(self.on_commit)
         etags = await self.inner.commit(partition, operations)
         if step == "lose the answer":
             raise Doubtful("the connection broke")
@@ -50,10 +55,10 @@ class FaultyStore:
 
     async def unsent(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
         self.calls.append("unsent")
-        await self._obey(self.on_read)
+        await self._run_next_step(self.on_read)
         return await self.inner.unsent(since, until)
 
-    async def _obey(self, steps: list[Step]) -> Step | None:
+    async def _run_next_step(self, steps: list[Step]) -> Step | None:
         if not steps:
             return None
         step = steps.pop(0)

@@ -1,4 +1,4 @@
-"""Messages as the relay hands them to senders."""
+"""Builds the `Outgoing` messages that the relay passes to senders."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ from shared.idempotency import Outgoing
 
 
 def outgoing(message_id: str = "1", body: bytes = b"{}", **changes: Any) -> Outgoing:
-    """A message of which nothing is said but its id."""
+    """Build a message whose optional fields are empty unless `changes` sets them."""
     parts: dict[str, Any] = dict.fromkeys(
         ("subject", "content_type", "session_id", "partition_key", "correlation_id", "due")
     )

@@ -1,4 +1,4 @@
-"""An outbox relay between a store in memory and senders that do as told."""
+"""Test helpers that run an outbox relay with an in-memory store and scripted senders."""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -32,13 +32,13 @@ from .counter import delivery
 from .faulty_store import FaultyStore
 
 EVENTS = Destination("events", DestinationKind.TOPIC)
-_TURNS = 10
-"""Of the event loop, until a destination has answered: others get something done meanwhile."""
+_SEND_ITERATIONS = 10
+"""How many event loop iterations a send takes, so that other tasks can run while it is in progress."""
 IN_LINE = Destination("in-line", DestinationKind.QUEUE, when_refused=WhenRefused.KEY_WAITS)
 
 
 async def unsent_in(memory: MemoryStore) -> list[Unsent]:
-    """All that waits to be sent, up to a hundred messages, from the oldest on."""
+    """Return up to 100 unsent messages, oldest first."""
     found = await memory.unsent(datetime.fromtimestamp(0, UTC), datetime.max.replace(tzinfo=UTC))
     read = [Unsent.read(each.body, partition=partition, etag=each.etag) for partition, each in found]
     return [entry for entry in read if entry]
@@ -50,35 +50,35 @@ async def background() -> None:
 
 
 def down(times: int | None = None) -> Iterator[Exception]:
-    """A broker that cannot be reached, so many times or for ever."""
+    """Yield the failures of an unreachable broker, `times` times or forever."""
     failure = TransientFailure("nobody answers")
     return repeat(failure) if times is None else repeat(failure, times)
 
 
 class ScriptedSender:
-    """A destination that takes everything, but for what it is told to refuse."""
+    """A `Sender` that accepts every message, unless the test configures a failure or a refusal."""
 
     def __init__(self) -> None:
         self.taken: list[Outgoing] = []
-        """In their order."""
+        """The accepted messages, in order."""
         self.requests = 0
         self.fails: Iterator[Exception | None] = iter(())
-        """What its next requests fail with; None for one that goes through."""
+        """The exception to raise for each of the next requests, or None to let that request succeed."""
         self.refuses: dict[str, SendingRefused] = {}
-        """Whole requests, for the text of one message in them."""
-        self.most = 100
-        """Messages in a request."""
+        """Refusals by message body. A request that contains such a message is refused as a whole."""
+        self.max_batch = 100
+        """The most messages to accept in one request."""
         self.closed = False
 
     @property
     def texts(self) -> list[str]:
-        """The bodies of what was taken."""
+        """The bodies of the accepted messages."""
         return [message.body.decode() for message in self.taken]
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
         self.requests += 1
-        request = messages[: self.most]
-        for _ in range(_TURNS):
+        request = messages[: self.max_batch]
+        for _ in range(_SEND_ITERATIONS):
             await asyncio.sleep(0)
         if failure := next(self.fails, None):
             raise failure
@@ -94,7 +94,7 @@ class ScriptedSender:
 
 @dataclass
 class RelayBench:
-    """What is published in a store in memory, and relays to send it."""
+    """Publishes messages to an in-memory store, and creates relays that send them."""
 
     clock: ManualClock = field(default_factory=ManualClock)
     events: list[Event] = field(default_factory=list)
@@ -122,7 +122,7 @@ class RelayBench:
     async def publish(
         self, *texts: str, account: str = "1", to: str = "events", backwards: bool = False
     ) -> list[Unsent]:
-        """Commit messages of one cause; `backwards`: the documents in another order than they were published in."""
+        """Commit the messages as one handler would. `backwards` writes their documents in reverse order."""
         self._causes += 1
         cause = delivery(message_id=f"m{self._causes}")
         key = DeduplicationKey.of("add", "accounts", cause.message_id)
@@ -135,7 +135,7 @@ class RelayBench:
         return [await self.unsent(account, operation.id) for operation in work.operations]
 
     async def unsent(self, account: str, id: str) -> Unsent:
-        """A message that waits to be sent, as it is now."""
+        """Read the current version of an unsent message."""
         document = await self.memory.read(account, id)
         assert document is not None
         entry = Unsent.read(document.body, partition=account, etag=document.etag)
@@ -143,25 +143,24 @@ class RelayBench:
         return entry
 
     async def stored(self, entry: Unsent) -> dict[str, Any] | None:
-        """What is stored of a message now."""
+        """Return the message's current document, or None if it is gone."""
         document = await self.memory.read(entry.partition, entry.id)
         return dict(document.body) if document else None
 
     async def edit(self, entry: Unsent, *, without: str, **members: Any) -> None:
-        """What people do with a message by hand: take a member of its document away, and put others in."""
+        """Edit a message's document as an operator would: remove the field `without` and set the given fields."""
         kept = await self.stored(entry)
         assert kept is not None
         del kept[without]
         await self.memory.commit(entry.partition, [Upsert(entry.id, kept | members)])
 
     async def waiting(self) -> list[str]:
-        """The texts of all that is unsent, from the oldest on."""
+        """Return the bodies of all unsent messages, oldest first."""
         return [entry.message.body.decode() if entry.message else "" for entry in await unsent_in(self.memory)]
 
-    def told[E: Event](self, kind: type[E]) -> list[E]:
-        """The events of one kind."""
+    def events_of[E: Event](self, kind: type[E]) -> list[E]:
         return [event for event in self.events if isinstance(event, kind)]
 
     def sent_again(self) -> list[bool]:
-        """Of each message that was told to be sent, whether it is known that somebody else has sent it, too."""
-        return [event.again for event in self.told(OutboxSent)]
+        """For each `OutboxSent` event, return whether another sender is known to have sent the message too."""
+        return [event.again for event in self.events_of(OutboxSent)]

@@ -1,4 +1,4 @@
-"""An HTTP proxy in front of Azurite's tables, which fails or holds requests."""
+"""An HTTP proxy in front of Azurite's Table service, with which tests fail, delay or alter requests."""
 
 import re
 from contextlib import asynccontextmanager
@@ -10,7 +10,11 @@ from yarl import URL
 
 @asynccontextmanager
 async def table_proxy(storage, intercept):
-    """Yield a connection string. `intercept(body, forward)` returns each response; `forward()` gets Azurite's."""
+    """Start the proxy and yield a connection string that points to it.
+
+    `intercept(body, forward)` is called for each request and returns the response. It can await `forward()` to get
+    Azurite's response.
+    """
     origin = re.search(r"TableEndpoint=(http://[^/]+)", storage)[1]
 
     async def handle(request):

@@ -1,4 +1,4 @@
-"""The stores under contract, over one stand-in for Cosmos DB and one Azurite that serve the whole package."""
+"""Fixtures for the store contract tests. The package shares one local Cosmos DB emulator and one Azurite."""
 
 import os
 from collections.abc import AsyncIterator, Callable
@@ -29,7 +29,7 @@ TOPOLOGY = Path(__file__).parents[2] / "topology.json"
 
 
 class ShiftedClock(SystemClock):
-    """The machine's time, plus what tests have advanced it by: the stand-in's clock does the same."""
+    """The system time plus an offset that tests advance, like the Cosmos DB emulator's clock."""
 
     def __init__(self) -> None:
         self.ahead = 0.0
@@ -40,7 +40,7 @@ class ShiftedClock(SystemClock):
 
 @dataclass
 class Database:
-    """The stand-in with a client of ours inside."""
+    """The local Cosmos DB emulator and a client that is connected to it."""
 
     server: Cosmos
     client: CosmosClient
@@ -53,7 +53,9 @@ class Database:
         self.clock.ahead += seconds
 
     def requests(self, partition: str, operation: str | None = None) -> list[Entry]:
-        """What the database was asked about one partition; a straggler of another test is in another."""
+        """Return the requests for one partition. This leaves out late requests from other tests, which use other
+        partitions.
+        """
         return [
             entry for entry in self.server.requests.entries(operation=operation) if entry.partition_key == [partition]
         ]
@@ -65,13 +67,13 @@ class Database:
 
 @dataclass
 class Subject:
-    """One store under contract, with a partition that no other test uses."""
+    """A store under test, with a partition that no other test uses."""
 
     store: MemoryStore | CosmosStore | TableStore
     events: list[Event]
     advance: Callable[[float], None]
     charges: bool
-    """Whether the store has a price."""
+    """Whether the store reports request charges."""
     partition: str = field(default_factory=lambda: uuid4().hex)
     document_bytes: int = 2 * 1024 * 1024
 
@@ -80,7 +82,9 @@ class Subject:
         return isinstance(self.store, TableStore)
 
     def requests_to_read(self, documents: int) -> list[str]:
-        """Table storage would scan to answer a query for several keys."""
+        """The expected calls for reading several documents. Table storage uses point reads, because a query
+        would scan.
+        """
         return ["read"] * documents if self.is_table else ["read_many"]
 
 
@@ -109,7 +113,9 @@ def cosmos(database: Database) -> Subject:
 
 @pytest_asyncio.fixture(scope="package", loop_scope="package")
 async def storage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[str]:
-    """The connection string of a storage emulator. Skips on a machine without Node, fails in a pipeline."""
+    """Start Azurite and yield its connection string. If it cannot start, as without Node, skip locally and
+    fail in CI.
+    """
     async with AsyncExitStack() as exits:
         session = await exits.enter_async_context(aiohttp.ClientSession())
         launcher = Launcher(exits, session, tmp_path_factory.mktemp("azurite"))
@@ -148,6 +154,6 @@ def indexed(request: pytest.FixtureRequest, memory: Subject, cosmos: Subject) ->
 
 
 @pytest.fixture(autouse=True)
-def no_fault_left(database: Database) -> None:
-    """A test that does not meet the fault it set must not hand it to the next."""
+def clear_faults(database: Database) -> None:
+    """Clear injected faults, so that one that an earlier test did not trigger cannot affect this test."""
     database.server.faults.clear()

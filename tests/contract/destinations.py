@@ -1,4 +1,4 @@
-"""A queue, a topic and an event hub behind our senders, read with our own transports."""
+"""Local queues, topics and event hubs for the sender tests. Messages are read back through the library's transports."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -26,10 +26,10 @@ from shared.relay.sender import Sender
 from shared.transports.event_batch import arrivals_in
 from shared.transports.service_bus import deliveries
 
-PATIENCE = 10.0  # seconds in which what must arrive has arrived
-WINDOW = "PT10M"  # of duplicate detection
+RECEIVE_TIMEOUT = 10.0  # seconds to wait for an expected message
+WINDOW = "PT10M"  # the duplicate detection window
 SUBSCRIPTION = "reader"
-LIMIT = 1_000_000  # bytes of a body that our transports look into
+LIMIT = 1_000_000  # the largest body, in bytes, that the transports inspect
 
 QUEUES = {"queue": {"duplicateDetectionHistoryTimeWindow": WINDOW}, "sessions": {"requiresSession": True}}
 TOPICS = {"topic": {"duplicateDetectionHistoryTimeWindow": WINDOW, "subscriptions": {SUBSCRIPTION: {}}}}
@@ -37,20 +37,20 @@ HUBS = {"hub": {"partitionCount": 4, "messageRetention": "P1D", "consumerGroups"
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
-    """Where messages go, and how a consumer gets them."""
+class Target:
+    """A destination under test, with its broker, a sender, and a way to receive from it."""
 
     broker: Service
     sender: Sender
     elsewhere: Callable[[str], Sender]
-    """A sender to a destination of another name."""
+    """Creates a sender for another destination name on the same broker."""
     read: Callable[[int], Awaitable[list[Delivery]]]
-    """So many messages, in the order in which they came."""
+    """Receives the given number of messages, in arrival order."""
     largest: int
-    """Bytes of a message, as the broker counts."""
+    """The broker's message size limit in bytes."""
 
     async def send_all(self, messages: Sequence[Outgoing]) -> list[int]:
-        """Send until nothing is left, as the relay does; how many each request took."""
+        """Send all messages as the relay does, and return the number of messages in each request."""
         left, requests = list(messages), []
         while left:
             sent = await self.sender.send(left)
@@ -60,8 +60,8 @@ class Place:
 
 
 @asynccontextmanager
-async def service_bus(kind: DestinationKind) -> AsyncIterator[Place]:
-    """A queue or a topic of a broker of its own."""
+async def service_bus(kind: DestinationKind) -> AsyncIterator[Target]:
+    """Start a local Service Bus broker, and yield one of its queues or topics."""
     name = kind.value
     async with LocalServiceBus.serving({"queues": QUEUES, "topics": TOPICS}) as broker:
         brokers = _brokers(broker)
@@ -74,14 +74,14 @@ async def service_bus(kind: DestinationKind) -> AsyncIterator[Place]:
 
             async def read(count: int) -> list[Delivery]:
                 found: list[Delivery] = []
-                async with asyncio.timeout(PATIENCE):
+                async with asyncio.timeout(RECEIVE_TIMEOUT):
                     while len(found) < count:
-                        for message in await receiver.receive_messages(count, max_wait_time=PATIENCE):
+                        for message in await receiver.receive_messages(count, max_wait_time=RECEIVE_TIMEOUT):
                             await receiver.complete_message(message)
                             found += _delivered(message, name)
                 return found
 
-            yield Place(
+            yield Target(
                 broker, sender, lambda other: brokers.sender(Destination(other, kind)), read, largest=256 * 1024
             )
             await sender.close()
@@ -89,15 +89,15 @@ async def service_bus(kind: DestinationKind) -> AsyncIterator[Place]:
 
 
 @asynccontextmanager
-async def event_hub() -> AsyncIterator[Place]:
-    """An event hub of a broker of its own."""
+async def event_hub() -> AsyncIterator[Target]:
+    """Start a local Event Hubs broker, and yield its hub."""
     async with LocalEventHubs.serving({"eventHubs": HUBS}) as broker:
         brokers = _brokers(broker)
         sender = brokers.sender(Destination("hub", DestinationKind.EVENT_HUB))
-        came: asyncio.Queue[tuple[str, EventData]] = asyncio.Queue()
+        received: asyncio.Queue[tuple[str, EventData]] = asyncio.Queue()
 
         async def on_event(partition: PartitionContext, event: EventData) -> None:
-            came.put_nowait((partition.partition_id, event))
+            received.put_nowait((partition.partition_id, event))
 
         consumer = EventHubConsumerClient.from_connection_string(
             broker.connection_string, consumer_group="$Default", eventhub_name="hub", retry_backoff_factor=0.05
@@ -105,10 +105,10 @@ async def event_hub() -> AsyncIterator[Place]:
         reading = asyncio.create_task(consumer.receive(on_event=on_event, starting_position="-1"))
 
         async def read(count: int) -> list[Delivery]:
-            async with asyncio.timeout(PATIENCE):
-                return [_arrived(*await came.get()) for _ in range(count)]
+            async with asyncio.timeout(RECEIVE_TIMEOUT):
+                return [_arrived(*await received.get()) for _ in range(count)]
 
-        yield Place(
+        yield Target(
             broker,
             sender,
             lambda other: brokers.sender(Destination(other, DestinationKind.EVENT_HUB)),

@@ -1,4 +1,4 @@
-"""Documents as these tests write them to a store and find them again."""
+"""Helpers that write and read documents in the store contract tests."""
 
 from typing import Any
 
@@ -30,6 +30,6 @@ async def found(subject: Subject, id: str) -> Document:
 
 
 async def body(subject: Subject, id: str) -> dict[str, Any] | None:
-    """The members somebody wrote, without the partition that the store adds."""
+    """Return the document's fields without the partition key that the store adds, or None if it is absent."""
     document = await subject.store.read(subject.partition, id)
     return {name: value for name, value in document.body.items() if name != "orderId"} if document else None

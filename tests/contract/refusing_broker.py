@@ -1,4 +1,4 @@
-"""A broker that takes every token and no message: for what the stand-ins have no reason to say."""
+"""An AMQP broker that accepts any token and responds as a test chooses, for errors that the emulators never return."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -8,40 +8,39 @@ from local.broker import CBS_NODE, RequestNodes, TokenCheck, entity_path
 
 LARGEST = 1024 * 1024
 
-type Answer = Callable[[IncomingLink, IncomingDelivery], None]
-"""What happens to a message that came over a link."""
+type Responder = Callable[[IncomingLink, IncomingDelivery], None]
+"""Decides how the broker responds to a message."""
 
 
-def rejects(condition: str) -> Answer:
-    """The message is refused."""
+def rejects(condition: str) -> Responder:
+    """Reject each message with the given error condition."""
 
-    def answer(_link: IncomingLink, _delivery: IncomingDelivery) -> None:
+    def respond(_link: IncomingLink, _delivery: IncomingDelivery) -> None:
         raise AmqpError(condition, "no")
 
-    return answer
+    return respond
 
 
-def ends_the_link(condition: str) -> Answer:
-    """The message is not answered, and its link is closed."""
+def ends_the_link(condition: str) -> Responder:
+    """Close the link with the given error condition, without settling the message."""
     return lambda link, _delivery: link.close(AmqpError(condition, "no"))
 
 
-def says_nothing(_link: IncomingLink, _delivery: IncomingDelivery) -> None:
-    """Neither now nor later."""
+def never_responds(_link: IncomingLink, _delivery: IncomingDelivery) -> None:
+    """Never respond."""
 
 
 def accepts(_link: IncomingLink, delivery: IncomingDelivery) -> None:
-    """For once."""
     delivery.accept()
 
 
 class RefusingBroker:
-    """Implements the engine's Container."""
+    """Implements the `Container` interface of `local.amqp`."""
 
-    def __init__(self, answer: Answer) -> None:
-        self.answer = answer
-        self.asked = 0
-        """Messages that came."""
+    def __init__(self, respond: Responder) -> None:
+        self.respond = respond
+        self.received = 0
+        """The number of messages received."""
         self.connection_string = ""
         self._requests = RequestNodes()
         self._tokens = TokenCheck(lambda _path: True)
@@ -57,24 +56,24 @@ class RefusingBroker:
 
 
 class _Refusing:
-    """Implements the engine's Sink."""
+    """Implements the `Sink` interface of `local.amqp`."""
 
     def __init__(self, broker: RefusingBroker, link: IncomingLink) -> None:
         self._broker = broker
         self._link = link
 
     def on_message(self, delivery: IncomingDelivery) -> None:
-        self._broker.asked += 1
-        self._broker.answer(self._link, delivery)
+        self._broker.received += 1
+        self._broker.respond(self._link, delivery)
 
     def on_detached(self) -> None:
-        """Nothing is left to do."""
+        """There is nothing to clean up."""
 
 
 @asynccontextmanager
-async def refusing(answer: Answer) -> AsyncIterator[RefusingBroker]:
-    """A running one."""
-    broker = RefusingBroker(answer)
+async def refusing(respond: Responder) -> AsyncIterator[RefusingBroker]:
+    """Run a `RefusingBroker` on a free port."""
+    broker = RefusingBroker(respond)
     server = AmqpServer(broker)
     key = "SharedAccessKeyName=name;SharedAccessKey=key;UseDevelopmentEmulator=true;"
     broker.connection_string = f"Endpoint=sb://localhost:{await server.start(0)};{key}"

@@ -1,4 +1,4 @@
-"""The start: who is let in, and which containers are refused with which words."""
+"""Start-up checks for Cosmos DB: authentication, container validation and their error messages."""
 
 import asyncio
 import base64
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 async def refused(database: Database, path: str, default_ttl: int | None) -> str:
-    """What is said of a container made so."""
+    """Create a container with these settings, and return the error message from opening it."""
     name = uuid4().hex
     await database.client.get_database_client("retail").create_container(
         name, PartitionKey(path=path), default_ttl=default_ttl
@@ -33,7 +33,7 @@ async def refused(database: Database, path: str, default_ttl: int | None) -> str
 
 
 async def test_another_partition_key_is_refused(database: Database) -> None:
-    """Copies of a message would miss each other's marker."""
+    """Duplicates of a message would not find each other's marker."""
     text = await refused(database, "/id", -1)
     assert "partitioned by /id" in text
     assert "app declares /orderId" in text
@@ -41,28 +41,28 @@ async def test_another_partition_key_is_refused(database: Database) -> None:
 
 
 async def test_ttl_off_is_refused(database: Database) -> None:
-    """Item TTLs are inert then, and markers stay for ever."""
+    """Cosmos DB would ignore each item's TTL, so markers would never expire."""
     text = await refused(database, "/orderId", None)
     assert "time to live is off" in text
     assert "--ttl -1" in text
 
 
 async def test_a_ttl_for_all_documents_is_refused(database: Database) -> None:
-    """Business documents would vanish with it."""
+    """Business documents would expire too."""
     text = await refused(database, "/orderId", 3600)
     assert "expire after 3600 s" in text
     assert "--ttl -1" in text
 
 
-async def test_every_fault_is_told_at_once(database: Database) -> None:
-    """Nobody wants to deploy once for every fault."""
+async def test_all_problems_are_reported_in_one_error(database: Database) -> None:
+    """Otherwise each problem would take another deployment to find."""
     text = await refused(database, "/customerId", None)
     assert "/customerId" in text
     assert "time to live" in text
 
 
 async def test_several_write_regions_are_refused() -> None:
-    """Two regions would both let a first writer win."""
+    """Two regions could each accept a copy of the same message."""
     account = DatabaseAccount()
     properties = {"partitionKey": {"paths": ["/orderId"]}, "defaultTtl": -1}
     account._WritableLocations = [{"name": "West Europe", "databaseAccountEndpoint": "https://w"}]
@@ -73,26 +73,26 @@ async def test_several_write_regions_are_refused() -> None:
     assert "--enable-multiple-write-locations false" in fault
 
 
-async def test_reads_that_may_go_backwards_are_refused() -> None:
-    """A handler could meet its own earlier effects, refuse, and then not see the marker beside them."""
+async def test_consistency_levels_below_session_are_refused() -> None:
+    """A handler could see the documents of its earlier commit and reject the message, and the consumer could miss the
+    marker.
+    """
     account = DatabaseAccount()
     properties = {"partitionKey": {"paths": ["/orderId"]}, "defaultTtl": -1}
-    told = {}
+    faults = {}
     for level in ("Strong", "BoundedStaleness", "Session", "ConsistentPrefix", "Eventual"):
         account.ConsistencyPolicy = {"defaultConsistencyLevel": level}
-        told[level] = " ".join(faults_of(properties, account, "/orderId"))
-    assert [level for level, fault in told.items() if fault] == ["ConsistentPrefix", "Eventual"]
-    assert "--default-consistency-level Session" in told["Eventual"]
+        faults[level] = " ".join(faults_of(properties, account, "/orderId"))
+    assert [level for level, fault in faults.items() if fault] == ["ConsistentPrefix", "Eventual"]
+    assert "--default-consistency-level Session" in faults["Eventual"]
 
 
-async def test_a_missing_container_is_told(database: Database) -> None:
-    """With how to make it."""
+async def test_a_missing_container_is_reported_with_the_command_to_create_it(database: Database) -> None:
     with pytest.raises(ContainerUnusable, match="az cosmosdb sql container create"):
         await open_container(database.client, "retail", "nowhere", partition_key_path="/orderId")
 
 
-async def test_a_wrong_key_is_told(database: Database) -> None:
-    """With what to check, and without the key."""
+async def test_a_wrong_key_is_reported_without_showing_the_key(database: Database) -> None:
     wrong = base64.b64encode(b"wrong").decode()
     account = dataclasses.replace(Account.from_connection_string(database.server.connection_string), key=wrong)
     with pytest.raises(ContainerUnusable, match="Access was refused") as unusable:
@@ -101,51 +101,49 @@ async def test_a_wrong_key_is_told(database: Database) -> None:
     assert wrong not in f"{unusable.value} {account}"
 
 
-async def test_an_account_that_does_not_answer_is_an_outage(unused_tcp_port: int) -> None:
-    """Nobody listens: a person need not change anything, so it is no fault of the configuration."""
+async def test_an_unreachable_account_is_a_transient_failure(unused_tcp_port: int) -> None:
     with pytest.raises(TransientFailure):
         async with open_client(Account(f"http://127.0.0.1:{unused_tcp_port}/", key="a2V5")):
             pass
 
 
 @asynccontextmanager
-async def identities(status: int) -> AsyncIterator[tuple[str, list[dict[str, str]]]]:
-    """A managed identity endpoint as App Service has it, and what it was asked."""
-    asked: list[dict[str, str]] = []
+async def identity_endpoint(status: int) -> AsyncIterator[tuple[str, list[dict[str, str]]]]:
+    """Serve a managed identity endpoint like App Service's. Yield its URL and the query parameters of its requests."""
+    queries: list[dict[str, str]] = []
 
-    async def answer(request: web.Request) -> web.Response:
-        asked.append(dict(request.query))
+    async def issue_token(request: web.Request) -> web.Response:
+        queries.append(dict(request.query))
         token = {"access_token": "token", "expires_on": "4102444800", "resource": "r", "token_type": "Bearer"}
         return web.json_response(token if status == 200 else {"error": "no"}, status=status)
 
     app = web.Application()
-    app.router.add_get("/token", answer)
+    app.router.add_get("/token", issue_token)
     runner = web.AppRunner(app)
     await runner.setup()
     try:
         site = web.TCPSite(runner, "127.0.0.1", 0)
         await site.start()
-        yield f"http://127.0.0.1:{runner.addresses[0][1]}/token", asked
+        yield f"http://127.0.0.1:{runner.addresses[0][1]}/token", queries
     finally:
         await runner.cleanup()
 
 
 @pytest.mark.parametrize(("status", "error"), [(200, TransientFailure), (400, ContainerUnusable)])
-async def test_without_a_key_the_managed_identity_is_asked(
+async def test_without_a_key_the_given_managed_identity_is_used(
     monkeypatch: pytest.MonkeyPatch, unused_tcp_port: int, status: int, error: type[Exception]
 ) -> None:
-    """The one whose client id is given. Without a token nobody is let in; with one, the account must still answer."""
-    async with identities(status) as (endpoint, asked):
+    """Failing to get a token is a configuration error. With a token, the unreachable account is a transient failure."""
+    async with identity_endpoint(status) as (endpoint, queries):
         monkeypatch.setenv("IDENTITY_ENDPOINT", endpoint)
         monkeypatch.setenv("IDENTITY_HEADER", "secret")
         with pytest.raises(error):
             async with open_client(Account(f"https://127.0.0.1:{unused_tcp_port}/", client_id="the-identity")):
                 pass
-    assert {query["client_id"] for query in asked} == {"the-identity"}
+    assert {query["client_id"] for query in queries} == {"the-identity"}
 
 
-async def test_a_client_lets_go_of_everything(database: Database) -> None:
-    """No task and no connection outlives it."""
+async def test_closing_the_client_leaves_no_tasks_or_connections(database: Database) -> None:
     before = asyncio.all_tasks()
     account = Account.from_connection_string(database.server.connection_string)
     async with open_client(account) as client:
@@ -157,21 +155,20 @@ async def test_a_client_lets_go_of_everything(database: Database) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "AccountEndpoint=https://a/", "AccountKey=x", "nonsense"])
-async def test_a_connection_string_that_lacks_something(text: str) -> None:
-    """The part that is missing is named."""
+async def test_an_incomplete_connection_string_names_the_missing_part(text: str) -> None:
     with pytest.raises(ValueError, match="lacks Account"):
         Account.from_connection_string(text)
 
 
 @pytest.mark.parametrize("more", ["Consistency=x;", "AccountKey=y;", "AccountEndpoint=https://b/;", " ;", ";", "x"])
-async def test_a_connection_string_that_has_more(more: str) -> None:
-    """Which of two keys counts, and what else is meant, is not guessed; nothing of it is told."""
+async def test_a_connection_string_with_extra_or_repeated_parts_is_refused(more: str) -> None:
+    """The error must not quote the connection string."""
     with pytest.raises(ValueError, match="once each") as refusal:
         Account.from_connection_string("AccountEndpoint=https://a/;AccountKey=hunter2;" + more)
     assert "hunter2" not in str(refusal.value)
 
 
-async def test_a_connection_string_is_read() -> None:
-    """Keys end in equals signs."""
+async def test_a_connection_string_is_parsed() -> None:
+    """Base64 keys end in `=`, which must be kept."""
     account = Account.from_connection_string("AccountEndpoint=https://a:443/;AccountKey=abc==;")
     assert (account.endpoint, account.key) == ("https://a:443/", "abc==")

@@ -1,4 +1,4 @@
-"""Two processes on a Session account whose replica lags: nothing final rests on a stale read."""
+"""Two processes share a Session-consistency account with a lagging replica. No outcome may depend on a stale read."""
 
 import json
 from dataclasses import dataclass
@@ -88,7 +88,7 @@ async def test_a_decision_to_write_nothing_is_confirmed(two, otherwise, query, c
     assert outcomes == [Processed("packed")] * count
 
 
-async def test_a_copy_that_the_handler_now_refuses_is_a_duplicate(two):
+async def test_a_redelivery_that_the_handler_now_refuses_is_a_duplicate(two):
     async def refuse(message, work):
         raise Refused("The offer has ended.")
 
@@ -175,7 +175,7 @@ async def test_put_with_the_current_etag_is_written_and_keeps_the_ttl(two, datab
     assert (stored.body["name"], stored.ttl) == (name, 900)
 
 
-async def test_a_deleted_entity_is_no_resource(two):
+async def test_a_deleted_entity_returns_404_and_can_be_created_again(two):
     await two.they_write(Create(two.partition, {"marker": {"attemptId": "1", "tombstone": 1}}, ttl=60))
     assert [await call(two, get), await call(two, put, "A"), await call(two, get)] == [404, 201, 200]
 

@@ -1,4 +1,4 @@
-"""What goes wrong on the way to Cosmos DB, and what each store call makes of it. Real SDK, real sockets."""
+"""How the Cosmos DB store maps injected faults to exceptions, using the real SDK against the local emulator."""
 
 import asyncio
 import functools
@@ -29,10 +29,10 @@ from .conftest import TOPOLOGY, Database, Subject
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
-_SOON = 0.2
-"""Seconds: a deadline that a test can wait for."""
-_LATE = 400
-"""Milliseconds: an answer after it."""
+_TIMEOUT_SECONDS = 0.2
+"""A timeout that is short enough for a test to wait for."""
+_DELAY_MS = 400
+"""A response delay that exceeds that timeout."""
 
 
 def batch_fault(**effect: Any) -> Fault:
@@ -54,8 +54,8 @@ def statuses(events: list[Event]) -> list[int]:
 
 
 @pytest.mark.parametrize("status", [408, 410, 429, 449, 500, 503, 403])
-async def test_a_refused_operation_is_transient(database: Database, cosmos: Subject, status: int) -> None:
-    """Nothing of the batch was written, whatever the code: never a conflict, never in doubt, and it works again."""
+async def test_a_failed_batch_operation_is_transient(database: Database, cosmos: Subject, status: int) -> None:
+    """The batch was rolled back, so the failure is neither a conflict nor `Doubtful`, and a retry succeeds."""
     database.server.faults.add(batch_fault(status=status, operation_index=0))
     failure = await failed_commit(cosmos)
     assert type(failure) is TransientFailure
@@ -65,8 +65,10 @@ async def test_a_refused_operation_is_transient(database: Database, cosmos: Subj
 
 
 @pytest.mark.parametrize("status", [429, 449, 401, 403])
-async def test_a_commit_turned_away_is_transient(database: Database, cosmos: Subject, status: int) -> None:
-    """Throttled or not let in: it was not executed, and it is the broker's message that waits, not a dead-letter."""
+async def test_a_throttled_or_unauthorized_commit_is_transient(
+    database: Database, cosmos: Subject, status: int
+) -> None:
+    """The commit was not executed, so the message is retried instead of dead-lettered."""
     database.server.faults.add(batch_fault(status=status))
     failure = await failed_commit(cosmos)
     assert type(failure) is TransientFailure
@@ -74,8 +76,8 @@ async def test_a_commit_turned_away_is_transient(database: Database, cosmos: Sub
     assert await is_written(cosmos) == [False, False]
 
 
-async def test_the_wait_that_the_database_asks_for_is_told(database: Database, cosmos: Subject) -> None:
-    """Milliseconds on the wire, seconds in the failure; and the SDK does not retry behind our back."""
+async def test_the_retry_delay_from_cosmos_is_passed_on_in_seconds(database: Database, cosmos: Subject) -> None:
+    """The SDK must not retry by itself."""
     database.server.faults.add(batch_fault(status=429, substatus=3200, retry_after_ms=1500))
     assert (await failed_commit(cosmos)).retry_after == 1.5
     assert len(database.requests(cosmos.partition, "Batch")) == 1
@@ -86,23 +88,23 @@ async def test_the_wait_that_the_database_asks_for_is_told(database: Database, c
 async def test_a_commit_that_may_have_happened_is_doubtful(
     database: Database, cosmos: Subject, status: int, when: When
 ) -> None:
-    """The same answer before and after the work: only the marker can tell."""
+    """The response is the same whether or not the batch ran. Only the marker shows which happened."""
     database.server.faults.add(batch_fault(status=status, when=when))
     failure = await failed_commit(cosmos)
     assert type(failure) is Doubtful
     assert await is_written(cosmos) == [when is When.AFTER] * 2
 
 
-async def test_a_lasting_503_is_doubtful_and_both_round_trips_are_told(database: Database, cosmos: Subject) -> None:
-    """The SDK sends a commit again on 503: the one repetition that it does not let us switch off."""
+async def test_a_repeated_503_is_doubtful_and_both_requests_are_reported(database: Database, cosmos: Subject) -> None:
+    """The SDK resends a commit once after a 503, and that retry cannot be turned off."""
     database.server.faults.add(batch_fault(status=503, times=2))
     assert type(await failed_commit(cosmos)) is Doubtful
     assert statuses(cosmos.events) == [503, 503]
 
 
 @pytest.mark.parametrize("when", list(When))
-async def test_a_cut_connection_is_doubtful(database: Database, cosmos: Subject, when: When) -> None:
-    """The answer is lost, once and visibly: the SDK does not send the commit again."""
+async def test_a_dropped_connection_is_doubtful(database: Database, cosmos: Subject, when: When) -> None:
+    """The SDK does not resend the commit."""
     database.server.faults.add(batch_fault(drop=True, when=when))
     assert type(await failed_commit(cosmos)) is Doubtful
     assert statuses(cosmos.events) == [0]
@@ -110,16 +112,15 @@ async def test_a_cut_connection_is_doubtful(database: Database, cosmos: Subject,
     assert await is_written(cosmos) == [when is When.AFTER] * 2
 
 
-async def test_an_answer_after_the_deadline_is_doubtful(database: Database, cosmos: Subject) -> None:
-    """Whoever waits longer than the deadline waits in vain."""
-    cosmos.store = database.store(commit_seconds=_SOON, hook=cosmos.events.append)
-    database.server.faults.add(batch_fault(delay_ms=_LATE, when=When.AFTER))
+async def test_a_commit_that_times_out_is_doubtful(database: Database, cosmos: Subject) -> None:
+    cosmos.store = database.store(commit_seconds=_TIMEOUT_SECONDS, hook=cosmos.events.append)
+    database.server.faults.add(batch_fault(delay_ms=_DELAY_MS, when=When.AFTER))
     assert type(await failed_commit(cosmos)) is Doubtful
     assert statuses(cosmos.events) == [0]
 
 
 async def test_a_cancelled_commit_stays_cancelled(database: Database, cosmos: Subject) -> None:
-    """A host that stops a function must not be answered with a failure; the round trip is told all the same."""
+    """When the host stops a function, the cancellation must propagate. The request is still reported."""
     database.server.faults.add(batch_fault(hold=True))
     commit = asyncio.create_task(cosmos.store.commit(cosmos.partition, [Create("marker", {})]))
     await database.server.holds.until(1)
@@ -130,8 +131,8 @@ async def test_a_cancelled_commit_stays_cancelled(database: Database, cosmos: Su
     assert statuses(cosmos.events) == [0]
 
 
-async def test_a_request_that_the_database_finds_too_large(database: Database, cosmos: Subject) -> None:
-    """Should its measure ever differ from ours, no retry helps either."""
+async def test_status_413_raises_too_large(database: Database, cosmos: Subject) -> None:
+    """This covers the case that Cosmos DB measures a request differently from our own check."""
     for place in ({}, {"operation_index": 0}):
         database.server.faults.add(batch_fault(status=413, **place))
         with pytest.raises(TooLarge):
@@ -139,10 +140,10 @@ async def test_a_request_that_the_database_finds_too_large(database: Database, c
 
 
 @pytest.mark.parametrize("place", [{}, {"operation_index": 0}])
-async def test_a_request_that_makes_no_sense_is_raised_as_it_is(
+async def test_a_bad_request_error_propagates_unchanged(
     database: Database, cosmos: Subject, place: dict[str, int]
 ) -> None:
-    """A programming error: nobody's retry and nobody's rejection."""
+    """A 400 indicates a bug, so it is not mapped to a transient failure or a rejection."""
     database.server.faults.add(batch_fault(status=400, **place))
     with pytest.raises(HttpResponseError) as raised:
         await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
@@ -150,8 +151,8 @@ async def test_a_request_that_makes_no_sense_is_raised_as_it_is(
     assert raised.value.__cause__ is not raised.value
 
 
-async def test_an_operation_that_finds_nothing_met_another_version(cosmos: Subject) -> None:
-    """404 inside a batch: the document that was read is gone."""
+async def test_a_404_inside_a_batch_is_a_failed_precondition(cosmos: Subject) -> None:
+    """The document was deleted after it was read."""
     with pytest.raises(PreconditionFailed) as refused:
         await cosmos.store.commit(cosmos.partition, [Create("a", {}), Delete("gone", '"x"')])
     assert refused.value.index == 1
@@ -162,7 +163,7 @@ async def test_an_operation_that_finds_nothing_met_another_version(cosmos: Subje
     ("status", "substatus"), [(408, 0), (410, 0), (429, 0), (449, 0), (500, 0), (503, 0), (401, 0), (403, 0)]
 )
 async def test_a_failed_read_is_transient(database: Database, cosmos: Subject, status: int, substatus: int) -> None:
-    """Never None: "not there" would mean "new"."""
+    """Returning None would make a duplicate look like a new message."""
     database.server.faults.add(Fault(operation="Read", status=status, substatus=substatus, times=9))
     with pytest.raises(TransientFailure) as failed:
         await cosmos.store.read(cosmos.partition, "marker")
@@ -170,7 +171,7 @@ async def test_a_failed_read_is_transient(database: Database, cosmos: Subject, s
 
 
 async def test_a_read_of_a_missing_container_is_transient(database: Database, cosmos: Subject) -> None:
-    """404 as well, and not the document's absence: a person makes the container while the messages wait."""
+    """This 404 does not mean that the document is absent. Messages wait until an operator creates the container."""
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     database.server.faults.add(Fault(operation="Read", status=404, substatus=1003))
     with pytest.raises(TransientFailure):
@@ -178,7 +179,9 @@ async def test_a_read_of_a_missing_container_is_transient(database: Database, co
 
 
 async def test_a_read_behind_its_bookmark_is_transient(cosmos: Subject) -> None:
-    """A replica that has not seen what the bookmark saw must not answer; this also shows that the bookmark is sent."""
+    """A replica that has not reached the bookmark must not serve the read. This also shows that the
+    bookmark is sent.
+    """
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     with pytest.raises(TransientFailure):
         await cosmos.store.read(cosmos.partition, "marker", bookmark="0:-1#999999999")
@@ -203,7 +206,7 @@ async def test_reads_never_go_backwards(
     monkeypatch: pytest.MonkeyPatch,
     read: Callable[[CosmosStore, str], Awaitable[object]],
 ) -> None:
-    """What one read has met, the next one sees or fails: a replica that lags behind it is not believed."""
+    """A read fails if the replica is behind what an earlier read saw."""
     await cosmos.store.commit(cosmos.partition, [Create("order", {})])
     assert await cosmos.store.read(cosmos.partition, "order") is not None
     monkeypatch.setattr(database.server.store, "position", lambda _, range_id: Position(range_id, lsn=1))
@@ -211,12 +214,14 @@ async def test_reads_never_go_backwards(
         await read(cosmos.store, cosmos.partition)
 
 
-@pytest.mark.parametrize("fault", [{"drop": True}, {"delay_ms": _LATE}])
-async def test_a_read_without_an_answer_is_transient(
+@pytest.mark.parametrize("fault", [{"drop": True}, {"delay_ms": _DELAY_MS}])
+async def test_a_read_without_a_response_is_transient(
     database: Database, cosmos: Subject, fault: dict[str, Any]
 ) -> None:
-    """A lost connection, twice since aiohttp asks a second time by itself; or an answer after the deadline."""
-    store = database.store(read_seconds=_SOON, hook=cosmos.events.append)
+    """The connection drops or the read times out. The fault fires twice, because aiohttp retries a dropped
+    read once.
+    """
+    store = database.store(read_seconds=_TIMEOUT_SECONDS, hook=cosmos.events.append)
     database.server.faults.add(Fault(operation="Read", times=2, **fault))
     with pytest.raises(TransientFailure) as failed:
         await store.read(cosmos.partition, "marker")
@@ -224,13 +229,13 @@ async def test_a_read_without_an_answer_is_transient(
     assert statuses(cosmos.events) == [0]
 
 
-async def test_an_outage_ends_without_a_new_client(tmp_path: Path, unused_tcp_port: int) -> None:
-    """The database goes away and comes back: commits are doubtful, reads transient, then both work again."""
+async def test_the_same_client_recovers_after_an_outage(tmp_path: Path, unused_tcp_port: int) -> None:
+    """During the outage, commits raise `Doubtful` and reads raise `TransientFailure`."""
     serving = functools.partial(Cosmos.serving, port=unused_tcp_port, db=tmp_path / "db", topology=TOPOLOGY)
-    async with AsyncExitStack() as held:
+    async with AsyncExitStack() as stack:
         async with serving() as server:
             account = Account.from_connection_string(server.connection_string)
-            client = await held.enter_async_context(open_client(account))
+            client = await stack.enter_async_context(open_client(account))
             container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
             store = CosmosStore(container=container, partition_property="orderId")
             await store.commit("1", [Create("before", {})])
@@ -244,8 +249,8 @@ async def test_an_outage_ends_without_a_new_client(tmp_path: Path, unused_tcp_po
     assert there == ["before", "after"]
 
 
-async def test_what_went_wrong_is_told_in_codes(database: Database, cosmos: Subject) -> None:
-    """The text of an answer may quote a document and never reaches a log."""
+async def test_errors_show_status_codes_and_not_the_response_text(database: Database, cosmos: Subject) -> None:
+    """The response text may quote a document, so it must not reach a log."""
     database.server.faults.add(batch_fault(status=449, substatus=7))
     failure = await failed_commit(cosmos)
     assert "449/7" in str(failure)

@@ -1,4 +1,4 @@
-"""The whole flow over Cosmos DB: whatever happens on the way, one effect and the outcome that is true."""
+"""The consumer on Cosmos DB: under any fault, a message takes effect once and its outcome is reported correctly."""
 
 import asyncio
 from typing import Any
@@ -28,8 +28,8 @@ from .conftest import Database, Subject
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
-_PATIENCE = 60.0
-"""Seconds on a clock that only tests move: a retry waits, and takes no time."""
+_RETRY_BUDGET = 60.0
+"""The retry budget in seconds. It runs on a fake clock, so retries take no real time."""
 
 
 def consumer(subject: Subject, **changes: Any) -> IdempotentConsumer[dict[str, Any]]:
@@ -55,7 +55,7 @@ def batches(database: Database, subject: Subject) -> list[int | None]:
 
 
 async def test_a_new_message_costs_one_commit(database: Database, cosmos: Subject) -> None:
-    """Marker and documents in one batch; the marker itself is never read."""
+    """The marker and the documents are written in one batch, and the marker is never read."""
 
     async def only_writes(message: dict[str, Any], work: Any) -> None:
         work.create({"id": "entry", **message})
@@ -65,26 +65,30 @@ async def test_a_new_message_costs_one_commit(database: Database, cosmos: Subjec
     assert (entry.operation, entry.operations) == ("Batch", 2)
 
 
-async def test_what_a_copy_asks_of_the_database(database: Database, cosmos: Subject) -> None:
-    """Nothing while it is remembered; else one read, after a commit in vain where the broker does not warn of it."""
+async def test_the_requests_that_a_duplicate_costs(database: Database, cosmos: Subject) -> None:
+    """A cached duplicate needs no request.
+
+    Without the cache, a redelivery needs one read. A duplicate with a delivery count of 1 needs a failed commit and a
+    read.
+    """
 
     async def only_writes(message: dict[str, Any], work: Any) -> None:
         work.create({"id": "entry", **message})
 
-    async def asked(subject: IdempotentConsumer[dict[str, Any]], attempt: int) -> list[str]:
+    async def requests_for(subject: IdempotentConsumer[dict[str, Any]], attempt: int) -> list[str]:
         before = len(database.requests(cosmos.partition))
         assert isinstance((await subject.consume_all([delivery(attempt=attempt)]))[0], Duplicate)
         return [entry.operation for entry in database.requests(cosmos.partition)[before:]]
 
-    remembers = consumer(cosmos, handler=only_writes, cache=CompletedMarkers(10, DAY.duration))
-    forgets = consumer(cosmos, handler=only_writes)
-    await remembers.consume(delivery())
-    assert (await asked(remembers, 1), await asked(remembers, 2)) == ([], [])
-    assert (await asked(forgets, 2), await asked(forgets, 1)) == (["Read"], ["Batch", "Read"])
+    cached = consumer(cosmos, handler=only_writes, cache=CompletedMarkers(10, DAY.duration))
+    uncached = consumer(cosmos, handler=only_writes)
+    await cached.consume(delivery())
+    assert (await requests_for(cached, 1), await requests_for(cached, 2)) == ([], [])
+    assert (await requests_for(uncached, 2), await requests_for(uncached, 1)) == (["Read"], ["Batch", "Read"])
 
 
 async def test_a_second_delivery_is_a_duplicate(cosmos: Subject) -> None:
-    """With the first result, whether or not the broker says that it delivered before; other content is rejected."""
+    """It returns the first result, whatever the delivery count. The same id with different content is rejected."""
     first = await consumer(cosmos).consume(delivery())
     assert first == Processed({"total": 5})
     for attempt in (1, 2):
@@ -110,50 +114,51 @@ async def test_a_second_delivery_is_a_duplicate(cosmos: Subject) -> None:
     ],
 )
 @pytest.mark.parametrize("when", list(When))
-async def test_an_answer_lost_around_the_commit_leaves_one_effect(
+async def test_a_fault_before_or_after_the_commit_applies_the_message_once(
     database: Database, cosmos: Subject, effect: dict[str, Any], when: When
 ) -> None:
-    """Before the commit or after it: our own attempt id tells, never "somebody else's duplicate"."""
+    """The attempt id in the marker identifies the consumer's own commit, so the outcome is never `Duplicate`."""
     database.server.faults.add(Fault(operation="Batch", when=when, **effect))
-    outcome = await consumer(cosmos).consume(delivery(), patience=_PATIENCE)
+    outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
     assert outcome == Processed({"total": 5})
     assert await total(cosmos) == 5
 
 
 @pytest.mark.parametrize("status", [408, 410, 429, 449, 500, 503])
-async def test_an_operation_refused_for_a_while_is_waited_out(database: Database, cosmos: Subject, status: int) -> None:
-    """A marker that was throttled inside its batch is no duplicate."""
+async def test_a_temporarily_failing_batch_operation_is_retried(
+    database: Database, cosmos: Subject, status: int
+) -> None:
+    """A marker write that fails inside its batch, for example from throttling, does not indicate a duplicate."""
     database.server.faults.add(Fault(operation="Batch", status=status, operation_index=0, times=2))
-    outcome = await consumer(cosmos).consume(delivery(), patience=_PATIENCE)
+    outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
     assert outcome == Processed({"total": 5})
     assert batches(database, cosmos) == [207, 207, 200]
 
 
 async def test_a_commit_that_lands_late_changes_nothing(database: Database, cosmos: Subject) -> None:
-    """Given up for lost, it arrives after its own repetition, and meets the marker."""
+    """The commit times out, reaches the database after its own retry, and conflicts with the marker."""
     cosmos.store = database.store(commit_seconds=0.5)
     database.server.faults.add(Fault(operation="Batch", hold=True))
-    outcome = await consumer(cosmos).consume(delivery(), patience=_PATIENCE)
+    outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
     assert outcome == Processed({"total": 5})
     assert database.server.holds.release() == 1
     async with asyncio.timeout(5):
-        while 207 not in batches(database, cosmos):  # noqa: ASYNC110 - the server works on, though nobody listens any more
+        while 207 not in batches(database, cosmos):  # noqa: ASYNC110 - the client has disconnected, so poll
             await asyncio.sleep(0.01)
     assert batches(database, cosmos).count(200) == 1
     assert await total(cosmos) == 5
 
 
-async def test_of_many_copies_one_is_processed(cosmos: Subject) -> None:
-    """Sixteen copies at the same time: one effect, and everyone else hears its result."""
-    outcomes = await asyncio.gather(*(consumer(cosmos).consume(delivery(), patience=_PATIENCE) for _ in range(16)))
+async def test_one_of_many_concurrent_copies_is_processed(cosmos: Subject) -> None:
+    """The other fifteen are duplicates and return the same result."""
+    outcomes = await asyncio.gather(*(consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET) for _ in range(16)))
     assert sum(isinstance(outcome, Processed) for outcome in outcomes) == 1
     assert sum(isinstance(outcome, Duplicate) for outcome in outcomes) == 15
     assert {outcome.result["total"] for outcome in outcomes if isinstance(outcome, Processed | Duplicate)} == {5}
     assert await total(cosmos) == 5
 
 
-async def test_a_lost_race_for_a_document_runs_again(database: Database, cosmos: Subject) -> None:
-    """The etag of the document that was read decides; the message is processed on what is there now."""
+async def test_an_etag_conflict_reruns_the_handler_on_the_current_document(database: Database, cosmos: Subject) -> None:
     await cosmos.store.commit(cosmos.partition, [Upsert("account", {"total": 1})])
     database.server.faults.add(Fault(operation="Batch", hold=True))
     racing = asyncio.create_task(consumer(cosmos).consume(delivery()))
@@ -164,8 +169,8 @@ async def test_a_lost_race_for_a_document_runs_again(database: Database, cosmos:
     assert await total(cosmos) == 7
 
 
-async def test_a_conflict_tells_where_the_database_stood(database: Database, cosmos: Subject) -> None:
-    """Its bookmark is the session token of the answer, which the SDK does not remember from a batch."""
+async def test_the_bookmark_of_a_conflict_is_the_session_token(database: Database, cosmos: Subject) -> None:
+    """The store must pass it on, because the SDK does not keep the session token of a batch."""
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     with pytest.raises(Conflict) as refused:
         await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
@@ -174,16 +179,15 @@ async def test_a_conflict_tells_where_the_database_stood(database: Database, cos
 
 
 async def test_an_entity_is_its_own_marker(database: Database, cosmos: Subject) -> None:
-    """One document, one create; a lost answer and a second delivery end as with a marker of its own."""
+    """A commit is a single create. A lost response and a redelivery behave as they do with a separate marker."""
     entities = consumer(cosmos, handler=open_entity, placement=EntityAsMarker(lambda delivery: "m1"))
     database.server.faults.add(Fault(operation="Batch", drop=True, when=When.AFTER))
-    assert await entities.consume(delivery(), patience=_PATIENCE) == Processed({"total": 5})
+    assert await entities.consume(delivery(), patience=_RETRY_BUDGET) == Processed({"total": 5})
     assert isinstance(await entities.consume(delivery()), Duplicate)
     assert [entry.operations for entry in database.requests(cosmos.partition, "Batch")] == [1, 1]
 
 
-async def test_after_the_retention_window_the_promise_ends(cosmos: Subject) -> None:
-    """The marker is gone, the message runs anew."""
+async def test_a_message_is_processed_again_after_its_marker_expires(cosmos: Subject) -> None:
     await consumer(cosmos).consume(delivery())
     cosmos.advance(DAY.seconds - 60)
     assert isinstance(await consumer(cosmos).consume(delivery()), Duplicate)
@@ -191,8 +195,12 @@ async def test_after_the_retention_window_the_promise_ends(cosmos: Subject) -> N
     assert await consumer(cosmos).consume(delivery()) == Processed({"total": 10})
 
 
-async def test_a_marker_that_only_our_clock_calls_expired(database: Database, cosmos: Subject) -> None:
-    """Invisible whatever the database says; its create still meets it, and that is waited out, never "new"."""
+async def test_a_marker_that_expired_only_by_our_clock_causes_a_transient_failure(
+    database: Database, cosmos: Subject
+) -> None:
+    """Reads hide the marker, but a create still conflicts with it. The message is retried instead of
+    processed again.
+    """
     await consumer(cosmos).consume(delivery())
     database.clock.ahead += DAY.seconds
     try:
@@ -203,8 +211,7 @@ async def test_a_marker_that_only_our_clock_calls_expired(database: Database, co
     assert isinstance(await consumer(cosmos).consume(delivery(attempt=3)), Duplicate)
 
 
-async def test_many_documents_that_only_our_clock_calls_expired(database: Database, cosmos: Subject) -> None:
-    """Invisible among many as they are one by one."""
+async def test_read_many_hides_documents_that_expired_only_by_our_clock(database: Database, cosmos: Subject) -> None:
     await consumer(cosmos).consume(delivery())
     marker = DeduplicationKey.of("add", "accounts", "m1").digest
     ids = [f"marker-{marker}", "account"]
@@ -216,10 +223,10 @@ async def test_many_documents_that_only_our_clock_calls_expired(database: Databa
         database.clock.ahead -= DAY.seconds
 
 
-async def test_an_outage_longer_than_our_patience_is_given_back(database: Database, cosmos: Subject) -> None:
-    """Raised, so that the broker keeps the message; nothing is written and nothing is decided."""
+async def test_an_outage_longer_than_the_retry_budget_raises(database: Database, cosmos: Subject) -> None:
+    """Nothing is written, and the exception makes the broker redeliver the message."""
     database.server.faults.add(Fault(operation="Batch", status=429, times=1000))
     with pytest.raises(TransientFailure, match="429"):
-        await consumer(cosmos).consume(delivery(), patience=_PATIENCE)
+        await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
     database.server.faults.clear()
     assert await consumer(cosmos).consume(delivery(attempt=2)) == Processed({"total": 5})

@@ -1,4 +1,4 @@
-"""A query returns each document once, whichever page is throttled or meets a partition split."""
+"""A query returns each document exactly once, even if a page is throttled or a partition splits."""
 
 from uuid import uuid4
 

@@ -1,4 +1,4 @@
-"""Parking in a real storage emulator: durable on return, once, whatever came, and never silently not."""
+"""Parking on Azurite: any event is stored durably and only once, and a failure to store it is always raised."""
 
 import asyncio
 import json
@@ -23,12 +23,12 @@ from shared.parking.storage_account import Clients, KeyedAccount, connect
 from shared.parking.table import TableParkingLot
 from tests import parked
 
-NOBODY = "http://127.0.0.1:1/devstoreaccount1"
+UNREACHABLE = "http://127.0.0.1:1/devstoreaccount1"
 """An endpoint at which nothing listens."""
 
 
-class Yard:
-    """A parking lot with clients of the test's own beside it, and a consumer's name that nobody else uses."""
+class ParkingBench:
+    """A `TableParkingLot`, separate clients to inspect its storage, and a consumer name that no other test uses."""
 
     def __init__(self, connection_string: str, **changes: Any) -> None:
         self.consumer = uuid4().hex
@@ -40,7 +40,7 @@ class Yard:
 
     async def rows(self) -> list[dict[str, Any]]:
         mine = self.clients.table.query_entities("Consumer eq @consumer", parameters={"consumer": self.consumer})
-        with suppress(ResourceNotFoundError):  # nobody has parked anything yet
+        with suppress(ResourceNotFoundError):  # the table does not exist yet
             return [dict(row) async for row in mine]
         return []
 
@@ -57,80 +57,77 @@ class Yard:
 
 
 @asynccontextmanager
-async def opened(connection_string: str, **changes: Any) -> AsyncIterator[Yard]:
-    yard = Yard(connection_string, **changes)
+async def opened(connection_string: str, **changes: Any) -> AsyncIterator[ParkingBench]:
+    bench = ParkingBench(connection_string, **changes)
     try:
-        yield yard
+        yield bench
     finally:
-        await yard.close()
+        await bench.close()
 
 
 @pytest.fixture
-async def yard(storage: str) -> AsyncIterator[Yard]:
-    async with opened(storage) as yard:
-        yield yard
+async def bench(storage: str) -> AsyncIterator[ParkingBench]:
+    async with opened(storage) as bench:
+        yield bench
 
 
-def leading(storage: str, endpoint: str, url: str) -> str:
-    """The connection string with one of its endpoints led elsewhere."""
+def with_endpoint(storage: str, endpoint: str, url: str) -> str:
+    """Return the connection string with one endpoint replaced."""
     return re.sub(rf"{endpoint}=[^;]*", f"{endpoint}={url}", storage)
 
 
-async def test_a_parked_event_is_found_with_all_that_came(yard: Yard) -> None:
-    """Reason, place and message in columns, the body byte for byte."""
-    await yard.park(body=b"\x1f\x8b\x00\xff", properties={"tenant": "a"})
-    [row] = await yard.rows()
+async def test_a_parked_event_is_stored_with_its_reason_position_properties_and_body(bench: ParkingBench) -> None:
+    await bench.park(body=b"\x1f\x8b\x00\xff", properties={"tenant": "a"})
+    [row] = await bench.rows()
     assert (row["Reason"], row["Description"]) == ("Malformed", "quantity: Input should be a decimal number")
     assert (row["Hub"], row["Partition"], row["SequenceNumber"].value) == ("stock-movements", "2", 41)
     assert row["Body"] == b"\x1f\x8b\x00\xff"
     assert json.loads(row["Message"])["properties"] == {"tenant": "a"}
 
 
-async def test_an_event_parked_twice_is_one_row(yard: Yard) -> None:
-    """Read again, or parked by two workers at once; what people noted on the row stays. Only the first was new."""
-    assert await yard.park()
-    [row] = await yard.rows()
-    await yard.clients.table.update_entity({**row, "Note": "Ada looks into it"})
-    assert await asyncio.gather(*(yard.park() for _ in range(3))) == [False] * 3
-    [row] = await yard.rows()
+async def test_an_event_parked_twice_is_one_row(bench: ParkingBench) -> None:
+    """Only the first call returns True, and later or concurrent calls keep an operator's notes on the row."""
+    assert await bench.park()
+    [row] = await bench.rows()
+    await bench.clients.table.update_entity({**row, "Note": "Ada looks into it"})
+    assert await asyncio.gather(*(bench.park() for _ in range(3))) == [False] * 3
+    [row] = await bench.rows()
     assert row["Note"] == "Ada looks into it"
 
 
-async def test_a_reused_id_with_other_content_has_a_row_of_its_own(yard: Yard) -> None:
-    """Neither replaces the other, wherever they stood in the stream."""
-    assert await yard.park()
-    assert await yard.park(sequence_number=42)
-    assert await yard.park(body=b"[]")
-    assert len(await yard.rows()) == 3
+async def test_a_reused_id_with_another_position_or_body_gets_its_own_row(bench: ParkingBench) -> None:
+    assert await bench.park()
+    assert await bench.park(sequence_number=42)
+    assert await bench.park(body=b"[]")
+    assert len(await bench.rows()) == 3
 
 
 @pytest.mark.parametrize("size", [64 * 1024 + 1, 1024 * 1024])
-async def test_a_body_beyond_a_property_is_in_a_blob(yard: Yard, size: int) -> None:
-    """From the first byte too many to as large as an event may be. Parked twice it is one blob."""
+async def test_a_body_over_the_property_limit_is_stored_in_a_blob(bench: ParkingBench, size: int) -> None:
+    """The sizes are one byte over the limit and the largest possible event. Parking twice creates one blob."""
     body = os.urandom(size)
     for _ in range(2):
-        await yard.park(body=body)
-    [row] = await yard.rows()
+        await bench.park(body=body)
+    [row] = await bench.rows()
     assert "Body" not in row
-    assert await yard.blobs() == [row["BodyBlob"]]
-    assert await yard.blob(row["BodyBlob"]) == body
+    assert await bench.blobs() == [row["BodyBlob"]]
+    assert await bench.blob(row["BodyBlob"]) == body
 
 
-async def test_the_largest_body_of_a_row_and_properties_beyond_one(yard: Yard) -> None:
-    """Both limits at once."""
+async def test_the_largest_body_stays_in_the_row_while_large_properties_go_to_a_blob(bench: ParkingBench) -> None:
     properties = {f"p{n}": "é" * 1000 for n in range(200)}
-    await yard.park(body=b"x" * 65_536, properties=properties)
-    [row] = await yard.rows()
+    await bench.park(body=b"x" * 65_536, properties=properties)
+    [row] = await bench.rows()
     assert row["Body"] == b"x" * 65_536
-    assert json.loads(await yard.blob(row["MessageBlob"]))["properties"] == properties
+    assert json.loads(await bench.blob(row["MessageBlob"]))["properties"] == properties
 
 
 @pytest.mark.parametrize(("size", "in_row"), [(32 * 1024, True), (32 * 1024 + 1, False)])
-async def test_a_message_is_in_the_row_as_long_as_it_fits(yard: Yard, size: int, in_row: bool) -> None:
-    """The longest text that a property takes, and one character more."""
+async def test_a_message_is_in_the_row_as_long_as_it_fits(bench: ParkingBench, size: int, in_row: bool) -> None:
+    """The sizes are the limit of a string property and one character more."""
     frame = len(row_of(parked.event(subject="")).entity["Message"])
-    await yard.park(subject="x" * (size - frame))
-    [row] = await yard.rows()
+    await bench.park(subject="x" * (size - frame))
+    [row] = await bench.rows()
     assert ("Message" in row, "MessageBlob" in row) == (in_row, not in_row)
 
 
@@ -151,60 +148,59 @@ any_text = st.text(st.characters(codec=None), max_size=60)
     )
 )
 @settings(max_examples=30)
-async def test_whatever_a_producer_wrote_can_be_parked(storage: str, changes: dict[str, Any]) -> None:
-    """An event that could not be parked would hold its partition for ever."""
-    async with opened(storage) as yard:
-        await yard.park(**changes)
-        [row] = await yard.rows()
+async def test_any_event_can_be_parked(storage: str, changes: dict[str, Any]) -> None:
+    """An event that could not be parked would block its partition forever."""
+    async with opened(storage) as bench:
+        await bench.park(**changes)
+        [row] = await bench.rows()
         assert json.loads(row["Message"])["messageId"] == changes["message_id"]
-        body = await yard.blob(row["BodyBlob"]) if "BodyBlob" in row else row["Body"]
+        body = await bench.blob(row["BodyBlob"]) if "BodyBlob" in row else row["Body"]
         assert body == changes["body"]
 
 
-async def test_what_is_missing_is_made_by_whoever_comes_first(yard: Yard) -> None:
-    """Table and container, by many workers at once, and again after somebody removed them."""
+async def test_a_missing_table_and_container_are_created_on_first_write(bench: ParkingBench) -> None:
+    """This works with concurrent writers, and again after both have been deleted."""
     for _ in range(2):
         with suppress(ResourceNotFoundError):
-            await yard.clients.table.delete_table()
+            await bench.clients.table.delete_table()
         with suppress(ResourceNotFoundError):
-            await yard.clients.container.delete_container()
-        await asyncio.gather(*(yard.park(sequence_number=n, body=b"x" * 70_000) for n in range(6)))
-        assert len(await yard.rows()) == 6
-        assert len(await yard.blobs()) == 6
+            await bench.clients.container.delete_container()
+        await asyncio.gather(*(bench.park(sequence_number=n, body=b"x" * 70_000) for n in range(6)))
+        assert len(await bench.rows()) == 6
+        assert len(await bench.blobs()) == 6
 
 
 async def test_storage_that_is_down_is_transient(storage: str) -> None:
-    """Told at once and not swallowed: the trigger must keep the batch."""
-    nowhere = leading(leading(storage, "TableEndpoint", NOBODY), "BlobEndpoint", NOBODY)
-    async with opened(nowhere) as yard:
+    """The failure must be raised so that the trigger retries the batch."""
+    nowhere = with_endpoint(with_endpoint(storage, "TableEndpoint", UNREACHABLE), "BlobEndpoint", UNREACHABLE)
+    async with opened(nowhere) as bench:
         for body in (b"{}", b"x" * 70_000):
             with pytest.raises(TransientFailure, match="no response"):
-                await yard.park(body=body)
+                await bench.park(body=body)
 
 
 async def test_a_row_is_written_after_its_blob(storage: str) -> None:
-    """With blobs down there is no row: it would tell of a body that is nowhere."""
-    async with opened(leading(storage, "BlobEndpoint", NOBODY)) as yard:
+    """If Blob storage is down, no row is written, because it would refer to a missing blob."""
+    async with opened(with_endpoint(storage, "BlobEndpoint", UNREACHABLE)) as bench:
         with pytest.raises(TransientFailure, match="blob"):
-            await yard.park(body=b"x" * 70_000)
-        assert await yard.rows() == []
+            await bench.park(body=b"x" * 70_000)
+        assert await bench.rows() == []
 
 
-async def test_parking_goes_on_where_it_stopped(storage: str, yard: Yard) -> None:
-    """With tables down the blob is there already, and the next try writes the row."""
-    async with opened(leading(storage, "TableEndpoint", NOBODY)) as broken:
+async def test_a_retry_writes_the_row_after_only_the_blob_was_written(storage: str, bench: ParkingBench) -> None:
+    async with opened(with_endpoint(storage, "TableEndpoint", UNREACHABLE)) as broken:
         with pytest.raises(TransientFailure, match="row"):
-            await broken.park(consumer=yard.consumer, body=b"x" * 70_000)
-    assert len(await yard.blobs()) == 1
-    assert await yard.rows() == []
-    await yard.park(body=b"x" * 70_000)
-    [row] = await yard.rows()
-    assert await yard.blobs() == [row["BodyBlob"]]
+            await broken.park(consumer=bench.consumer, body=b"x" * 70_000)
+    assert len(await bench.blobs()) == 1
+    assert await bench.rows() == []
+    await bench.park(body=b"x" * 70_000)
+    [row] = await bench.rows()
+    assert await bench.blobs() == [row["BodyBlob"]]
 
 
 @asynccontextmanager
-async def answering(status: int = 500, *, silent: bool = False) -> AsyncIterator[str]:
-    """A table service that answers every request alike, or not before the end."""
+async def fake_table_service(status: int = 500, *, silent: bool = False) -> AsyncIterator[str]:
+    """Serve a Table endpoint that returns `status`, or never responds if `silent`. With 409, reads return 404."""
     ended = asyncio.Event()
 
     async def answer(request: web.Request) -> web.Response:
@@ -222,47 +218,45 @@ async def answering(status: int = 500, *, silent: bool = False) -> AsyncIterator
         await site.start()
         port = runner.addresses[0][1]
         name = f"AccountName=devstoreaccount1;AccountKey={ACCOUNT_KEY}"
-        yield f"{name};TableEndpoint=http://127.0.0.1:{port}/devstoreaccount1;BlobEndpoint={NOBODY};"
+        yield f"{name};TableEndpoint=http://127.0.0.1:{port}/devstoreaccount1;BlobEndpoint={UNREACHABLE};"
     finally:
         ended.set()
         await runner.cleanup()
 
 
 @pytest.mark.parametrize("status", [401, 403, 404, 408, 429, 500, 503])
-async def test_what_may_pass_or_be_mended_is_transient(status: int) -> None:
-    """Throttling, outages, a role that is not assigned yet."""
-    async with answering(status) as service, opened(service) as yard:
+async def test_throttling_outages_and_denied_access_are_transient(status: int) -> None:
+    async with fake_table_service(status) as service, opened(service) as bench:
         with pytest.raises(TransientFailure, match=str(status)):
-            await yard.park()
+            await bench.park()
 
 
-async def test_a_conflict_without_a_row_is_no_success() -> None:
-    """A table that is being deleted answers 409 to everything; taking that for "parked" would lose the event."""
-    async with answering(409) as service, opened(service) as yard:
+async def test_a_conflict_without_a_row_is_transient() -> None:
+    """A table that is being deleted also returns 409. Treating that as "already parked" would lose the event."""
+    async with fake_table_service(409) as service, opened(service) as bench:
         with pytest.raises(TransientFailure):
-            await yard.park()
+            await bench.park()
 
 
 @pytest.mark.parametrize("status", [400, 413])
-async def test_a_request_that_will_always_be_refused_is_a_fault_of_ours(status: int) -> None:
-    """It is raised as it is, for a programmer to see, and not swallowed either."""
-    async with answering(status) as service, opened(service) as yard:
+async def test_an_invalid_request_error_propagates_unchanged(status: int) -> None:
+    """It indicates a bug in the library."""
+    async with fake_table_service(status) as service, opened(service) as bench:
         with pytest.raises(HttpResponseError):
-            await yard.park()
+            await bench.park()
 
 
-async def test_storage_that_says_nothing_is_given_up() -> None:
-    """Every write has a deadline."""
-    async with answering(silent=True) as service, opened(service, seconds=0.2) as yard:
+async def test_a_write_without_a_response_times_out() -> None:
+    async with fake_table_service(silent=True) as service, opened(service, seconds=0.2) as bench:
         with pytest.raises(TransientFailure, match="TimeoutError"):
-            await yard.park()
+            await bench.park()
 
 
 @pytest.mark.parametrize("failure", [TransientFailure("AzureWebJobsStorage is missing"), UnicodeError("hunter2")])
-async def test_a_lot_that_cannot_be_opened_is_opened_by_the_next_event(
-    storage: str, yard: Yard, failure: Exception
+async def test_a_failure_to_connect_is_transient_and_the_next_event_reconnects(
+    storage: str, bench: ParkingBench, failure: Exception
 ) -> None:
-    """A missing setting is an outage until it is there, and so is whatever nobody foresaw."""
+    """This holds for a missing setting and for an unexpected exception."""
     answers: list[Any] = [failure, connect(KeyedAccount(storage))]
 
     def try_to_connect() -> Clients:
@@ -272,17 +266,17 @@ async def test_a_lot_that_cannot_be_opened_is_opened_by_the_next_event(
         return answer
 
     lot = TableParkingLot(try_to_connect)
-    with pytest.raises(TransientFailure, match=r"missing|UnicodeError") as told:
-        await lot.park(parked.event(consumer=yard.consumer))
-    assert "hunter2" not in str(told.value)
-    await lot.park(parked.event(consumer=yard.consumer))
-    assert len(await yard.rows()) == 1
+    with pytest.raises(TransientFailure, match=r"missing|UnicodeError") as raised:
+        await lot.park(parked.event(consumer=bench.consumer))
+    assert "hunter2" not in str(raised.value)
+    await lot.park(parked.event(consumer=bench.consumer))
+    assert len(await bench.rows()) == 1
     await lot.close()
 
 
-async def test_whatever_can_identify_an_event_is_read_back(yard: Yard) -> None:
+async def test_headers_query_and_system_properties_are_read_back(bench: ParkingBench) -> None:
     parts = {"headers": {"x-id": "1"}, "query": {"a": ("1", "2")}, "system_properties": {"device": "d", "b": b"\xff"}}
-    await yard.park(**parts)
-    rows = ParkedRows(yard.clients)
-    (opened,) = [await rows.opened(each) async for each in rows.all() if each.consumer == yard.consumer]
+    await bench.park(**parts)
+    rows = ParkedRows(bench.clients)
+    (opened,) = [await rows.opened(each) async for each in rows.all() if each.consumer == bench.consumer]
     assert opened == parked.event(attempt=2, **parts).delivery

@@ -1,4 +1,4 @@
-"""What a broker's answer means: for good, perhaps not for good, or nothing but bad luck."""
+"""How senders classify broker errors: as a permanent refusal, a possibly temporary refusal, or a transient failure."""
 
 from dataclasses import dataclass
 
@@ -13,7 +13,7 @@ from shared.relay.sender import Sender, SendingRefused
 from shared.relay.service_bus import ServiceBus
 from tests.outgoing import outgoing
 
-from .refusing_broker import Answer, accepts, ends_the_link, refusing, rejects, says_nothing
+from .refusing_broker import Responder, accepts, ends_the_link, never_responds, refusing, rejects
 
 KINDS = [DestinationKind.QUEUE, DestinationKind.EVENT_HUB]
 
@@ -26,13 +26,13 @@ def sender(kind: DestinationKind, connection_string: str) -> Sender:
     return brokers_of(kind)(lambda: KeyedNamespace(connection_string)).sender(Destination("somewhere", kind))
 
 
-async def failure(kind: DestinationKind, answer: Answer) -> Exception:
-    """What the sender makes of an answer."""
-    async with refusing(answer) as broker:
-        there = sender(kind, broker.connection_string)
+async def failure(kind: DestinationKind, respond: Responder) -> Exception:
+    """Return the exception that the sender raises when the broker responds in this way."""
+    async with refusing(respond) as broker:
+        client = sender(kind, broker.connection_string)
         with pytest.raises((SendingRefused, TransientFailure)) as raised:
-            await there.send([outgoing()])
-        await there.close()
+            await client.send([outgoing()])
+        await client.close()
         return raised.value
 
 
@@ -47,10 +47,10 @@ async def failure(kind: DestinationKind, answer: Answer) -> Exception:
         ("amqp:internal-error", SendRefusal.REFUSED, True),
     ],
 )
-async def test_a_refusal_has_its_reason(
+async def test_an_error_condition_maps_to_a_refusal_reason(
     kind: DestinationKind, condition: str, reason: SendRefusal, *, may_heal: bool
 ) -> None:
-    """And says whether the same message may still be taken later."""
+    """The refusal also says whether a retry may succeed."""
     refused = await failure(kind, rejects(condition))
     assert isinstance(refused, SendingRefused)
     assert (refused.reason, refused.heals_within > 0) == (reason, may_heal)
@@ -66,16 +66,18 @@ async def test_a_refusal_has_its_reason(
         ("com.microsoft:timeout", False),
     ],
 )
-async def test_what_passes_is_no_refusal(kind: DestinationKind, condition: str, *, waits: bool) -> None:
-    """A queue that is full or switched off holds its messages back for as long as it takes."""
-    passing = await failure(kind, rejects(condition))
-    assert isinstance(passing, TransientFailure)
-    assert (passing.retry_after is not None) is waits
+async def test_busy_full_disabled_and_timeout_errors_are_transient(
+    kind: DestinationKind, condition: str, *, waits: bool
+) -> None:
+    """Messages for a full or disabled queue are retried indefinitely instead of parked."""
+    error = await failure(kind, rejects(condition))
+    assert isinstance(error, TransientFailure)
+    assert (error.retry_after is not None) is waits
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_link_that_ends_for_a_message_is_a_refusal_that_counts_up(kind: DestinationKind) -> None:
-    """It looks like a broken connection. Taken for one, such a message would be tried for ever."""
+async def test_a_link_closed_with_an_internal_error_is_a_possibly_temporary_refusal(kind: DestinationKind) -> None:
+    """If it were treated as a broken connection, a message that causes it would be retried forever."""
     refused = await failure(kind, ends_the_link("amqp:internal-error"))
     assert isinstance(refused, SendingRefused)
     assert refused.reason is SendRefusal.REFUSED
@@ -83,28 +85,28 @@ async def test_a_link_that_ends_for_a_message_is_a_refusal_that_counts_up(kind: 
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_broker_that_falls_silent_is_left(kind: DestinationKind, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every request has a deadline of ours; the SDKs would wait on."""
+async def test_a_send_without_a_response_times_out(kind: DestinationKind, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The library sets its own timeout, because the SDKs would keep waiting."""
     monkeypatch.setattr(connection, "_REQUEST_SECONDS", 1.0)
-    assert isinstance(await failure(kind, says_nothing), TransientFailure)
+    assert isinstance(await failure(kind, never_responds), TransientFailure)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_busy_broker_is_left_alone(kind: DestinationKind) -> None:
-    """What fails on a connection that was kept is tried on a fresh one, but not when the broker asks to wait."""
+async def test_a_busy_broker_is_not_retried_on_a_new_connection(kind: DestinationKind) -> None:
+    """Other failures on a reused connection are retried once, but not if the broker asks for a delay."""
     async with refusing(accepts) as broker:
-        there = sender(kind, broker.connection_string)
-        await there.send([outgoing()])
-        broker.answer, broker.asked = rejects("com.microsoft:server-busy"), 0
+        client = sender(kind, broker.connection_string)
+        await client.send([outgoing()])
+        broker.respond, broker.received = rejects("com.microsoft:server-busy"), 0
         with pytest.raises(TransientFailure):
-            await there.send([outgoing()])
-        assert broker.asked == 1
-        await there.close()
+            await client.send([outgoing()])
+        assert broker.received == 1
+        await client.close()
 
 
 @dataclass
 class Identity:
-    """Who we are, watched by a test."""
+    """A fake credential that records whether it was closed."""
 
     closed: bool = False
 
@@ -116,16 +118,16 @@ class Identity:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_without_a_key_an_identity_is_used_and_given_back(
+async def test_without_a_key_a_credential_is_used_and_closed(
     kind: DestinationKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A namespace that cannot be reached is transient with an identity, too."""
+    """An unreachable namespace is a transient failure with a credential too."""
     identity = Identity()
     monkeypatch.setattr(namespace, "DefaultAzureCredential", lambda: identity)
     brokers = brokers_of(kind)(lambda: KeylessNamespace("localhost"))
-    there = brokers.sender(Destination("somewhere", kind))
+    client = brokers.sender(Destination("somewhere", kind))
     with pytest.raises(TransientFailure):
-        await there.send([outgoing()])
-    await there.close()
+        await client.send([outgoing()])
+    await client.close()
     await brokers.close()
     assert identity.closed

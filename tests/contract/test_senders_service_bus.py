@@ -1,4 +1,4 @@
-"""What Service Bus alone has: times, sessions, duplicate detection, and limits that it does not explain."""
+"""Sender behaviour specific to Service Bus: scheduling, sessions, duplicate detection and property limits."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
@@ -11,44 +11,44 @@ from shared.idempotency import DestinationKind, SendRefusal
 from shared.relay.sender import SendingRefused
 from tests.outgoing import outgoing
 
-from .destinations import PATIENCE, Place, service_bus
+from .destinations import RECEIVE_TIMEOUT, Target, service_bus
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
-async def place() -> AsyncIterator[Place]:
-    async with service_bus(DestinationKind.TOPIC) as place:
-        yield place
+async def target() -> AsyncIterator[Target]:
+    async with service_bus(DestinationKind.TOPIC) as target:
+        yield target
 
 
-async def test_a_message_sent_again_is_dropped(place: Place) -> None:
-    """Its id is the same, alone or in a batch."""
+async def test_duplicate_detection_drops_a_resent_message(target: Target) -> None:
+    """The message keeps its id, whether it is sent alone or in a batch."""
     first, second = outgoing("first"), outgoing("second")
-    await place.sender.send([first])
-    await place.sender.send([first, second])
-    assert [delivery.message_id for delivery in await place.read(2)] == ["first", "second"]
-    assert place.broker.statistics()["topics"]["topic"]["dropped_as_duplicate"] == 1
+    await target.sender.send([first])
+    await target.sender.send([first, second])
+    assert [delivery.message_id for delivery in await target.read(2)] == ["first", "second"]
+    assert target.broker.statistics()["topics"]["topic"]["dropped_as_duplicate"] == 1
 
 
-async def test_a_message_with_a_time_arrives_then(place: Place) -> None:
-    """It shares its request with others, and does not hold them up."""
+async def test_a_scheduled_message_arrives_when_it_is_due(target: Target) -> None:
+    """It does not delay the other messages in its batch."""
     due = datetime.now(UTC) + timedelta(hours=1)
-    await place.sender.send([outgoing("later", due=due), outgoing("now")])
-    assert [delivery.message_id for delivery in await place.read(1)] == ["now"]
-    assert place.broker.statistics()["topics"]["topic"]["scheduled"] == 1
-    place.broker.advance(3600)
-    assert [delivery.message_id for delivery in await place.read(1)] == ["later"]
+    await target.sender.send([outgoing("later", due=due), outgoing("now")])
+    assert [delivery.message_id for delivery in await target.read(1)] == ["now"]
+    assert target.broker.statistics()["topics"]["topic"]["scheduled"] == 1
+    target.broker.advance(3600)
+    assert [delivery.message_id for delivery in await target.read(1)] == ["later"]
 
 
-async def test_messages_of_a_session_reach_an_entity_that_asks_for_one(place: Place) -> None:
-    """Two sessions are two requests; what has none is refused for good."""
-    sender = place.elsewhere("sessions")
-    ann, bob, nobody = outgoing("1", session_id="ann"), outgoing("2", session_id="bob"), outgoing("3")
+async def test_a_session_queue_accepts_only_messages_with_a_session_id(target: Target) -> None:
+    """Each session needs its own request. A message without a session id is permanently refused."""
+    sender = target.elsewhere("sessions")
+    ann, bob, sessionless = outgoing("1", session_id="ann"), outgoing("2", session_id="bob"), outgoing("3")
     assert await sender.send([ann, bob]) == [ann]
     assert await sender.send([bob]) == [bob]
     with pytest.raises(SendingRefused) as refused:
-        await sender.send([nobody])
+        await sender.send([sessionless])
     assert (refused.value.reason, refused.value.heals_within) == (SendRefusal.UNSENDABLE, 0)
     await sender.close()
 
@@ -61,27 +61,29 @@ async def test_messages_of_a_session_reach_an_entity_that_asks_for_one(place: Pl
         {"partition_key": "k" * 129},
     ],
 )
-async def test_what_service_bus_would_not_digest_is_refused_at_once(place: Place, beyond: dict[str, object]) -> None:
-    """The broker would end the link without a reason."""
+async def test_a_message_over_service_bus_limits_is_refused_before_sending(
+    target: Target, beyond: dict[str, object]
+) -> None:
+    """The broker would close the link without giving a reason."""
     with pytest.raises(SendingRefused) as refused:
-        await place.sender.send([outgoing("bad", **beyond)])
+        await target.sender.send([outgoing("bad", **beyond)])
     assert (refused.value.reason, refused.value.heals_within) == (SendRefusal.UNSENDABLE, 0)
 
 
-async def test_a_message_that_cannot_be_sent_waits_for_its_turn(place: Place) -> None:
-    """Those before it go out, and nobody takes it for sent."""
+async def test_a_batch_ends_before_an_unsendable_message(target: Target) -> None:
+    """Earlier messages are sent, and the unsendable one is not reported as acknowledged."""
     good, bad = outgoing("good"), outgoing("bad", properties={"trace": "x" * 40_000})
-    assert await place.sender.send([good, bad, outgoing("behind")]) == [good]
-    assert [delivery.message_id for delivery in await place.read(1)] == ["good"]
+    assert await target.sender.send([good, bad, outgoing("behind")]) == [good]
+    assert [delivery.message_id for delivery in await target.read(1)] == ["good"]
 
 
 @pytest.mark.parametrize("ttl", [timedelta(minutes=5), timedelta(days=49)])
-async def test_reply_to_and_time_to_live_reach_the_receiver(place: Place, ttl: timedelta) -> None:
-    sender = place.elsewhere("queue")
+async def test_reply_to_and_time_to_live_reach_the_receiver(target: Target, ttl: timedelta) -> None:
+    sender = target.elsewhere("queue")
     await sender.send([outgoing(f"lives {ttl}", reply_to="replies", time_to_live=ttl)])
     await sender.close()
-    async with ServiceBusClient.from_connection_string(place.broker.connection_string) as client:
+    async with ServiceBusClient.from_connection_string(target.broker.connection_string) as client:
         receiver = client.get_queue_receiver("queue")
-        [message] = await receiver.receive_messages(max_wait_time=PATIENCE)
+        [message] = await receiver.receive_messages(max_wait_time=RECEIVE_TIMEOUT)
         await receiver.complete_message(message)
     assert (message.reply_to, message.time_to_live) == ("replies", ttl)

@@ -1,4 +1,4 @@
-"""Every store fences a claim by its etag, and finds those that nobody has confirmed."""
+"""Every store protects a claim with its ETag, and indexed stores find unconfirmed claims."""
 
 from datetime import UTC, datetime
 
@@ -13,18 +13,18 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 def claim(id: str, until: object) -> Create:
-    """As much of a claim as a store looks at."""
+    """Build a claim with only the fields that a store queries."""
     return create(id, type="marker", claimedUntil=until)
 
 
 async def claims(subject: Subject, until: float, since: float = 0) -> list[tuple[str, Document]]:
-    """What is found, without what other tests have left."""
-    came = await subject.store.claimed(datetime.fromtimestamp(since, UTC), datetime.fromtimestamp(until, UTC))
-    return [each for each in came if each[0].startswith(subject.partition)]
+    """Query for claims, leaving out those of other tests."""
+    results = await subject.store.claimed(datetime.fromtimestamp(since, UTC), datetime.fromtimestamp(until, UTC))
+    return [each for each in results if each[0].startswith(subject.partition)]
 
 
-async def test_a_commit_answers_the_etags_that_the_next_write_takes(subject: Subject) -> None:
-    """One for every operation, in their order, and none for what was removed: a claim is renewed without a read."""
+async def test_a_commit_returns_etags_that_the_next_write_can_use(subject: Subject) -> None:
+    """There is one ETag for each operation, empty for a delete. This lets a claim be renewed without a read."""
     await commit(subject, create("old"), create("gone"))
     old, gone = await found(subject, "old"), await found(subject, "gone")
     operations = [
@@ -42,8 +42,7 @@ async def test_a_commit_answers_the_etags_that_the_next_write_takes(subject: Sub
     assert await body(subject, "claim") == {"id": "claim", "n": 3}
 
 
-async def test_a_claim_that_was_renewed_is_nobody_elses(subject: Subject) -> None:
-    """Who knows an earlier version changes nothing, neither the claim nor what comes with it."""
+async def test_a_commit_with_the_old_etag_of_a_renewed_claim_writes_nothing(subject: Subject) -> None:
     (etag,) = await subject.store.commit(subject.partition, [create("claim", n=1)])
     await commit(subject, Replace("claim", {"id": "claim", "n": 2}, etag))
     with pytest.raises(PreconditionFailed) as refused:
@@ -53,12 +52,12 @@ async def test_a_claim_that_was_renewed_is_nobody_elses(subject: Subject) -> Non
 
 
 async def test_claims_are_found_by_the_time_they_end(indexed: Subject) -> None:
-    """In whatever partition, from the oldest on; not those that are confirmed, nor what only looks like one."""
+    """They are returned from all partitions, oldest first. Confirmed markers and other document types are left out."""
     ends = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}
     for id, until in ends.items():
         await indexed.store.commit(indexed.partition + id, [claim(id, until)])
     await commit(indexed, create("confirmed", type="marker"), create("unsent", type="outbox", claimedUntil=15))
-    came = await claims(indexed, 30.125, since=10)
-    assert [(partition, each.id) for partition, each in came] == [(indexed.partition + id, id) for id in "abc"]
-    for partition, each in came:
+    results = await claims(indexed, 30.125, since=10)
+    assert [(partition, each.id) for partition, each in results] == [(indexed.partition + id, id) for id in "abc"]
+    for partition, each in results:
         assert each == await indexed.store.read(partition, each.id)

@@ -1,4 +1,4 @@
-"""Every store commits all or nothing, and only over the versions that were read."""
+"""Every store commits atomically, and checks ETags on replace and delete."""
 
 import asyncio
 from typing import Any
@@ -13,8 +13,8 @@ from .documents import body, commit, create, found, replace, upsert
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
-async def test_replace_and_delete_with_the_etag_that_was_read(subject: Subject) -> None:
-    """Who read the current version may change it, and the etag changes with it."""
+async def test_replace_and_delete_succeed_with_the_current_etag(subject: Subject) -> None:
+    """A replace changes the ETag."""
     await commit(subject, create("a", n=1), create("b"))
     first = await found(subject, "a")
     await commit(subject, replace(first, n=2), Delete("b", (await found(subject, "b")).etag))
@@ -24,8 +24,8 @@ async def test_replace_and_delete_with_the_etag_that_was_read(subject: Subject) 
     assert await body(subject, "b") is None
 
 
-async def test_what_a_commit_creates_it_can_remove(subject: Subject) -> None:
-    """The create finds out whether the document was there; the delete, without a version, leaves nothing."""
+async def test_a_commit_can_create_and_delete_the_same_document(subject: Subject) -> None:
+    """This checks that the document is absent without leaving one behind."""
     await commit(subject, create("a"), Delete("a", None), create("b"))
     assert await body(subject, "a") is None
     assert await body(subject, "b") == {"id": "b"}
@@ -36,8 +36,8 @@ async def test_what_a_commit_creates_it_can_remove(subject: Subject) -> None:
     assert await body(subject, "c") is None
 
 
-async def test_text_that_is_not_unicode_is_the_messages_fault(subject: Subject) -> None:
-    """Half of a surrogate pair cannot be stored: a rejection, before anything is sent."""
+async def test_invalid_unicode_raises_malformed(subject: Subject) -> None:
+    """An unpaired surrogate cannot be stored, so the commit is rejected before it is sent."""
     with pytest.raises(Malformed):
         await commit(subject, create("a", text=["\ud800"]))
     with pytest.raises(Malformed):
@@ -46,7 +46,6 @@ async def test_text_that_is_not_unicode_is_the_messages_fault(subject: Subject) 
 
 
 async def test_an_older_etag_is_refused(subject: Subject) -> None:
-    """Who read an older version changes nothing, neither by replacing nor by deleting."""
     await commit(subject, create("a", n=1))
     old = await found(subject, "a")
     await commit(subject, upsert("a", n=2))
@@ -58,8 +57,7 @@ async def test_an_older_etag_is_refused(subject: Subject) -> None:
     assert await body(subject, "other") is None
 
 
-async def test_what_is_gone_cannot_be_replaced_or_deleted(subject: Subject) -> None:
-    """A deleted document is another version too."""
+async def test_a_deleted_document_cannot_be_replaced_or_deleted(subject: Subject) -> None:
     await commit(subject, create("a"))
     old = await found(subject, "a")
     await commit(subject, Delete("a", old.etag))
@@ -70,7 +68,7 @@ async def test_what_is_gone_cannot_be_replaced_or_deleted(subject: Subject) -> N
 
 
 async def test_a_deleted_document_can_be_created_again(subject: Subject) -> None:
-    """A delete leaves nothing, and the etag of an earlier life is worth nothing in the next."""
+    """The deleted document's ETag does not match the new one."""
     await commit(subject, create("a", life=1))
     old = await found(subject, "a")
     await commit(subject, Delete("a", old.etag))
@@ -81,8 +79,8 @@ async def test_a_deleted_document_can_be_created_again(subject: Subject) -> None
 
 
 @pytest.mark.parametrize("failing", [0, 1, 3])
-async def test_one_refused_operation_refuses_all(subject: Subject, failing: int) -> None:
-    """Nothing of a commit stays when one of its operations fails, wherever it stands; its index is told."""
+async def test_one_failed_operation_rolls_back_the_commit(subject: Subject, failing: int) -> None:
+    """This holds for any position in the commit, and the error gives the operation's index."""
     await commit(subject, create("there", n=0), create("kept", n=0))
     kept = await found(subject, "kept")
     operations: list[Any] = [create("a"), upsert("b"), replace(kept, n=1)]
@@ -96,8 +94,8 @@ async def test_one_refused_operation_refuses_all(subject: Subject, failing: int)
     assert await found(subject, "kept") == kept
 
 
-async def test_operations_see_those_before_them(subject: Subject) -> None:
-    """A commit applies its operations in order: the second create of one id meets the first."""
+async def test_operations_are_applied_in_order(subject: Subject) -> None:
+    """A second create of the same id conflicts with the first."""
     await commit(subject, create("a", n=1), upsert("a", n=2))
     assert await body(subject, "a") == {"id": "a", "n": 2}
     with pytest.raises(Conflict) as refused:
@@ -106,8 +104,8 @@ async def test_operations_see_those_before_them(subject: Subject) -> None:
     assert await body(subject, "b") is None
 
 
-async def test_of_many_who_create_the_same_exactly_one_wins(subject: Subject) -> None:
-    """The marker's whole purpose: 32 commits at once, one effect, and all others are told who was in their way."""
+async def test_exactly_one_of_many_concurrent_creates_succeeds(subject: Subject) -> None:
+    """Deduplication depends on this: of 32 concurrent commits, 31 get a conflict on the marker and write nothing."""
 
     async def one(number: int) -> CommitConflict | None:
         try:
@@ -116,17 +114,16 @@ async def test_of_many_who_create_the_same_exactly_one_wins(subject: Subject) ->
             return conflict
         return None
 
-    ends = await asyncio.gather(*(one(number) for number in range(32)))
-    assert [type(end) for end in ends if end] == [Conflict] * 31
-    assert {end.index for end in ends if end} == {0}
-    winner = ends.index(None)
+    results = await asyncio.gather(*(one(number) for number in range(32)))
+    assert [type(result) for result in results if result] == [Conflict] * 31
+    assert {result.index for result in results if result} == {0}
+    winner = results.index(None)
     assert await body(subject, "marker") == {"id": "marker", "winner": winner}
     effects = [number for number in range(32) if await body(subject, f"effect-{number}")]
     assert effects == [winner]
 
 
-async def test_a_read_with_the_bookmark_of_a_conflict_sees_what_refused_it(subject: Subject) -> None:
-    """Whoever was told of a conflict can read what it was."""
+async def test_a_read_with_the_bookmark_of_a_conflict_sees_the_conflicting_document(subject: Subject) -> None:
     await commit(subject, create("marker", n=1))
     with pytest.raises(Conflict) as refused:
         await commit(subject, create("marker", n=2))
@@ -136,8 +133,8 @@ async def test_a_read_with_the_bookmark_of_a_conflict_sees_what_refused_it(subje
     assert document.body["n"] == 1
 
 
-async def test_operations_can_be_committed_again(subject: Subject) -> None:
-    """A commit leaves its operations as they were, so that a retry sends the same, etags included."""
+async def test_a_commit_does_not_modify_its_operations(subject: Subject) -> None:
+    """A retry must send the same operations, including their ETags."""
     await commit(subject, create("a", n=1))
     operations = [replace(await found(subject, "a"), n=2)]
     await commit(subject, *operations)
@@ -146,8 +143,7 @@ async def test_operations_can_be_committed_again(subject: Subject) -> None:
     assert await body(subject, "a") == {"id": "a", "n": 2}
 
 
-async def test_every_call_is_told_once(subject: Subject) -> None:
-    """One event for one round trip, with what it came to and what it cost."""
+async def test_every_request_is_reported_once_with_its_status_and_charge(subject: Subject) -> None:
     await commit(subject, create("a"), create("b"))
     await subject.store.read(subject.partition, "a")
     await subject.store.read(subject.partition, "nobody")
@@ -161,7 +157,7 @@ async def test_every_call_is_told_once(subject: Subject) -> None:
         ("read", "orders", 200),
         ("read", "orders", 404),
         ("commit", "orders", 409),
-        *[("read", "orders", 200)] * subject.is_table,  # has the row expired?
+        *[("read", "orders", 200)] * subject.is_table,  # to check for expiry
         ("commit", "orders", 412),
     ]
     assert len(calls) == len(subject.events)

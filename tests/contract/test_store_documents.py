@@ -1,4 +1,4 @@
-"""Every store gives back what was written, for as long as it lives. What only one database does is tested elsewhere."""
+"""Every store returns a document as it was written, until it expires."""
 
 import pytest
 
@@ -10,8 +10,8 @@ from .documents import body, commit, create, found, replace, upsert
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
-async def test_what_is_created_is_read_back(subject: Subject) -> None:
-    """A document comes back equal, with its partition, without anything else of the store's."""
+async def test_a_created_document_is_read_back_unchanged(subject: Subject) -> None:
+    """The store adds the partition key, and returns none of its system fields."""
     written = {
         "id": "a",
         "text": "Zoë €😀\u0000 \"'\\",
@@ -26,33 +26,29 @@ async def test_what_is_created_is_read_back(subject: Subject) -> None:
     assert await body(subject, "b") == {"id": "b", "yes": True}
 
 
-async def test_what_was_never_written_is_none(subject: Subject) -> None:
-    """Reading nothing is not an error."""
+async def test_reading_a_missing_document_returns_none(subject: Subject) -> None:
     assert await subject.store.read(subject.partition, "nobody") is None
 
 
-async def test_an_id_of_any_script_is_found_again(subject: Subject) -> None:
-    """Blanks, percent signs and any script are as good in ids and partitions as letters."""
+async def test_ids_and_partition_keys_may_contain_spaces_symbols_and_any_script(subject: Subject) -> None:
     subject.partition += " 50%/ü#?"
     await commit(subject, create("größe 100% 注文+&=", n=1))
     assert await body(subject, "größe 100% 注文+&=") == {"id": "größe 100% 注文+&=", "n": 1}
 
 
-async def test_a_body_without_id_gets_it(subject: Subject) -> None:
-    """The operation's id is the document's, whether or not the body repeats it."""
+async def test_a_body_without_an_id_gets_the_id_of_its_operation(subject: Subject) -> None:
     await commit(subject, Create("a", {"n": 1}))
     assert await body(subject, "a") == {"id": "a", "n": 1}
 
 
-async def test_upsert_writes_over_whatever_is_there(subject: Subject) -> None:
-    """Members of an earlier version do not shine through."""
+async def test_upsert_replaces_the_whole_document(subject: Subject) -> None:
     await commit(subject, upsert("a", old=1))
     await commit(subject, upsert("a", new=2))
     assert await body(subject, "a") == {"id": "a", "new": 2}
 
 
-async def test_many_documents_are_read_in_one_request(subject: Subject) -> None:
-    """Those that are there come back, each with its etag; those that are not there, expired or elsewhere do not."""
+async def test_read_many_returns_the_existing_documents_with_their_etags(subject: Subject) -> None:
+    """Documents that are missing, expired or in another partition are left out."""
     await commit(subject, create("a", n=1), create("b", n=2), create("gone", ttl=5))
     subject.advance(6)
     subject.events.clear()
@@ -63,8 +59,7 @@ async def test_many_documents_are_read_in_one_request(subject: Subject) -> None:
     assert await subject.store.read_many(subject.partition + "x", ["a"]) == {}
 
 
-async def test_a_hundred_documents_are_one_request(subject: Subject) -> None:
-    """As many as a commit can write are read again in one request; none and more are a mistake."""
+async def test_read_many_accepts_1_to_100_ids(subject: Subject) -> None:
     ids = [f"d{n}" for n in range(100)]
     await commit(subject, *(create(id) for id in ids))
     subject.events.clear()
@@ -77,7 +72,7 @@ async def test_a_hundred_documents_are_one_request(subject: Subject) -> None:
 
 @pytest.mark.parametrize("partitions", [3, 40])
 async def test_documents_of_several_partitions_are_read_together(subject: Subject, partitions: int) -> None:
-    """Those that are there come back, each with its etag and by its place; an id alone is no place."""
+    """Results have their ETags and are keyed by partition and id, because an id alone is not unique."""
     homes = [f"{subject.partition}-{n}" for n in range(partitions)]
     for home in homes[1:]:
         await subject.store.commit(home, [create("level", home=home), create("gone", ttl=5), create("other")])
@@ -98,8 +93,7 @@ async def test_documents_of_several_partitions_are_read_together(subject: Subjec
             await subject.store.read_across([(homes[0], "a")] * number)
 
 
-async def test_partitions_do_not_see_each_other(subject: Subject) -> None:
-    """The same id in another partition is another document."""
+async def test_the_same_id_in_another_partition_is_another_document(subject: Subject) -> None:
     await commit(subject, create("a", n=1))
     elsewhere = subject.partition + "-2"
     await subject.store.commit(elsewhere, [create("a", n=2)])
@@ -110,7 +104,7 @@ async def test_partitions_do_not_see_each_other(subject: Subject) -> None:
 
 
 async def test_an_expired_document_is_gone(subject: Subject) -> None:
-    """From its last second on a document cannot be read, and never shows its time to live before."""
+    """It is readable until its TTL has passed, and its body never includes `ttl`."""
     await commit(subject, create("marker", ttl=3600, n=1), create("order"))
     subject.advance(3590)
     assert await body(subject, "marker") == {"id": "marker", "n": 1}
@@ -119,8 +113,7 @@ async def test_an_expired_document_is_gone(subject: Subject) -> None:
     assert await body(subject, "order") == {"id": "order"}
 
 
-async def test_an_expired_document_is_in_nobodys_way(subject: Subject) -> None:
-    """A create takes its place, a replace does not find it."""
+async def test_an_expired_document_can_be_created_again_but_not_replaced(subject: Subject) -> None:
     await commit(subject, create("marker", ttl=3600, n=1))
     old = await found(subject, "marker")
     subject.advance(3601)
@@ -130,16 +123,14 @@ async def test_an_expired_document_is_in_nobodys_way(subject: Subject) -> None:
     assert await body(subject, "marker") == {"id": "marker", "n": 3}
 
 
-async def test_a_new_version_without_time_to_live_stays(subject: Subject) -> None:
-    """Time to live belongs to a version, not to an id."""
+async def test_a_replacement_without_a_ttl_does_not_expire(subject: Subject) -> None:
     await commit(subject, create("a", ttl=60, n=1))
     await commit(subject, replace(await found(subject, "a"), n=2))
     subject.advance(3600)
     assert await body(subject, "a") == {"id": "a", "n": 2}
 
 
-async def test_nobody_can_reach_into_the_store(subject: Subject) -> None:
-    """Changing what was written or what was read changes no document."""
+async def test_mutating_a_written_or_read_body_does_not_change_the_stored_document(subject: Subject) -> None:
     inner = {"n": 1}
     written = {"id": "a", "inner": inner}
     await commit(subject, Create("a", written))

@@ -1,4 +1,4 @@
-"""Every store finds documents in whatever partition they are, by a member that is indexed or by their places."""
+"""Indexed stores find documents across partitions, by an indexed field or by partition and id."""
 
 from collections import Counter
 from dataclasses import replace
@@ -18,12 +18,12 @@ from .documents import create
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 SEVERAL_RANGES = 30_000
-"""Request units a second for which the service cuts a container into ranges, each of which is asked."""
+"""A throughput in RU/s at which the container has five physical partitions, all of which a query must visit."""
 
 
 @pytest_asyncio.fixture(loop_scope="package")
 async def cosmos(database: Database) -> CosmosStore:
-    """A container of its own: others would leave values in it."""
+    """A store with a new container, so that documents from other tests do not appear in queries."""
     retail = database.client.get_database_client("retail")
     container = await retail.create_container(uuid4().hex, PartitionKey("/orderId"), offer_throughput=SEVERAL_RANGES)
     return database.store(container=container)
@@ -34,15 +34,15 @@ def store(request: pytest.FixtureRequest, cosmos: CosmosStore) -> IndexedStore:
     return MemoryStore("orderId") if request.param == "memory" else cosmos
 
 
-async def moved(store: IndexedStore, *values: object) -> None:
-    """A document for each value, each in a partition of its own."""
+async def create_with_days(store: IndexedStore, *values: object) -> None:
+    """Create one document for each value, each in its own partition."""
     for n, value in enumerate(values):
         await store.commit(f"p{n}", [create(f"d{n}", day=value)])
 
 
-async def test_values_are_found_in_their_order(store: IndexedStore) -> None:
-    """Each between the last one and an end, neither of them meant; a value of two documents comes once."""
-    await moved(store, "2026-02-01/b", "2026-01-31/b", "2026-01-31/a", "2026-01-31/a", None, 7)
+async def test_lowest_and_highest_find_values_in_order(store: IndexedStore) -> None:
+    """Both bounds of `lowest` are exclusive, so a value that two documents share is found once."""
+    await create_with_days(store, "2026-02-01/b", "2026-01-31/b", "2026-01-31/a", "2026-01-31/a", None, 7)
     found, last = [], ""
     while last := await store.lowest("day", above=last, below="2026-02-01/b") or "":
         found.append(last)
@@ -50,16 +50,14 @@ async def test_values_are_found_in_their_order(store: IndexedStore) -> None:
     assert await store.highest("day") == "2026-02-01/b"
 
 
-async def test_nothing_is_found_where_nothing_is(store: IndexedStore) -> None:
-    """Not even a value of another type."""
-    await moved(store, None, 7, {"a": "b"})
+async def test_values_that_are_not_strings_are_not_found(store: IndexedStore) -> None:
+    await create_with_days(store, None, 7, {"a": "b"})
     assert await store.highest("day") is None
     assert await store.lowest("day", above="", below="3") is None
     assert [document async for document in store.having("day", "7")] == []
 
 
-async def test_documents_of_a_value_are_found_page_by_page(store: IndexedStore) -> None:
-    """All of them, more than one request reads, and none of another value."""
+async def test_having_returns_all_matches_across_several_pages(store: IndexedStore) -> None:
     for part in range(21):
         await store.commit(f"p{part}", [create(f"d{n}", day="x" if part else "y") for n in range(60)])
     found = [document async for document in store.having("day", "x")]
@@ -67,19 +65,18 @@ async def test_documents_of_a_value_are_found_page_by_page(store: IndexedStore) 
     assert {document.body["day"] for document in found} == {"x"}
 
 
-async def test_a_search_that_fails_is_transient(cosmos: CosmosStore, database: Database) -> None:
-    """Whoever searches begins again."""
+async def test_a_failed_query_is_transient(cosmos: CosmosStore, database: Database) -> None:
     database.server.faults.add(Fault(operation="Query", status=503, times=9))
     with pytest.raises(TransientFailure):
         await cosmos.highest("day")
 
 
 @pytest.mark.parametrize(("places", "calls"), [(39, {"read": 39}), (40, {"read_many": 5})])
-async def test_many_physical_partitions_are_asked_only_for_many_documents(cosmos, places, calls) -> None:
-    """Each of the five answers, and charges: for few documents, reading each by itself is cheaper."""
-    told = Counter[str]()
-    store = replace(cosmos, hook=lambda event: told.update([event.operation]))
+async def test_read_across_uses_a_query_only_for_many_documents(cosmos, places, calls) -> None:
+    """Each of the five physical partitions charges for a query, so point reads are cheaper for a few documents."""
+    operations = Counter[str]()
+    store = replace(cosmos, hook=lambda event: operations.update([event.operation]))
     await store.commit("p7", [create("level")])
-    told.clear()
+    operations.clear()
     assert set(await store.read_across([(f"p{n}", "level") for n in range(places)])) == {("p7", "level")}
-    assert told == calls
+    assert operations == calls

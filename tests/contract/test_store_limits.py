@@ -1,4 +1,4 @@
-"""Every store refuses what is too large, what could not be read back and what would come back changed."""
+"""Every store rejects data that is too large, could not be read back, or would be read back changed."""
 
 import pytest
 
@@ -11,13 +11,12 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 async def test_a_hundred_operations_fit(subject: Subject) -> None:
-    """The largest commit there is."""
     await commit(subject, *(create(str(number)) for number in range(100)))
     assert await body(subject, "99") == {"id": "99"}
 
 
 async def test_a_hundred_and_one_operations_are_too_many(subject: Subject) -> None:
-    """Found before anything is sent: nothing is written, nobody is called."""
+    """The limit is checked before any request is sent."""
     with pytest.raises(TooLarge, match=r"101 operations.* 100"):
         await commit(subject, *(create(str(number)) for number in range(101)))
     assert subject.events == []
@@ -26,7 +25,7 @@ async def test_a_hundred_and_one_operations_are_too_many(subject: Subject) -> No
 
 @pytest.mark.parametrize("letter", ["x", "é", "注", '"'])
 async def test_the_largest_document_fits_and_more_does_not(subject: Subject, letter: str) -> None:
-    """Bytes as they are sent are measured, not characters."""
+    """The limit applies to encoded bytes, not to characters."""
     room = subject.document_bytes - 2048
     width = 2 if letter == '"' else len(letter.encode())
     await commit(subject, create("small"), create("large", text=letter * (room // width)))
@@ -38,15 +37,13 @@ async def test_the_largest_document_fits_and_more_does_not(subject: Subject, let
     assert subject.events == []
 
 
-async def test_documents_that_fit_alone_may_be_too_much_together(subject: Subject) -> None:
-    """The whole commit is measured, too."""
+async def test_the_size_of_the_whole_commit_is_limited_too(subject: Subject) -> None:
     with pytest.raises(TooLarge, match=r"commit measures \d+ bytes"):
         await commit(subject, *(create(str(number), text="注" * 33_334) for number in range(21)))
     assert await body(subject, "0") is None
 
 
-async def test_partition_keys_have_a_limit(subject: Subject) -> None:
-    """2,048 bytes, and beyond them no retry helps."""
+async def test_partition_keys_are_limited_to_2048_bytes(subject: Subject) -> None:
     longest = "é" * 1024
     await subject.store.commit(longest, [create(subject.partition)])
     assert await subject.store.read(longest, subject.partition) is not None
@@ -58,15 +55,14 @@ async def test_partition_keys_have_a_limit(subject: Subject) -> None:
 
 @pytest.mark.parametrize("id", ["", "EUR/MWh", "a#b", "a?b", "a\\b", "é" * 512])
 async def test_ids_that_could_not_be_read_back_are_refused(subject: Subject, id: str) -> None:
-    """Some ids can be written and never read again."""
+    """Cosmos DB would create documents with some of these ids, but could never read them."""
     with pytest.raises(ValueError, match="id"):
         await commit(subject, Create(id, {}))
     with pytest.raises(ValueError, match="id"):
         await subject.store.read(subject.partition, id)
 
 
-async def test_the_longest_id_is_found_again(subject: Subject) -> None:
-    """1,023 bytes."""
+async def test_an_id_of_1023_bytes_can_be_read_back(subject: Subject) -> None:
     await commit(subject, create("x" * 1023))
     assert await body(subject, "x" * 1023)
 
@@ -86,8 +82,10 @@ async def test_the_longest_id_is_found_again(subject: Subject) -> None:
         Create("a", {"id": "a"}, True),
     ],
 )
-async def test_what_would_come_back_changed_is_refused(subject: Subject, operation: Create) -> None:
-    """Another id or partition, the store's own members, numbers no database keeps, a time to live that is none."""
+async def test_a_document_that_would_not_be_read_back_unchanged_is_refused(subject: Subject, operation: Create) -> None:
+    """The cases are a mismatched id or partition key, a system field, a number that cannot be stored, and an invalid
+    TTL.
+    """
     with pytest.raises(ValueError, match=r"."):
         await commit(subject, create("before"), operation)
     assert subject.events == []
@@ -95,15 +93,13 @@ async def test_what_would_come_back_changed_is_refused(subject: Subject, operati
 
 
 @pytest.mark.parametrize("value", [{1: "x"}, {"x"}, b"x", object()])
-async def test_what_json_cannot_carry_is_refused(subject: Subject, value: object) -> None:
-    """Before anything is sent."""
+async def test_a_non_json_value_is_refused_before_sending(subject: Subject, value: object) -> None:
     with pytest.raises(TypeError):
         await commit(subject, create("a", value=value))
     assert subject.events == []
 
 
-async def test_nothing_to_commit_is_a_mistake(subject: Subject) -> None:
-    """As is a document without a partition."""
+async def test_an_empty_commit_or_partition_key_is_refused(subject: Subject) -> None:
     with pytest.raises(ValueError, match="at least one"):
         await commit(subject)
     with pytest.raises(ValueError, match="partition"):

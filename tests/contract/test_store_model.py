@@ -1,4 +1,4 @@
-"""Whatever is done in whatever order, Cosmos DB, Table storage and the store in memory answer the same."""
+"""For any sequence of operations, the Cosmos DB, Table storage and in-memory stores behave the same."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -16,65 +16,69 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 _IDS = ("a", "b", "c")
 _TTL = 60
-"""Seconds. Far from the steps of the clock below, so that the time a test takes decides nothing."""
+"""The TTL in seconds. It is far from both clock steps, 1 and 1000, so the test's real duration cannot affect expiry."""
 
 
 @dataclass(frozen=True)
-class Do:
-    """One operation, told without etags: those differ between the stores."""
+class OperationSpec:
+    """Describes one operation without an ETag, because ETags differ between the stores."""
 
-    what: str
+    kind: str
     id: str
     version: int
-    """Which of the etags seen so far: -1 the newest; beyond the oldest, one that never was."""
+    """An index into the ETags seen so far, where -1 is the newest. An index out of range gives an ETag that never
+    matches.
+    """
     number: int
 
 
-type Step = list[Do] | int
-"""A commit, or seconds that pass."""
+type Step = list[OperationSpec] | int
+"""The operations of one commit, or a number of seconds to advance the clock."""
 
-_VALUES = st.sampled_from(["create", "create for a while", "upsert", "replace", "delete"])
-_DO = st.builds(Do, _VALUES, st.sampled_from(_IDS), st.sampled_from([-1, -1, -1, -2, -9]), st.integers(0, 9))
-_STEPS = st.lists(st.one_of(st.lists(_DO, min_size=1, max_size=4), st.sampled_from([1, 1000])), max_size=10)
+_KINDS = st.sampled_from(["create", "create for a while", "upsert", "replace", "delete"])
+_SPECS = st.builds(
+    OperationSpec, _KINDS, st.sampled_from(_IDS), st.sampled_from([-1, -1, -1, -2, -9]), st.integers(0, 9)
+)
+_STEPS = st.lists(st.one_of(st.lists(_SPECS, min_size=1, max_size=4), st.sampled_from([1, 1000])), max_size=10)
 
 
-async def played(subject: Subject, steps: list[Step]) -> list[Any]:
-    """What a store answered to every step, and what stood in it afterwards."""
+async def run_steps(subject: Subject, steps: list[Step]) -> list[Any]:
+    """Run the steps, and return each commit's result and the stored documents after each step."""
     partition = uuid4().hex
     etags: dict[str, list[str]] = {id: [] for id in _IDS}
-    answers: list[Any] = []
+    results: list[Any] = []
     for step in steps:
         if isinstance(step, int):
             subject.advance(step)
         else:
             try:
-                await subject.store.commit(partition, [_operation(do, etags) for do in step])
-                answers.append("done")
+                await subject.store.commit(partition, [_operation(spec, etags) for spec in step])
+                results.append("done")
             except CommitConflict as conflict:
-                answers.append((type(conflict), conflict.index))
+                results.append((type(conflict), conflict.index))
         for id in _IDS:
             document = await subject.store.read(partition, id)
             if document and document.etag not in etags[id]:
                 etags[id].append(document.etag)
-            answers.append({**document.body, "orderId": "same"} if document else None)
-    return answers
+            results.append({**document.body, "orderId": "same"} if document else None)
+    return results
 
 
-def _operation(do: Do, etags: dict[str, list[str]]) -> Operation:
-    seen = etags[do.id]
-    etag = seen[do.version] if len(seen) >= -do.version else '"never"'
-    body = {"id": do.id, "number": do.number}
-    match do.what:
+def _operation(spec: OperationSpec, etags: dict[str, list[str]]) -> Operation:
+    seen = etags[spec.id]
+    etag = seen[spec.version] if len(seen) >= -spec.version else '"never"'
+    body = {"id": spec.id, "number": spec.number}
+    match spec.kind:
         case "create":
-            return Create(do.id, body)
+            return Create(spec.id, body)
         case "create for a while":
-            return Create(do.id, body, _TTL)
+            return Create(spec.id, body, _TTL)
         case "upsert":
-            return Upsert(do.id, body)
+            return Upsert(spec.id, body)
         case "replace":
-            return Replace(do.id, body, etag)
+            return Replace(spec.id, body, etag)
         case _:
-            return Delete(do.id, etag)
+            return Delete(spec.id, etag)
 
 
 @settings(
@@ -84,6 +88,8 @@ def _operation(do: Do, etags: dict[str, list[str]]) -> Operation:
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(steps=_STEPS)
-async def test_all_stores_answer_the_same(memory: Subject, cosmos: Subject, table: Subject, steps: list[Step]) -> None:
-    """Random commits, stale etags and passing time: equal answers, equal documents."""
-    assert await played(cosmos, steps) == await played(memory, steps) == await played(table, steps)
+async def test_all_stores_give_the_same_results(
+    memory: Subject, cosmos: Subject, table: Subject, steps: list[Step]
+) -> None:
+    """The steps are random commits, some with stale ETags, and clock advances."""
+    assert await run_steps(cosmos, steps) == await run_steps(memory, steps) == await run_steps(table, steps)

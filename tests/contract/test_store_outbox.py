@@ -1,4 +1,4 @@
-"""Every store finds what waits to be sent, wherever it is, and lets it expire once it is sent."""
+"""Indexed stores find unsent messages across partitions, and every store can expire a sent message's record."""
 
 from datetime import UTC, datetime
 from uuid import uuid4
@@ -15,12 +15,12 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 def staged(id: str, at: object, ttl: int | None = None) -> Create:
-    """As much of a message that waits as a store looks at."""
+    """Build an unsent message with only the fields that a store queries."""
     return create(id, ttl, type="outbox", unsent=at)
 
 
 async def waiting(subject: Subject, until: float, since: float = 0) -> list[tuple[str, Document]]:
-    """What is found, without what other tests have left."""
+    """Query for unsent messages, leaving out those of other tests."""
     found = await subject.store.unsent(datetime.fromtimestamp(since, UTC), datetime.fromtimestamp(until, UTC))
     return [each for each in found if each[0].startswith(subject.partition)]
 
@@ -29,48 +29,48 @@ async def ids(subject: Subject, until: float, since: float = 0) -> list[str]:
     return [document.id for _, document in await waiting(subject, until, since)]
 
 
-async def test_what_waits_is_found_from_the_oldest_on(indexed: Subject) -> None:
-    """In whatever partition, both ends of the time asked for included, with etags that a mark can use."""
+async def test_unsent_messages_are_returned_oldest_first(indexed: Subject) -> None:
+    """The query covers all partitions, includes both ends of the range, and returns current ETags."""
     ages = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}
     for id, at in ages.items():
         await indexed.store.commit(indexed.partition + id, [staged(id, at), create(f"order-{id}", n=at)])
-    came = await waiting(indexed, 30.125, since=10)
-    assert [(partition, each.id) for partition, each in came] == [(indexed.partition + id, id) for id in "abc"]
-    for partition, each in came:
+    results = await waiting(indexed, 30.125, since=10)
+    assert [(partition, each.id) for partition, each in results] == [(indexed.partition + id, id) for id in "abc"]
+    for partition, each in results:
         assert each == await indexed.store.read(partition, each.id)
 
 
-async def test_what_is_marked_or_expired_is_not_found(indexed: Subject) -> None:
-    """The member is there only while somebody has to look."""
+async def test_sent_and_expired_messages_are_not_returned(indexed: Subject) -> None:
+    """Marking a message as sent removes its `unsent` field."""
     await commit(indexed, staged("sent", 1), staged("left", 2), staged("gone", 3, ttl=5))
     await commit(indexed, replace(await found(indexed, "sent"), type="outbox"))
     indexed.advance(6)
     assert await ids(indexed, 9) == ["left"]
 
 
-async def test_what_is_somebody_elses_is_not_found(indexed: Subject) -> None:
-    """Members of that name that are no time, and documents of another type: they would stand first for ever."""
+async def test_other_documents_with_an_unsent_field_are_not_returned(indexed: Subject) -> None:
+    """They would never be marked as sent, so they would stay at the front of the results forever."""
     await commit(indexed, *(staged(f"d{n}", each) for n, each in enumerate([None, True, "1", [1], {"a": 1}])))
     await commit(indexed, create("newsletter", type="newsletter", unsent=1))
     assert await ids(indexed, 9) == []
 
 
-async def test_a_look_finds_a_hundred(indexed: Subject) -> None:
-    """The oldest, wherever they are: what is marked by then makes room for the next."""
+async def test_a_query_returns_the_oldest_hundred(indexed: Subject) -> None:
+    """Once those are marked as sent, the next query returns the rest."""
     for part in range(3):
         await indexed.store.commit(
             f"{indexed.partition}-{part}", [staged(f"{part}-{n}", 1_000 + n + part / 4) for n in range(50)]
         )
     oldest = [f"{part}-{n}" for n in range(50) for part in range(3)]
-    came = await waiting(indexed, 2_000, since=1_000)
-    assert [each.id for _, each in came] == oldest[:100]
-    for partition, each in came:
+    results = await waiting(indexed, 2_000, since=1_000)
+    assert [each.id for _, each in results] == oldest[:100]
+    for partition, each in results:
         await indexed.store.commit(partition, [replace(each)])
     assert await ids(indexed, 2_000, since=1_000) == oldest[100:]
 
 
 async def test_a_replaced_document_may_expire(subject: Subject) -> None:
-    """Its time begins with that write; the next version without one stays."""
+    """The TTL counts from the replace. A later version without a TTL does not expire."""
     await commit(subject, staged("a", 1), staged("b", 1))
     for id in ("a", "b"):
         await commit(subject, Replace(id, {"id": id, "sent": 1}, (await found(subject, id)).etag, ttl=10))
@@ -80,14 +80,12 @@ async def test_a_replaced_document_may_expire(subject: Subject) -> None:
     assert (await body(subject, "a"), await body(subject, "b")) == (None, {"id": "b", "kept": 1})
 
 
-async def test_the_look_is_told(indexed: Subject) -> None:
-    """As every round trip is."""
+async def test_the_query_is_reported_to_the_hook(indexed: Subject) -> None:
     await ids(indexed, 9)
     assert {(event.operation, event.container) for event in indexed.events} == {("unsent", "orders")}  # type: ignore[union-attr]
 
 
-async def test_a_look_that_fails_is_transient(database: Database, cosmos: Subject) -> None:
-    """The next sweep looks again."""
+async def test_a_failed_query_is_transient(database: Database, cosmos: Subject) -> None:
     await commit(cosmos, staged(uuid4().hex, 1))
     database.server.faults.add(Fault(operation="Query", status=429, times=9))
     with pytest.raises(TransientFailure):

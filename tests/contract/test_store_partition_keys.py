@@ -1,4 +1,4 @@
-"""Containers that a team already has: each kind of partition key works, or is refused with the remedy."""
+"""Existing containers: each kind of partition key either works or is refused with an error that gives the remedy."""
 
 from datetime import UTC, datetime
 from uuid import uuid4
@@ -56,7 +56,7 @@ async def test_every_store_operation_uses_the_whole_key(database, orders_table, 
     assert (await store.read_many(first, ["account"]))["account"].body == account
     assert await UnitOfWork(store, first).find({"total": 1}) == [account]
     if kind == "table":
-        return  # it has no outbox
+        return  # Table storage has no outbox
     await store.commit(first, [Create("outbox-1", {"type": "outbox", "unsent": 1})])
     ((partition, _),) = await store.unsent(datetime.fromtimestamp(0, UTC), datetime.now(UTC))
     assert partition == first

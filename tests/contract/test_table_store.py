@@ -1,4 +1,6 @@
-"""What only Table storage needs, on Azurite: the row format, expiry without TTL, the purge, and failed requests."""
+"""Behaviour specific to Table storage, on Azurite: the row format, expiry without TTL, the purge, and
+failed requests.
+"""
 
 import asyncio
 import re
@@ -173,7 +175,7 @@ async def test_the_purge_deletes_only_expired_rows_and_resumes(table):
     await table.store.table.create_entity(foreign)
     table.advance(400)
     assert await purge(table.store.requests, seconds=0, page_size=1) == 1
-    await commit(table, create("a"), Delete("a", None))  # behind the checkpoint
+    await commit(table, create("a"), Delete("a", None))  # this row sorts before the saved scan position
     assert [await purge(table.store.requests, page_size=2) for _ in range(3)] == [3, 1, 0]
     assert await row_keys(table) == ["foreign", "kept", "live", "recent"]
 

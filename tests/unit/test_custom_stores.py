@@ -13,7 +13,7 @@ def bench():
 
 
 class Minimal:
-    """No `partition_property` or `read_across`, and `commit` returns nothing."""
+    """A store that has no `partition_property` or `read_across`, and whose `commit` returns nothing."""
 
     def __init__(self, inner):
         self.inner = inner

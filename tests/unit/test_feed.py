@@ -1,4 +1,4 @@
-"""The change feed's end of the relay, with pages as the Functions worker hands them over."""
+"""The relay's change feed handler, tested with pages in the form that the Functions worker delivers."""
 
 import json
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ def bench() -> RelayBench:
 
 
 def page(*documents: Any) -> func.DocumentList:
-    """One JSON array as text, as the host sends it."""
+    """Decode the documents from one JSON array, which is how the host sends a page."""
     read: func.DocumentList = CosmosDBTriggerConverter.decode(
         Datum(json.dumps(documents), "json"), trigger_metadata=None
     )
@@ -30,21 +30,21 @@ def page(*documents: Any) -> func.DocumentList:
 
 
 async def documents(bench: RelayBench, entries: Sequence[Unsent], *, lsn: int = 1) -> list[dict[str, Any]]:
-    """Messages as the feed shows them: with what the database adds."""
+    """Return the messages' documents as the change feed delivers them, with Cosmos DB's system fields."""
     return [
         {**(await bench.stored(entry) or {}), "_etag": entry.etag, "_ts": 1_769_860_800, "_lsn": lsn}
         for entry in entries
     ]
 
 
-async def relay(relay: OutboxRelay, *came: Any, tries: int = 0, policy: int = -1) -> None:
-    """Hand a page over, for the first time or again, under a policy of so many tries."""
+async def relay(relay: OutboxRelay, *delivered: Any, tries: int = 0, policy: int = -1) -> None:
+    """Deliver a page. `tries` is the number of earlier attempts, and `policy` is the trigger's `max_retry_count`."""
     retries = SimpleNamespace(retry_count=tries, max_retry_count=policy)
-    await feed.relay(relay, page(*came), SimpleNamespace(retry_context=retries))  # type: ignore[arg-type]
+    await feed.relay(relay, page(*delivered), SimpleNamespace(retry_context=retries))  # type: ignore[arg-type]
 
 
-async def test_a_shuffled_page_goes_out_in_order(bench: RelayBench) -> None:
-    """Commits by their transaction, and what shares a commit by its place in it."""
+async def test_a_shuffled_page_is_sent_in_order(bench: RelayBench) -> None:
+    """Commits are ordered by `_lsn`, and the messages of one commit by their sequence number."""
     first, second = await bench.publish("a", "b", "c"), await bench.publish("d", "e")
     a, b, c = await documents(bench, first, lsn=9)
     d, e = await documents(bench, second, lsn=10)
@@ -52,8 +52,8 @@ async def test_a_shuffled_page_goes_out_in_order(bench: RelayBench) -> None:
     assert bench.senders["events"].texts == ["a", "b", "c", "d", "e"]
 
 
-async def test_whatever_else_is_in_the_container_costs_a_look(bench: RelayBench) -> None:
-    """Business documents, markers, a null, what only looks like a message: no request to anybody."""
+async def test_other_documents_are_skipped_without_any_request(bench: RelayBench) -> None:
+    """These include business documents, markers, a null, and documents that only resemble outbox messages."""
     (message,) = await documents(bench, await bench.publish("a"))
     sent = {name: value for name, value in message.items() if name not in ("unsent", "message")}
     others = [
@@ -72,8 +72,7 @@ async def test_whatever_else_is_in_the_container_costs_a_look(bench: RelayBench)
 
 
 @pytest.mark.parametrize("text", [None, 7, "", "@", "bm8gSlNPTg==", "W10K", "e30K", "W1tbW1tb" * 50_000], ids=range(8))
-async def test_what_nobody_can_read_is_parked_and_holds_nobody(bench: RelayBench, text: Any) -> None:
-    """A poisoned document must not hold the feed."""
+async def test_an_undecodable_message_is_parked_and_does_not_block_the_feed(bench: RelayBench, text: Any) -> None:
     bad, good = await bench.publish("a", "b")
     await bench.edit(bad, without="message", message=text)
     bad = await bench.unsent("1", bad.id)
@@ -81,33 +80,33 @@ async def test_what_nobody_can_read_is_parked_and_holds_nobody(bench: RelayBench
     assert (bench.senders["events"].texts, await bench.waiting()) == (["b"], [])
 
 
-async def test_a_partition_that_looks_like_a_date_is_found_again(bench: RelayBench) -> None:
-    """The host rewrites such texts on their way; what the message itself says goes before."""
+async def test_a_partition_key_that_looks_like_a_date_is_still_marked(bench: RelayBench) -> None:
+    """The host reformats such strings, so the relay uses the partition that is stored inside the message."""
     account = "2026-01-31T12:00:00.000+00:00"
     (message,) = await documents(bench, await bench.publish("a", account=account))
     await relay(bench.relay(), message | {"account": "01/31/2026 12:00:00"})
     assert await bench.waiting() == []
 
 
-async def test_a_repeated_page_is_looked_up_first(bench: RelayBench) -> None:
-    """The policy repeats what was in memory: by now some of it is marked."""
-    came = await documents(bench, await bench.publish("a", "b"))
-    await relay(bench.relay(), came[0])
-    await relay(bench.relay(), *came, tries=1)
+async def test_a_retried_page_skips_messages_that_are_already_marked(bench: RelayBench) -> None:
+    """The retry policy delivers its in-memory copy of the page, which does not show the marks."""
+    delivered = await documents(bench, await bench.publish("a", "b"))
+    await relay(bench.relay(), delivered[0])
+    await relay(bench.relay(), *delivered, tries=1)
     assert bench.senders["events"].texts == ["a", "b"]
 
 
-async def test_a_page_that_cannot_be_sent_is_raised(bench: RelayBench) -> None:
-    """So that the policy holds it: a page whose function returns is passed."""
-    came = await documents(bench, await bench.publish("a"))
+async def test_a_page_that_cannot_be_sent_raises(bench: RelayBench) -> None:
+    """The retry policy then keeps the page. If the function returned, the trigger would checkpoint past it."""
+    delivered = await documents(bench, await bench.publish("a"))
     bench.senders["events"].fails = down()
     with pytest.raises(TransientFailure):
-        await relay(bench.relay(), *came)
+        await relay(bench.relay(), *delivered)
 
 
-async def test_a_trigger_that_gives_up_is_told(bench: RelayBench) -> None:
-    """From the first page on and not only when one is lost; the page itself is sent."""
-    came = await documents(bench, await bench.publish("a"))
+async def test_a_limited_retry_policy_raises_after_the_page_is_sent(bench: RelayBench) -> None:
+    """The misconfiguration is reported on the first page, before any page is lost."""
+    delivered = await documents(bench, await bench.publish("a"))
     with pytest.raises(feed.PagesAreLost, match="max_retry_count"):
-        await relay(bench.relay(), *came, policy=5)
+        await relay(bench.relay(), *delivered, policy=5)
     assert await bench.waiting() == []

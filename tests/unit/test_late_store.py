@@ -1,4 +1,4 @@
-"""A store that is opened by the first call that needs it."""
+"""`LateStore` opens its store on first use, and treats a failure to open as transient."""
 
 import asyncio
 
@@ -21,7 +21,7 @@ from tests.handlers import PlaceOrder, order_id_of, place_order
 
 
 class Opening:
-    """Opens a memory store after some failures, and counts."""
+    """An `open_store` function that fails a given number of times, then returns a memory store. It counts its calls."""
 
     def __init__(self, failures: int = 0, failure: type[Exception] = TransientFailure) -> None:
         self.memory = MemoryStore(partition_property="orderId")
@@ -39,8 +39,7 @@ class Opening:
         return self.memory
 
 
-async def test_it_is_opened_once_by_the_first_call() -> None:
-    """Not before, and not again."""
+async def test_the_store_is_opened_once_by_the_first_call() -> None:
     opening = Opening()
     store = LateStore(opening, "orderId")
     assert opening.tries == 0
@@ -51,20 +50,20 @@ async def test_it_is_opened_once_by_the_first_call() -> None:
 
 
 async def test_concurrent_calls_share_one_attempt() -> None:
-    """Sixteen messages at the start of a worker open one client, and fail together when it cannot be opened."""
+    """Sixteen messages on a new worker trigger one attempt to open the store, and all fail if it fails."""
     opening = Opening(failures=1)
     opening.may_end.clear()
     store = LateStore(opening, "orderId")
     calls = [asyncio.create_task(store.read("1", "a")) for _ in range(16)]
     await asyncio.sleep(0)
     opening.may_end.set()
-    ends = await asyncio.gather(*calls, return_exceptions=True)
-    assert {type(end) for end in ends} == {TransientFailure}
+    results = await asyncio.gather(*calls, return_exceptions=True)
+    assert {type(result) for result in results} == {TransientFailure}
     assert opening.tries == 1
 
 
 async def test_a_cancelled_call_does_not_cancel_the_opening() -> None:
-    """Others wait for the same attempt."""
+    """Other calls are waiting for the same attempt."""
     opening = Opening()
     opening.may_end.clear()
     store = LateStore(opening, "orderId")
@@ -77,8 +76,8 @@ async def test_a_cancelled_call_does_not_cancel_the_opening() -> None:
     assert opening.tries == 1
 
 
-async def test_a_failed_start_is_waited_out_by_the_consumer() -> None:
-    """The message is held while the database comes up, and then processed in the same invocation."""
+async def test_the_consumer_retries_until_the_store_opens() -> None:
+    """The message is processed in the same invocation, once the database is available."""
     opening, clock = Opening(failures=3), ManualClock()
     consumer = IdempotentConsumer(
         name="place_order",
@@ -95,8 +94,7 @@ async def test_a_failed_start_is_waited_out_by_the_consumer() -> None:
     assert len(clock.slept) == 3
 
 
-async def test_a_start_that_fails_for_good_gives_the_message_back() -> None:
-    """Only when the patience has run out."""
+async def test_a_store_that_never_opens_raises_when_the_retry_budget_runs_out() -> None:
     opening, clock = Opening(failures=1000), ManualClock()
     consumer = IdempotentConsumer(
         name="place_order",
@@ -116,11 +114,11 @@ async def test_a_start_that_fails_for_good_gives_the_message_back() -> None:
 
 
 @pytest.mark.parametrize("failure", [UnicodeError, ValueError, KeyError, AttributeError, RuntimeError])
-async def test_whatever_goes_wrong_while_opening_is_waited_out(failure: type[Exception]) -> None:
-    """It is no fault of the message. The class is told and the text, which may hold a key, is not."""
+async def test_any_error_while_opening_is_transient(failure: type[Exception]) -> None:
+    """The error names the exception's class but not its text, which may contain a key."""
     store = LateStore(Opening(failures=1, failure=failure), "orderId")
-    with pytest.raises(TransientFailure, match=failure.__name__) as told:
+    with pytest.raises(TransientFailure, match=failure.__name__) as raised:
         await store.read("1", "a")
-    assert isinstance(told.value.__cause__, failure)
-    assert "hunter2" not in str(told.value)
+    assert isinstance(raised.value.__cause__, failure)
+    assert "hunter2" not in str(raised.value)
     assert await store.read("1", "a") is None

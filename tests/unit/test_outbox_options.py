@@ -51,10 +51,10 @@ async def test_id_reply_to_and_time_to_live_reach_the_sender(bench):
     assert message_id_of(await bench.stored(entry)) == "1001/placed"
 
 
-async def test_a_message_is_not_taken_for_sent_because_another_has_its_id(bench):
+async def test_messages_with_the_same_id_are_both_sent(bench):
     consumer, relay = publisher(bench, message_id="same")
     await consumer.consume_all(many(2))
-    bench.senders["events"].most = 1
+    bench.senders["events"].max_batch = 1
     await relay.relay(await unsent_in(bench.memory))
     assert bench.senders["events"].texts == ["1-0", "1-1"]
 
@@ -100,7 +100,7 @@ async def test_an_immediate_send_is_not_repeated_by_the_feed_of_another_instance
     assert (len(page), bench.store.calls) == (count, ["commit"])
     await background()
     await publisher(bench, IMMEDIATE)[1].relay(page)
-    assert [event.by for event in bench.told(OutboxSent)] == ["consumer"] * count
+    assert [event.by for event in bench.events_of(OutboxSent)] == ["consumer"] * count
     assert len(bench.senders["events"].taken) == count
 
 
@@ -117,7 +117,7 @@ async def test_a_failed_immediate_send_is_left_to_the_feed(bench, error):
     assert isinstance(await consumer.consume(delivery()), Processed)
     await background()
     await relay.relay(await unsent_in(bench.memory))
-    assert [event.by for event in bench.told(OutboxSent)] == ["feed"]
+    assert [event.by for event in bench.events_of(OutboxSent)] == ["feed"]
 
 
 async def test_a_send_that_hangs_neither_delays_the_consumer_nor_piles_up(bench):

@@ -1,4 +1,4 @@
-"""A parked event as a row: always within the limits of a table, the same every time, and never another's."""
+"""The row of a parked event stays within Table storage's limits, and its keys are stable and unique."""
 
 import base64
 import json
@@ -54,7 +54,9 @@ def keys(event: ParkedEvent) -> tuple[str, str]:
 @example(parked.event(consumer="\ud800/\\#?\x00" * 100))
 @example(parked.event(description="\U0001f4a9" * 5000))
 def test_every_event_fits_a_row(event: ParkedEvent) -> None:
-    """Whatever a producer wrote: keys without forbidden characters, properties and entity within their limits."""
+    """For any input, the keys have no forbidden characters, and the properties and entity stay within their size
+    limits.
+    """
     row = row_of(event)
     for key in keys(event):
         assert key
@@ -64,7 +66,7 @@ def test_every_event_fits_a_row(event: ParkedEvent) -> None:
     for value in row.entity.values():
         match value:
             case str():
-                assert len(value.encode("utf-16-le")) <= 64 * 1024  # raises for half a surrogate pair, too
+                assert len(value.encode("utf-16-le")) <= 64 * 1024  # also raises for an unpaired surrogate
                 size += len(value.encode("utf-16-le"))
             case bytes():
                 assert len(value) <= 64 * 1024
@@ -76,15 +78,15 @@ def test_every_event_fits_a_row(event: ParkedEvent) -> None:
 
 
 @given(events, events)
-def test_two_events_have_two_rows_and_one_event_has_one(one: ParkedEvent, other: ParkedEvent) -> None:
-    """Keys follow from who rejected what, and from nothing else: not from the reason, nor from the attempt."""
+def test_keys_depend_only_on_the_consumer_and_the_event(one: ParkedEvent, other: ParkedEvent) -> None:
+    """They do not change with the rejection reason or the delivery attempt."""
     again = replace(one, reason=Reason.REFUSED, description="other", delivery=replace(one.delivery, attempt=9))
     assert keys(again) == keys(one)
-    if _what(one) != _what(other):
+    if _identity(one) != _identity(other):
         assert keys(one) != keys(other)
 
 
-def _what(event: ParkedEvent) -> tuple[object, ...]:
+def _identity(event: ParkedEvent) -> tuple[object, ...]:
     delivery = event.delivery
     return event.consumer, event.position, delivery.source, delivery.message_id, delivery.body
 
@@ -103,29 +105,27 @@ def _what(event: ParkedEvent) -> tuple[object, ...]:
         {"body": b"other"},
     ],
 )
-def test_each_part_of_an_events_identity_makes_another_row(change: dict[str, Any]) -> None:
-    """A reused id with other content, two events in one array, a hub made anew: none hides another."""
+def test_changing_any_part_of_an_events_identity_changes_its_keys(change: dict[str, Any]) -> None:
+    """A reused id, a second CloudEvent in one event, or a recreated hub must not collide with an existing row."""
     assert keys(parked.event(**change)) != keys(parked.event())
 
 
-def test_names_that_look_alike_when_made_safe_are_told_apart() -> None:
-    """What is replaced in the readable part is in the digest."""
+def test_names_that_sanitize_to_the_same_text_get_different_keys() -> None:
+    """The digest covers the original names."""
     assert keys(parked.event(consumer="a/b")) != keys(parked.event(consumer="a#b"))
 
 
-def test_rows_stand_in_the_order_of_the_stream() -> None:
-    """A scan of a partition reads like the hub."""
+def test_rows_sort_in_stream_order() -> None:
     numbers = [0, 9, 10, 99, 10**18]
     rows = sorted(keys(parked.event(sequence_number=number))[1] for number in numbers)
     assert [int(row.split("-")[0]) for row in rows] == numbers
 
 
-def test_a_row_tells_a_person_what_happened() -> None:
-    """Columns to search by, without opening anything."""
+def test_a_row_has_searchable_columns_for_operators() -> None:
     entity = row_of(parked.event()).entity
     assert entity["PartitionKey"] == "record_movement~stock-movements~2"
-    told = {name: entity[name] for name in ("Consumer", "Reason", "Description", "Hub", "Partition", "Source")}
-    assert told == {
+    columns = {name: entity[name] for name in ("Consumer", "Reason", "Description", "Hub", "Partition", "Source")}
+    assert columns == {
         "Consumer": "record_movement",
         "Reason": "Malformed",
         "Description": "quantity: Input should be a decimal number",
@@ -138,7 +138,7 @@ def test_a_row_tells_a_person_what_happened() -> None:
 
 
 def test_the_message_keeps_everything_but_the_body() -> None:
-    """Enough to send the event again, however odd its texts are."""
+    """The `Message` JSON is enough to resend the event, even if it has unusual strings."""
     message = json.loads(
         row_of(
             parked.event(
@@ -169,8 +169,8 @@ def test_the_message_keeps_everything_but_the_body() -> None:
     }
 
 
-def test_properties_that_json_does_not_know_are_told_all_the_same() -> None:
-    """Names that are bytes, and values of whatever type: the event is parked, not tried for ever."""
+def test_non_json_properties_are_stored_as_text() -> None:
+    """Otherwise an event with a bytes name or an unusual value could not be parked, and would be retried forever."""
     properties: Any = {b"ce_id": "1", b"\xff": 1.5, "when": datetime(2026, 1, 1, tzinfo=UTC)}
     message = json.loads(row_of(parked.event(properties=properties)).entity["Message"])
     assert message["properties"] == {"ce_id": "1", "\\xff": 1.5, "when": {"datetime": "2026-01-01 00:00:00+00:00"}}
@@ -178,14 +178,13 @@ def test_properties_that_json_does_not_know_are_told_all_the_same() -> None:
 
 @pytest.mark.parametrize("size", [0, MAX_BODY_BYTES])
 def test_a_body_that_fits_is_in_the_row(size: int) -> None:
-    """An empty one is a body, too."""
+    """This includes an empty body."""
     row = row_of(parked.event(body=b"x" * size))
     assert row.entity["Body"] == b"x" * size
     assert row.blobs == {}
 
 
-def test_a_body_that_does_not_fit_is_a_blob() -> None:
-    """And the row says where."""
+def test_a_body_that_does_not_fit_is_stored_in_a_blob_that_the_row_names() -> None:
     body = b"x" * (MAX_BODY_BYTES + 1)
     row = row_of(parked.event(body=body))
     assert "Body" not in row.entity
@@ -194,7 +193,7 @@ def test_a_body_that_does_not_fit_is_a_blob() -> None:
 
 
 def test_a_message_that_does_not_fit_is_a_blob() -> None:
-    """Properties may be as large as the event."""
+    """An event's properties can be as large as the event itself."""
     properties = {"note": "é" * MAX_MESSAGE_CHARACTERS}
     row = row_of(parked.event(properties=properties))
     assert "Message" not in row.entity

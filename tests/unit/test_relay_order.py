@@ -33,7 +33,7 @@ async def test_a_new_message_does_not_overtake_those_that_waited_behind_a_refusa
         bench.store.calls.clear()
         await publish(text, after=1)
     assert sender.texts == list("12345")
-    assert bench.store.calls == ["read", "commit"]  # the block is gone
+    assert bench.store.calls == ["read", "commit"]  # the block document has been deleted
 
 
 async def test_order_holds_if_a_block_cannot_be_written_and_the_refusal_ends(bench):

@@ -1,4 +1,4 @@
-"""What a destination refuses for good leaves the line; what only looks so does, too, after its time."""
+"""A permanently refused message is parked. A refusal that may be temporary is retried for a limited time first."""
 
 from collections.abc import Sequence
 
@@ -16,47 +16,47 @@ def bench() -> RelayBench:
     return RelayBench()
 
 
-async def touched(bench: RelayBench, entries: Sequence[Unsent]) -> list[Unsent]:
-    """Messages as the feed brings them again, those that still wait."""
+async def reread(bench: RelayBench, entries: Sequence[Unsent]) -> list[Unsent]:
+    """Read the current versions of unsent messages, as the change feed would deliver them after an update."""
     return [await bench.unsent(each.partition, each.id) for each in entries]
 
 
-async def test_a_refused_message_is_parked_and_the_others_go_on(bench: RelayBench) -> None:
-    """Found by sending one at a time; kept whole, with its reason, and told."""
+async def test_a_refused_message_is_parked_and_the_others_are_sent(bench: RelayBench) -> None:
+    """The relay finds it by sending one message at a time, stores it with its body and the reason, and reports it."""
     entries = await bench.publish("a", "bad", "c", "d")
     sender = bench.senders["events"]
     sender.refuses["bad"] = TOO_LARGE
     await bench.relay().relay(entries)
     assert sender.texts == ["a", "c", "d"]
-    bench.clock.advance(3650 * 86_400)  # it never expires
+    bench.clock.advance(3650 * 86_400)  # a parked message never expires
     kept = await bench.stored(entries[1])
     assert kept is not None
     assert (kept["parked"]["reason"], "message" in kept, "unsent" in kept) == ("TooLarge", True, False)
-    assert [(event.document, event.key_waits) for event in bench.told(OutboxParked)] == [(entries[1].id, False)]
+    assert [(event.document, event.key_waits) for event in bench.events_of(OutboxParked)] == [(entries[1].id, False)]
 
 
 async def test_a_parked_message_can_be_sent_again(bench: RelayBench) -> None:
-    """Given `unsent` back, it is what it was: id and all."""
+    """Restoring the `unsent` field sends it with its original message id."""
     (entry,) = await bench.publish("bad")
     sender = bench.senders["events"]
     sender.refuses["bad"] = TOO_LARGE
     await bench.relay().relay([entry])
     await bench.edit(entry, without="parked", unsent=entry.staged_at.timestamp())
     sender.refuses.clear()
-    await bench.relay().relay(await touched(bench, [entry]))
+    await bench.relay().relay(await reread(bench, [entry]))
     assert [message.message_id for message in sender.taken] == [entry.id.removeprefix("outbox-")]
 
 
-async def test_many_that_are_too_large_are_parked(bench: RelayBench) -> None:
-    """Together they are more than one commit takes, and a page that fails for ever would hold all behind it."""
+async def test_oversized_messages_that_exceed_one_commit_together_are_all_parked(bench: RelayBench) -> None:
+    """Parking them in a single commit would fail forever and block every later page."""
     entries = [(await bench.publish("x" * 900_000))[0] for _ in range(3)]
     bench.senders["events"].refuses["x" * 900_000] = TOO_LARGE
     await bench.relay().relay(entries)
-    assert (len(bench.told(OutboxParked)), await bench.waiting()) == (3, [])
+    assert (len(bench.events_of(OutboxParked)), await bench.waiting()) == (3, [])
 
 
 async def test_the_largest_message_that_fits_a_commit_can_be_parked(bench: RelayBench) -> None:
-    """However much the broker has to say about it."""
+    """This holds even if the broker's error description is very long."""
     largest = "x" * (1_572_864 - 1_400)
     (entry,) = await bench.publish(largest)
     bench.senders["events"].refuses[largest] = SendingRefused(SendRefusal.TOO_LARGE, "word " * 10_000)
@@ -64,8 +64,8 @@ async def test_the_largest_message_that_fits_a_commit_can_be_parked(bench: Relay
     assert await bench.waiting() == []
 
 
-async def test_those_of_its_key_wait_where_they_must(bench: RelayBench) -> None:
-    """Order before speed: what the same partition sends there waits, in this page and in later ones."""
+async def test_key_waits_blocks_later_messages_of_the_same_partition_and_destination(bench: RelayBench) -> None:
+    """This applies to messages in the same page and in later pages."""
     entries = [*await bench.publish("bad", "b", to="in-line"), *await bench.publish("other", account="2", to="in-line")]
     bench.senders["in-line"].refuses["bad"] = TOO_LARGE
     relay = bench.relay()
@@ -74,22 +74,21 @@ async def test_those_of_its_key_wait_where_they_must(bench: RelayBench) -> None:
     assert bench.senders["in-line"].texts == ["other"]
     assert bench.senders["events"].texts == ["elsewhere"]
     assert await bench.waiting() == ["bad", "b", "c"]
-    assert [event.key_waits for event in bench.told(OutboxParked)] == [True]
+    assert [event.key_waits for event in bench.events_of(OutboxParked)] == [True]
 
 
-async def test_the_feed_leaves_the_first_in_line_to_the_sweep(bench: RelayBench) -> None:
-    """Its mark brings it back at once: it would be refused again and again."""
+async def test_the_change_feed_does_not_retry_a_blocking_message(bench: RelayBench) -> None:
+    """Recording the refusal puts the document on the change feed again, so a retry there could loop."""
     entries = await bench.publish("bad", to="in-line")
     sender = bench.senders["in-line"]
     sender.refuses["bad"] = TOO_LARGE
     await bench.relay().relay(entries)
     tried = sender.requests
-    await bench.relay().relay(await touched(bench, entries))
+    await bench.relay().relay(await reread(bench, entries))
     assert sender.requests == tried
 
 
-async def test_a_sweep_tries_the_first_in_line_and_tells_once(bench: RelayBench) -> None:
-    """One request a sweep for as long as it is refused; not a write and not an alert each time."""
+async def test_sweeps_retry_a_blocking_message_without_marking_or_reporting_it_again(bench: RelayBench) -> None:
     entries = await bench.publish("bad", "b", to="in-line")
     sender = bench.senders["in-line"]
     sender.refuses["bad"] = TOO_LARGE
@@ -98,11 +97,11 @@ async def test_a_sweep_tries_the_first_in_line_and_tells_once(bench: RelayBench)
     bench.store.calls.clear()
     await bench.relay().sweep()
     await bench.relay().sweep()
-    assert (sender.texts, "commit" in bench.store.calls, len(bench.told(OutboxParked))) == ([], False, 1)
+    assert (sender.texts, "commit" in bench.store.calls, len(bench.events_of(OutboxParked))) == ([], False, 1)
 
 
-async def test_a_mended_destination_takes_the_line_in_its_order(bench: RelayBench) -> None:
-    """The first lets the others go on; what is published afterwards does not wait any more."""
+async def test_blocked_messages_are_sent_in_order_once_the_refusal_ends(bench: RelayBench) -> None:
+    """Messages that are published afterwards no longer wait."""
     entries = await bench.publish("bad", "b", to="in-line")
     bench.senders["in-line"].refuses["bad"] = TOO_LARGE
     relay = bench.relay()
@@ -116,8 +115,8 @@ async def test_a_mended_destination_takes_the_line_in_its_order(bench: RelayBenc
     assert bench.senders["in-line"].texts == ["bad", "b", "c", "d"]
 
 
-async def test_a_message_that_was_given_up_lets_the_others_go_on(bench: RelayBench) -> None:
-    """Somebody has parked the first in line by hand: the next sweep takes up what waited."""
+async def test_parking_a_blocking_message_by_hand_releases_the_others(bench: RelayBench) -> None:
+    """The next sweep sends the messages that were waiting."""
     entries = await bench.publish("bad", "b", "c", to="in-line")
     sender = bench.senders["in-line"]
     sender.refuses["bad"] = TOO_LARGE
@@ -129,8 +128,7 @@ async def test_a_message_that_was_given_up_lets_the_others_go_on(bench: RelayBen
     assert sender.texts == ["b", "c", "d"]
 
 
-async def test_the_next_in_line_may_be_refused_as_well(bench: RelayBench) -> None:
-    """Then the others wait for that one."""
+async def test_a_second_refused_message_blocks_the_partition_again(bench: RelayBench) -> None:
     entries = await bench.publish("bad", "worse", "c", to="in-line")
     sender = bench.senders["in-line"]
     sender.refuses = {"bad": TOO_LARGE, "worse": TOO_LARGE}
@@ -143,8 +141,8 @@ async def test_the_next_in_line_may_be_refused_as_well(bench: RelayBench) -> Non
     assert (sender.texts, await bench.waiting()) == (["bad"], ["worse", "c", "d"])
 
 
-async def test_a_refusal_that_may_heal_is_tried_for_its_time(bench: RelayBench) -> None:
-    """What comes behind it from its partition waits; then it is parked, and they go on in their order."""
+async def test_a_possibly_temporary_refusal_is_retried_and_then_parked(bench: RelayBench) -> None:
+    """Later messages of its partition wait during the retries, and are sent in order after it is parked."""
     entries = [*await bench.publish("bad", "b"), *await bench.publish("other", account="2")]
     sender = bench.senders["events"]
     sender.refuses["bad"] = SendingRefused(SendRefusal.REFUSED, "internal error", heals_within=60)
@@ -154,11 +152,10 @@ async def test_a_refusal_that_may_heal_is_tried_for_its_time(bench: RelayBench) 
     assert (sender.texts, await bench.waiting()) == (["other"], ["bad", "b"])
     await relay.relay(entries, repeated=True, patience=50)
     assert (sender.texts, await bench.waiting()) == (["other", "b"], [])
-    assert [event.reason for event in bench.told(OutboxParked)] == [SendRefusal.REFUSED]
+    assert [event.reason for event in bench.events_of(OutboxParked)] == [SendRefusal.REFUSED]
 
 
-async def test_a_refusal_that_has_healed_starts_anew(bench: RelayBench) -> None:
-    """The time of one message is not held against the next."""
+async def test_a_successful_send_resets_the_refusal_timer(bench: RelayBench) -> None:
     relay, sender = bench.relay(), bench.senders["events"]
     missing = SendingRefused(SendRefusal.NOT_ALLOWED, "no right to send", heals_within=60)
     sender.fails = iter([missing])
@@ -166,20 +163,19 @@ async def test_a_refusal_that_has_healed_starts_anew(bench: RelayBench) -> None:
     bench.clock.advance(100)
     sender.fails = iter([missing])
     await relay.relay(await bench.publish("b"))
-    assert (sender.texts, bench.told(OutboxParked)) == (["a", "b"], [])
+    assert (sender.texts, bench.events_of(OutboxParked)) == (["a", "b"], [])
 
 
-async def test_a_destination_that_is_gone_takes_nothing_any_more(bench: RelayBench) -> None:
-    """All that goes there is refused alike: nobody tries one after the other."""
+async def test_a_missing_destination_parks_all_messages_after_one_request(bench: RelayBench) -> None:
     entries = await bench.publish(*(str(number) for number in range(20)))
     sender = bench.senders["events"]
     sender.refuses["0"] = SendingRefused(SendRefusal.NO_SUCH_DESTINATION, "not found")
     await bench.relay().relay(entries)
-    assert (sender.requests, len(bench.told(OutboxParked))) == (1, 20)
+    assert (sender.requests, len(bench.events_of(OutboxParked))) == (1, 20)
 
 
-async def test_an_undeclared_destination_waits_for_the_version_that_declares_it(bench: RelayBench) -> None:
-    """While one version of the app makes room for another, the other may know it; after ten minutes nobody does."""
+async def test_an_undeclared_destination_is_retried_for_ten_minutes_and_then_parked(bench: RelayBench) -> None:
+    """During a deployment, another version of the app may declare the destination."""
     entries = await bench.publish("a")
     relay = bench.relay(outlets={})
     with pytest.raises(SendingRefused, match="does not declare this destination"):
@@ -187,4 +183,4 @@ async def test_an_undeclared_destination_waits_for_the_version_that_declares_it(
     assert await bench.waiting() == ["a"]
     bench.clock.advance(600)
     await relay.relay(entries, repeated=True)
-    assert [event.reason for event in bench.told(OutboxParked)] == [SendRefusal.NO_SUCH_DESTINATION]
+    assert [event.reason for event in bench.events_of(OutboxParked)] == [SendRefusal.NO_SUCH_DESTINATION]

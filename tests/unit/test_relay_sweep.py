@@ -1,4 +1,4 @@
-"""The sweep: what the feed has missed is found by its age and sent."""
+"""The sweep finds the messages that the change feed missed by their age, and sends them."""
 
 import asyncio
 
@@ -13,35 +13,34 @@ def bench() -> RelayBench:
     return RelayBench()
 
 
-async def test_only_what_is_overdue_is_swept(bench: RelayBench) -> None:
-    """What is younger is on its way by the feed. Everybody hears how old the oldest was."""
+async def test_only_overdue_messages_are_swept(bench: RelayBench) -> None:
+    """Younger messages are left to the change feed. The age of the oldest message is reported."""
     await bench.publish("old")
     bench.clock.advance(200)
     await bench.publish("young")
     bench.clock.advance(200)
     await bench.relay().sweep()
     assert (bench.senders["events"].texts, await bench.waiting()) == (["old"], ["young"])
-    assert [event.by for event in bench.told(OutboxSent)] == ["sweep"]
-    assert [event.oldest for event in bench.told(OutboxWaiting)] == [400]
+    assert [event.by for event in bench.events_of(OutboxSent)] == ["sweep"]
+    assert [event.oldest for event in bench.events_of(OutboxWaiting)] == [400]
 
 
-async def test_nothing_overdue_is_told_too(bench: RelayBench) -> None:
-    """An age that is not told looks like a sweep that is dead."""
+async def test_an_age_of_zero_is_reported_when_nothing_is_overdue(bench: RelayBench) -> None:
+    """Without a report, monitoring could not distinguish an idle sweep from one that has stopped."""
     await bench.publish("young")
     await bench.relay().sweep()
-    assert [event.oldest for event in bench.told(OutboxWaiting)] == [0]
+    assert [event.oldest for event in bench.events_of(OutboxWaiting)] == [0]
 
 
 async def test_a_sweep_keeps_the_order_of_a_commit(bench: RelayBench) -> None:
-    """All that a handler publishes has one time of staging; its documents lie in any order."""
+    """The messages of a commit share one timestamp, and the index returns them in any order."""
     await bench.publish("a", "b", "c", backwards=True)
     bench.clock.advance(600)
     await bench.relay().sweep()
     assert bench.senders["events"].texts == ["a", "b", "c"]
 
 
-async def test_a_sweep_ends(bench: RelayBench) -> None:
-    """After half a minute, from the oldest on: the next one takes the rest."""
+async def test_a_sweep_stops_after_thirty_seconds_and_the_next_one_continues(bench: RelayBench) -> None:
     for number in range(4):
         await bench.publish(*(f"{number}-{each}" for each in range(99)), f"last of {number}")
         bench.clock.advance(1)
@@ -58,8 +57,8 @@ async def test_a_sweep_ends(bench: RelayBench) -> None:
     assert (bench.senders["events"].texts[-1], await bench.waiting()) == ("last of 3", [])
 
 
-async def test_a_sweep_passes_over_whatever_waits(bench: RelayBench) -> None:
-    """More than a thousand messages for a broker that is away do not hide one for another."""
+async def test_a_sweep_skips_the_backlog_of_a_failing_destination(bench: RelayBench) -> None:
+    """Over 1,000 messages for an unreachable broker do not keep a message for another broker from being sent."""
     for number in range(12):
         await bench.publish(*(f"{number}-{each}" for each in range(99)))
         bench.clock.advance(1)
@@ -70,8 +69,8 @@ async def test_a_sweep_passes_over_whatever_waits(bench: RelayBench) -> None:
     assert (bench.senders["events"].texts, bench.senders["in-line"].texts) == ([], ["b"])
 
 
-async def test_what_cannot_be_sent_waits_for_the_next_sweep(bench: RelayBench) -> None:
-    """It is tried once and holds nothing that goes elsewhere."""
+async def test_a_failed_message_waits_for_the_next_sweep(bench: RelayBench) -> None:
+    """It is tried once, and does not delay other destinations."""
     await bench.publish("a")
     await bench.publish("b", to="in-line")
     bench.clock.advance(600)
@@ -83,16 +82,15 @@ async def test_what_cannot_be_sent_waits_for_the_next_sweep(bench: RelayBench) -
     assert await bench.waiting() == []
 
 
-async def test_a_store_that_cannot_be_asked_fails_the_sweep(bench: RelayBench) -> None:
-    """No age is told that nobody has looked for."""
+async def test_a_failed_query_fails_the_sweep_and_reports_no_age(bench: RelayBench) -> None:
     bench.store.on_read = [TransientFailure("too many requests")]
     with pytest.raises(TransientFailure):
         await bench.relay().sweep()
-    assert bench.told(OutboxWaiting) == []
+    assert bench.events_of(OutboxWaiting) == []
 
 
-async def test_what_nobody_can_read_is_parked(bench: RelayBench) -> None:
-    """Somebody has edited a message by hand, and not well."""
+async def test_an_undecodable_message_is_parked(bench: RelayBench) -> None:
+    """The document was corrupted by a manual edit."""
     entries = await bench.publish("a", "b")
     await bench.edit(entries[0], without="message", message="not base64")
     bench.clock.advance(600)
@@ -103,8 +101,7 @@ async def test_what_nobody_can_read_is_parked(bench: RelayBench) -> None:
     assert bench.senders["events"].texts == ["b"]
 
 
-async def test_feed_and_sweep_of_one_process_take_turns(bench: RelayBench) -> None:
-    """While one of them sends, the other does not send the same."""
+async def test_feed_and_sweep_in_one_process_do_not_send_the_same_message(bench: RelayBench) -> None:
     entries = await bench.publish("a")
     bench.clock.advance(600)
     relay = bench.relay()
@@ -112,8 +109,8 @@ async def test_feed_and_sweep_of_one_process_take_turns(bench: RelayBench) -> No
     assert bench.senders["events"].texts == ["a"]
 
 
-async def test_a_destination_that_comes_back_halfway_waits_for_the_next_sweep(bench: RelayBench) -> None:
-    """Else what is younger would overtake what could not be sent a moment ago."""
+async def test_a_destination_that_recovers_during_a_sweep_waits_for_the_next_one(bench: RelayBench) -> None:
+    """Otherwise newer messages would overtake the ones that have just failed."""
     for number in range(3):
         await bench.publish(*(f"{number}-{each}" for each in range(99)))
         bench.clock.advance(1)
@@ -126,8 +123,8 @@ async def test_a_destination_that_comes_back_halfway_waits_for_the_next_sweep(be
     assert bench.senders["events"].texts == [f"{number}-{each}" for number in range(3) for each in range(99)]
 
 
-async def test_a_bug_in_one_sender_stops_no_other(bench: RelayBench) -> None:
-    """It is raised when all the others are served and the age is told."""
+async def test_a_bug_in_one_sender_does_not_stop_the_others(bench: RelayBench) -> None:
+    """The exception is raised after the other destinations are served and the age is reported."""
     await bench.publish("a")
     await bench.publish("b", to="in-line")
     bench.clock.advance(600)
@@ -135,4 +132,4 @@ async def test_a_bug_in_one_sender_stops_no_other(bench: RelayBench) -> None:
     with pytest.raises(ZeroDivisionError):
         await bench.relay().sweep()
     assert bench.senders["in-line"].texts == ["b"]
-    assert [event.oldest for event in bench.told(OutboxWaiting)] == [600]
+    assert [event.oldest for event in bench.events_of(OutboxWaiting)] == [600]

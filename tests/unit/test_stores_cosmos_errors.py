@@ -1,4 +1,4 @@
-"""Answers of Cosmos DB that no stand-in gives on demand, and what they mean."""
+"""Error mapping for Cosmos DB responses that the local emulator cannot produce on demand."""
 
 from typing import Any
 
@@ -22,36 +22,36 @@ def authentication_error(status: int) -> ClientAuthenticationError:
     return error
 
 
-def test_a_batch_in_which_every_operation_blames_another_is_transient() -> None:
-    """The SDK then finds no status at all: nothing was written, and nobody was in the way."""
+def test_a_batch_in_which_every_operation_returns_424_is_transient() -> None:
+    """The SDK then reports no status. Nothing was written, and there was no conflict."""
     assert type(commit_failure(batch_error(0, statusCode=424), sent=True)) is TransientFailure
 
 
-def test_an_operation_says_how_long_to_wait() -> None:
-    """Inside a batch it is a member, not a header."""
+def test_the_retry_delay_is_read_from_the_failed_operation() -> None:
+    """In a batch response, the delay is a field of the operation's result instead of a header."""
     failure = commit_failure(batch_error(429, statusCode=429, retryAfterMilliseconds=250), sent=True)
     assert isinstance(failure, TransientFailure)
     assert failure.retry_after == 0.25
 
 
 def test_a_success_that_cannot_be_read_is_doubtful() -> None:
-    """The commit happened, most likely, and its answer is lost."""
+    """The commit probably succeeded, but its response is unusable."""
     broken = DecodeError("not JSON")
     broken.status_code = 200
     assert type(commit_failure(broken, sent=True)) is Doubtful
 
 
 @pytest.mark.parametrize("error", [ServiceRequestError("x"), CosmosClientTimeoutError(), TimeoutError()])
-def test_only_what_was_sent_is_doubtful(error: Exception) -> None:
-    """The SDK calls an answer that never came a request that never went: what was sent decides."""
+def test_a_commit_without_a_response_is_doubtful_only_if_it_was_sent(error: Exception) -> None:
+    """The SDK can report a missing response as a failure to send, so the exception's class is not enough."""
     assert type(commit_failure(error, sent=True)) is Doubtful
     assert type(commit_failure(error, sent=False)) is TransientFailure
     assert type(read_failure(error)) is TransientFailure
 
 
 @pytest.mark.parametrize("status", [400, 401])
-def test_no_token_means_wait(status: int) -> None:
-    """Whatever the identity provider calls it: a person mends it while the messages wait."""
+def test_a_failure_to_get_a_token_is_transient(status: int) -> None:
+    """Whatever status the identity provider returns, an operator can fix the cause while the messages wait."""
     assert type(commit_failure(authentication_error(status), sent=False)) is TransientFailure
     assert type(read_failure(authentication_error(status))) is TransientFailure
     assert not is_absence(authentication_error(404))

@@ -1,4 +1,4 @@
-"""What the store in memory offers beside the contract."""
+"""Features of `MemoryStore` beyond the store contract."""
 
 import pytest
 
@@ -8,24 +8,24 @@ from shared.stores.memory import MemoryStore
 
 
 @pytest.mark.parametrize(
-    ("limits", "told"),
+    ("limits", "message"),
     [
         (Limits(operations=1), "2 operations; the limit is 1"),
         (Limits(item_bytes=50), "Document b measures .* the limit is 50"),
         (Limits(request_bytes=1100), "the limit is 1100"),
     ],
 )
-async def test_limits_of_another_database(limits: Limits, told: str) -> None:
-    """Whoever uses a stricter database tests against its limits."""
+async def test_custom_limits_are_enforced(limits: Limits, message: str) -> None:
+    """Users of a stricter database can test against its limits."""
     store = MemoryStore("orderId", limits=limits)
-    with pytest.raises(TooLarge, match=told):
+    with pytest.raises(TooLarge, match=message):
         await store.commit("1", [Create("a", {}), Create("b", {"text": "x" * 50})])
     assert await store.read("1", "a") is None
 
 
 @pytest.mark.parametrize("element", [{}, [], "", None, 0, "\x01\x01", "é", {"": {}}, 1.5])
-async def test_nothing_too_large_passes_unmeasured(element):
-    """Whatever a document is made of: sizes are estimated first, and never below what is sent."""
+async def test_the_size_estimate_never_lets_an_oversized_document_through(element):
+    """The exact size is only measured if the estimate exceeds a limit, so the estimate must never be too low."""
     store = MemoryStore(partition_property="orderId", limits=Limits(item_bytes=20_000))
     with pytest.raises(TooLarge):
         await store.commit("1", [Create("a", {"elements": [element] * 10_000})])

@@ -1,4 +1,4 @@
-"""Every request of a call is told, answered or not."""
+"""Every request of a store call is reported, whether or not it got a response."""
 
 from types import SimpleNamespace
 
@@ -7,18 +7,18 @@ from shared.stores.cosmos_round_trips import RoundTrips
 from tests.clock import ManualClock
 
 
-def answer(status: int, charge: str) -> SimpleNamespace:
+def response(status: int, charge: str) -> SimpleNamespace:
     return SimpleNamespace(http_response=SimpleNamespace(status_code=status, headers={"x-ms-request-charge": charge}))
 
 
-def told(trips: RoundTrips, decided: int | None = None) -> list[tuple[int, float, float]]:
+def reported(trips: RoundTrips, decided: int | None = None) -> list[tuple[int, float, float]]:
     events: list[Event] = []
     trips.report(events.append, decided)
     return [(call.status, call.request_charge, call.seconds) for call in events if isinstance(call, StoreCall)]
 
 
-def test_a_request_that_another_one_followed_went_unanswered() -> None:
-    """A read that moved to another region is two round trips, each with its own time."""
+def test_a_request_that_is_resent_without_a_response_has_status_zero() -> None:
+    """A read that fails over to another region is two requests, each with its own duration."""
     clock = ManualClock()
     trips = RoundTrips("read", "orders", clock)
     hooks = trips.hooks
@@ -27,13 +27,13 @@ def test_a_request_that_another_one_followed_went_unanswered() -> None:
     clock.advance(2)
     hooks["raw_request_hook"](None)
     clock.advance(1)
-    hooks["raw_response_hook"](answer(200, "1.5"))
+    hooks["raw_response_hook"](response(200, "1.5"))
     assert trips.sent
-    assert told(trips) == [(0, 0.0, 2.0), (200, 1.5, 1.0)]
+    assert reported(trips) == [(0, 0.0, 2.0), (200, 1.5, 1.0)]
 
 
-def test_every_request_tells_when_it_was_sent() -> None:
-    """Told together in the end, they are drawn where they were in time."""
+def test_each_request_reports_its_own_start_time() -> None:
+    """Requests are reported together at the end, so a trace needs the start times to place them correctly."""
     clock = ManualClock()
     began = clock.now()
     trips = RoundTrips("read", "orders", clock)
@@ -41,22 +41,21 @@ def test_every_request_tells_when_it_was_sent() -> None:
         clock.advance(2)
         trips.hooks["raw_request_hook"](None)
         clock.advance(1)
-        trips.hooks["raw_response_hook"](answer(status, "1"))
+        trips.hooks["raw_response_hook"](response(status, "1"))
     events: list[Event] = []
     trips.report(events.append)
     sent = [(call.started_at - began).total_seconds() for call in events if isinstance(call, StoreCall)]
     assert sent == [2.0, 5.0]
 
 
-def test_the_operation_that_failed_says_more_than_the_batch() -> None:
-    """409 instead of 207, on the answer that decided and on no other."""
+def test_the_failed_operations_status_replaces_207_on_the_last_request_only() -> None:
     trips = RoundTrips("commit", "orders", ManualClock())
     for status in (503, 207):
         trips.hooks["raw_request_hook"](None)
-        trips.hooks["raw_response_hook"](answer(status, "0"))
-    assert [status for status, _, _ in told(trips, 409)] == [503, 409]
+        trips.hooks["raw_response_hook"](response(status, "0"))
+    assert [status for status, _, _ in reported(trips, 409)] == [503, 409]
 
 
-def test_a_call_that_sent_nothing_is_told_too() -> None:
-    """Nobody let us in: one call, no answer."""
-    assert told(RoundTrips("commit", "orders", ManualClock()), 401) == [(0, 0.0, 0.0)]
+def test_a_call_that_sent_no_request_is_still_reported() -> None:
+    """If authentication fails before a request is sent, one call is reported with status 0."""
+    assert reported(RoundTrips("commit", "orders", ManualClock()), 401) == [(0, 0.0, 0.0)]
