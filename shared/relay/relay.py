@@ -24,6 +24,7 @@ from ..idempotency import (
     Unsent,
     silent,
 )
+from ..idempotency.relay_check import register_relay
 from .backlog import entries_of
 from .dispatcher import Dispatcher
 from .marks import Marks
@@ -92,6 +93,7 @@ class OutboxRelay:
         object.__setattr__(self, "_sweeper", Sweeper(rounds, _OVERDUE))
         object.__setattr__(self, "_bypass", Sweeper(rounds, _STALLED))
         object.__setattr__(self, "_dispatcher", Dispatcher(rounds))
+        register_relay(self.outlets)
 
     def dispatch(self, entries: Sequence[Unsent]) -> None:
         """Start sending those messages of a commit whose destination has `send_immediately`. Returns at once."""

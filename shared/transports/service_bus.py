@@ -20,6 +20,7 @@ from ..idempotency import (
     Stale,
     TransientFailure,
 )
+from .auto_complete import expect_completion
 from .cloud_events import deliveries_in
 from .consuming import Consumes
 from .observation import Observe, unobserved
@@ -151,6 +152,7 @@ async def consume[C: Consumes](
                     raise MessageRejected(f"{reason}: {description}")
                 case GiveBack(description=description):
                     raise TransientFailure(description)
+            expect_completion(subscribed.consumer.name, subscribed.source, message)
 
 
 async def _settle[C: Consumes](

@@ -12,6 +12,7 @@ from ..outcome import Json
 from ..proof.cache import CompletedMarkers
 from ..proof.marker import Marker
 from ..proof.placement import Placement
+from ..relay_check import check_relay
 from ..store import Operation, Store
 from ..work.effects import Claims, Effect, Effects
 from ..work.lines import Line, keep_in_line
@@ -151,6 +152,7 @@ async def commit[M](parts: Parts[M], partition: str, operations: Sequence[Operat
 def tell_published[M](parts: Parts[M], intake: Intake, published: Sequence[tuple[str, str]]) -> None:
     """Tell of every message that is committed, by destination and id."""
     for destination, message_id in published:
+        check_relay(parts.name, destination)
         parts.hook(
             OutboxStaged(consumer=parts.name, key=intake.key.digest, destination=destination, message_id=message_id)
         )
