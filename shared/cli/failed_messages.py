@@ -21,7 +21,7 @@ from .operating import Operator, change_options, limit_option, limited, operator
 from .progress import Bar
 
 _DETAILED = 50
-"""Results that are printed one by one. Of a larger selection, only messages that still need attention are."""
+"""The most results printed individually. Of a larger selection, only messages that still need attention are printed."""
 _MAX_BODY_BYTES = 100 * 2**20
 """The largest message of Service Bus Premium."""
 
@@ -63,7 +63,7 @@ save_body_option = click.option(
 
 
 def save(path: Path | None, body: bytes) -> None:
-    """Serve --save-body. An existing file may hold the operator's edits, so it is not overwritten."""
+    """Implement --save-body. An existing file may hold the operator's edits, so it is not overwritten."""
     if path:
         with path.open("xb") as file:
             file.write(body)

@@ -90,7 +90,7 @@ def _expand(arguments: Sequence[str], error: click.ClickException) -> list[str]:
 
 def run(arguments: Sequence[str], program: str, *, abbreviations: bool = False) -> int:
     """Run a command line and return its exit code."""
-    # Known before parsing, because usage errors are JSON too.
+    # --json is detected before parsing, because usage errors must be printed as JSON too.
     invocation = Invocation(program, Output(as_json="--json" in arguments))
     try:
         return int(group.main(list(arguments), program, standalone_mode=False, obj=invocation) or ExitCode.OK)

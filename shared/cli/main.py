@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from io import TextIOWrapper
 
 _ALLOCATIONS_PER_COLLECTION = 50_000
-"""A command mostly imports SDKs, which leaves little garbage. Python's default would collect a hundred times."""
+"""The garbage collector's threshold. A command mostly imports SDKs, which creates little garbage but would trigger a
+hundred collections at the default."""
 
 
 def main(
@@ -18,7 +19,7 @@ def main(
     `abbreviations` accepts a unique prefix of an option, as the commands of version 0.1 did.
     """
     reduce_garbage_collection()
-    if isinstance(sys.stdout, TextIOWrapper):  # a pipe on Windows cannot encode every message id
+    if isinstance(sys.stdout, TextIOWrapper):  # the encoding of a Windows pipe lacks characters that ids may contain
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
         from .group import run
@@ -30,6 +31,6 @@ def main(
 
 
 def reduce_garbage_collection() -> None:
-    """Collect less often in this process, and not at exit."""
+    """Run the garbage collector less often in this process, and skip the collection at exit."""
     gc.set_threshold(_ALLOCATIONS_PER_COLLECTION)
     atexit.register(gc.freeze)

@@ -1,4 +1,4 @@
-"""What the commands that connect to Azure services share."""
+"""The decorator, options and helpers shared by all commands that connect to Azure services."""
 
 import asyncio
 import functools
@@ -36,7 +36,7 @@ class Operator:
         self.out.line(f"Target: {self.services.target}")
 
     async def begin_change(self, why: str | None, *, dry_run: bool) -> Audit | None:
-        """Name the target, and open the audit trail unless this is a dry run."""
+        """Print the target, and start the audit trail unless this is a dry run."""
         self.show_target()
         return await Audit.begin(self.services, why, dry_run=dry_run)
 
@@ -48,7 +48,7 @@ class Operator:
         return {"advice": step.advice, "command": command, "arguments": step.arguments}
 
     def finish(self, result: Mapping[str, Any], gaps: Gaps | None = None) -> None:
-        """Print the JSON document, and what the result is missing. Raises the first error in `gaps`."""
+        """Print the JSON document and the notes in `gaps`. Raises the first error in `gaps`."""
         gaps = gaps or Gaps()
         errors = {"error": " ".join(map(str, gaps.errors))} if gaps.errors else {}
         self.out.json({"target": str(self.services.target), **result, "notes": gaps.notes, **errors})
@@ -93,7 +93,7 @@ limit_option = click.option("--limit", type=click.IntRange(0), help="Items to sh
 
 
 def limited[T](operator: Operator, items: Sequence[T], limit: int | None, gaps: Gaps) -> Sequence[T]:
-    """The items within --limit."""
+    """Return the items that --limit allows, and add a note to `gaps` if some are left out."""
     shown = items[: _DEFAULT_LIMIT if limit is None and not operator.out.as_json else limit]
     if len(shown) < len(items):
         gaps.note(f"Showing {len(shown):,} of {len(items):,}. --limit {len(items)} shows all.")

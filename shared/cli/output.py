@@ -17,27 +17,27 @@ _COLUMNS = "OPS_COLUMNS"
 
 @dataclass(slots=True)
 class Output:
-    """A command calls both the text methods and `json`; only one kind prints."""
+    """A command calls both the text methods and `json`. --json decides which of the two prints anything."""
 
     as_json: bool = False
     _stream: TextIO = field(default_factory=lambda: sys.stdout)
     _printed_json: bool = False
 
     def line(self, text: str = "") -> None:
-        """One line, never wrapped."""
+        """Print one line without wrapping it. Line breaks in the text are escaped."""
         self.text(escaped(text))
 
     def text(self, text: str) -> None:
-        """Several lines."""
+        """Print text that may have several lines."""
         if not self.as_json:
             click.echo(escaped(text.replace("\r\n", "\n"), keep="\n\t"), self._stream)
 
     def note(self, text: str) -> None:
-        """One line on standard error, also with --json."""
+        """Print one line to standard error, even with --json."""
         click.echo(escaped(text), err=True)
 
     def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-        """A table that is wrapped on a terminal, and has one line for each row in a pipe."""
+        """Print a table. On a terminal its cells are wrapped; in a pipe each row is one line."""
         if self.as_json:
             return
         cells = [[escaped(cell) for cell in row] for row in ([columns, *rows] if any(columns) else rows)]
@@ -50,13 +50,13 @@ class Output:
             self.line("  ".join(map(str.ljust, row, widths)).rstrip())
 
     def json(self, document: object) -> None:
-        """The command's result. Dataclasses become objects, without the fields that `repr` hides."""
+        """Print the result once, if --json is set. Dataclasses become objects, without the fields that `repr` hides."""
         if self.as_json and not self._printed_json:
             self._printed_json = True
             click.echo(json.dumps(document, default=plain, indent=2), self._stream)
 
     def error(self, message: str) -> None:
-        """One line on standard error, and the JSON document if there is none yet."""
+        """Print an error to standard error and, with --json, as the JSON document unless one was already printed."""
         self.note(f"Error: {message}")
         self.json({"error": message})
 
@@ -66,7 +66,7 @@ class Output:
 
         table = Table(box=None, pad_edge=False, show_header=False)
         for position in range(columns):
-            table.add_column(overflow="fold", no_wrap=position == 0)  # names are there to be copied
+            table.add_column(overflow="fold", no_wrap=position == 0)  # keep names whole for copying
         for row in rows:
             table.add_row(*row)
         Console(file=self._stream, width=width, highlight=False, markup=False, emoji=False).print(table)

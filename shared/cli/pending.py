@@ -38,7 +38,7 @@ def list_command(group: str, if_none: str) -> click.Command:
 
 
 def change_command(action: str, change: Change, done: str) -> click.Command:
-    """An action on one item, with the docstring of `change` as its help. `done`: its past participle."""
+    """Build an action on one item. The docstring of `change` is its help, and `done` is the result that it prints."""
 
     @click.command(action, help=change.__doc__)
     @click.argument("name")

@@ -15,10 +15,10 @@ class _Rate(ProgressColumn):
 
 
 class Bar:
-    """On the standard error output, and only where somebody sees it: the report goes to the standard output."""
+    """Drawn on standard error, and only on a terminal, so that it does not mix with the report on standard output."""
 
     def __init__(self, total: int, *, transient: bool = False) -> None:
-        """`total`: messages, or bytes if their number is not known yet."""
+        """`total` is the number of messages, or the number of bytes if the messages have not been counted."""
         console = Console(stderr=True)
         self._progress = Progress(
             BarColumn(),
@@ -40,6 +40,6 @@ class Bar:
         self._progress.stop()
 
     def advance(self, size: int, messages: int) -> None:
-        """So many more bytes and messages are done."""
+        """Advance the bar by `size`, in the unit of `total`, and add `messages` to the message count."""
         self._messages += messages
         self._progress.update(self._task, advance=size, messages=self._messages)

@@ -87,7 +87,7 @@ async def command(
 
 
 def _report(operator: Operator, replay: Replay, gaps: Gaps) -> None:
-    """Standard output is JSON, with or without --json."""
+    """Print the failures to standard error, and the counts to standard output as JSON, even without --json."""
     counts, failures = replay.report.to_json(), replay.failures
     for failure in failures.listed:
         operator.out.note(str(failure))

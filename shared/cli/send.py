@@ -13,7 +13,7 @@ from .invocation import ExitCode
 from .operating import Operator, operator_command
 
 _MAX_BODY_BYTES = 1024 * 1024
-"""The largest event of Event Hubs Standard. Service Bus Standard takes 256 KB."""
+"""The largest event of Event Hubs Standard. Service Bus Standard allows only 256 KB."""
 
 
 def _body(_context: click.Context, _parameter: click.Parameter, file: BinaryIO) -> bytes:

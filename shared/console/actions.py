@@ -1,4 +1,4 @@
-"""Changes. Each is previewed by a dry run, and made only when a second form confirms it with a reason."""
+"""The requests that change data. Each is previewed by a dry run, and then confirmed with a reason in a second form."""
 
 import secrets
 from collections import Counter
@@ -19,11 +19,11 @@ from .pending_operations import OPERATIONS, resolution
 from .rendering import Renderer, explanation, section_of
 
 _MAX_MESSAGES = 1_000
-"""In one action: they take some seconds, and a page shows no progress."""
+"""The most messages in one action. That many take a few seconds, and the page cannot show progress."""
 _MAX_PLANS = 100
-"""Previews that have not been confirmed."""
+"""The most unconfirmed previews that are kept. The oldest is dropped first."""
 _MAX_ROWS = 100
-"""On a page. The counts cover all."""
+"""The most result rows that a page shows. The totals still include all rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Plan:
     """Appends a row for each finished item. Without an audit it is a dry run."""
     destructive: bool
     filters: Mapping[str, str] = field(default_factory=dict)
-    """Of the list to return to."""
+    """The filters of the list page that the operator returns to afterwards."""
 
 
 class Actions:
@@ -123,7 +123,7 @@ class Actions:
         return await self._run(request, plan, audit)
 
     async def _run(self, request: web.Request, plan: Plan, audit: Audit | None = None) -> web.Response:
-        """After an error, the page still lists what was done before it."""
+        """Run a plan and render its results. After an error, the page still lists the items that were finished."""
         rows, code, error, plan_id = list[Row](), int(HTTPStatus.OK), "", None
         try:
             await plan.run(audit or await Audit.begin(self._services, None, dry_run=True), rows)

@@ -1,4 +1,4 @@
-"""Admits only the browser that opened the printed link, and only forms from its own pages."""
+"""Accepts requests only from the browser that opened the printed link, and forms only from the console's own pages."""
 
 import secrets
 from dataclasses import dataclass, field
@@ -11,7 +11,7 @@ _HEADERS = {
         "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
     ),
     "Cache-Control": "no-store",
-    "Referrer-Policy": "same-origin",  # with none at all, a browser hides the origin of its forms, too
+    "Referrer-Policy": "same-origin",  # with no-referrer, browsers send `Origin: null` with forms
     "X-Content-Type-Options": "nosniff",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
@@ -23,38 +23,41 @@ def _secret() -> str:
 
 @dataclass(slots=True)
 class Auth:
-    """One run's. Other programs on this machine reach the port, and so does every page in the browser: neither knows
-    these words."""
+    """The secrets of one console process.
+
+    Other programs on this machine, and any web page in the browser, can reach the port, but do not know these
+    secrets.
+    """
 
     token: str | None = field(default_factory=_secret, repr=False)
-    """In the printed address; good once."""
+    """The single-use sign-in token in the printed URL."""
     form_token: str = field(default_factory=_secret, repr=False)
-    """In every form."""
+    """The CSRF token in every form."""
     _session: str = field(default_factory=_secret, repr=False)
-    """In the cookie."""
+    """The value of the session cookie."""
 
     @web.middleware
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """A middleware that turns away whatever is not meant for this page, or does not come from it."""
+        """Middleware that rejects unauthenticated and cross-origin requests, and adds the security headers."""
         try:
-            response = await self._let_in(request, handler)
+            response = await self._authenticate(request, handler)
         except web.HTTPException as refusal:
             refusal.headers.update(_HEADERS)
             raise
         response.headers.update(_HEADERS)
         return response
 
-    async def _let_in(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _authenticate(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         port = request.transport.get_extra_info("sockname")[1] if request.transport else 0
-        if request.host not in (f"127.0.0.1:{port}", f"localhost:{port}"):  # a name that somebody else points here
+        if request.host not in (f"127.0.0.1:{port}", f"localhost:{port}"):  # prevents DNS rebinding
             raise web.HTTPForbidden(text="Invalid Host header. Open the console at 127.0.0.1.")
         cookie = f"console-{port}"  # browsers send a cookie to all ports
         if self.token and _same(request.query.get("token"), self.token):
             self.token = None
-            # Not a redirection: one that began on another site would come without the cookie.
-            entered = web.Response(text="Signed in.", headers={"Refresh": "0; url=/"})
-            entered.set_cookie(cookie, self._session, httponly=True, samesite="Strict")
-            return entered
+            # Use a refresh, not a redirect: a redirect that started on another site would omit the SameSite cookie.
+            signed_in = web.Response(text="Signed in.", headers={"Refresh": "0; url=/"})
+            signed_in.set_cookie(cookie, self._session, httponly=True, samesite="Strict")
+            return signed_in
         if not _same(request.cookies.get(cookie), self._session):
             raise web.HTTPForbidden(
                 text="Open the link that `idempotent-consumers console` printed. It works once: for another browser,"

@@ -13,7 +13,7 @@ _BARS = 30
 @dataclass(frozen=True, slots=True)
 class Chart:
     counts: Sequence[int]
-    """For equal intervals, oldest first."""
+    """The number of messages in each of the equal intervals, oldest first."""
     span: str
     interval: str
 

@@ -9,47 +9,43 @@ from typing import Self
 from ..operations.history import Event
 
 _LEFT, _LANE, _TOP, _ROW = 210, 190, 30, 30
-"""Pixels: before the first lane, of a lane, above the first event, and of an event."""
+"""In pixels: the left margin, the width of a lane, the top margin and the height of an event."""
 _LONGEST_GAP = 60
-"""Pixels more, at most, between two events: a day is longer than a second, but not as many times."""
-_LETTERS = 22
-"""What fits beside a point."""
+"""The most extra pixels between two events. The gap grows with the logarithm of the time between them."""
+_MAX_LABEL = 22
+"""The most characters that fit beside a point."""
 
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """An event in the picture."""
+    """An event and its position in the diagram."""
 
     event: Event
-    """Which."""
     x: int
-    """Of its lane."""
+    """The position of the event's lane."""
     y: int
-    """Further down is later."""
+    """Increases with time."""
     label: str
-    """Stands beside it."""
     later: str
-    """How long after the one before it."""
+    """The time since the previous event, such as `+1.5 s`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Diagram:
-    """Lanes, points, and lines between them."""
+    """The layout of the history diagram. All coordinates and sizes are in pixels."""
 
     lanes: Sequence[tuple[int, str]]
-    """Where each is, and whose."""
+    """The x coordinate and the label of each lane."""
     points: Sequence[Point]
-    """In the order of time."""
+    """In chronological order."""
     arrows: Sequence[tuple[Point, Point]]
-    """From where a message was published to what became of it."""
+    """Each arrow leads from the publication of a message to the first event of one of its receivers."""
     width: int
-    """Pixels."""
     height: int
-    """Pixels."""
 
     @classmethod
     def of(cls, events: Sequence[Event]) -> Self:
-        """`events`: in the order of time."""
+        """Lay out the events, which must be in chronological order."""
         lanes = {who: _LEFT + number * _LANE for number, who in enumerate(dict.fromkeys(each.who for each in events))}
         points: list[Point] = []
         y, before = _TOP, None
@@ -58,13 +54,13 @@ class Diagram:
             y += _ROW + min(_LONGEST_GAP, round(4 * math.log10(1 + gap / timedelta(milliseconds=1))))
             points.append(Point(event, lanes[event.who], y, _short(event.what), _span(gap) if before else ""))
             before = event.at
-        arrows = [(start, end) for start in points if start.event.sends for end in _heard(start, points)]
+        arrows = [(start, end) for start in points if start.event.sends for end in _receptions(start, points)]
         width = _LEFT + len(lanes) * _LANE
         return cls([(x, _short(who)) for who, x in lanes.items()], points, arrows, width, y + _ROW)
 
 
-def _heard(start: Point, points: Sequence[Point]) -> list[Point]:
-    """The first event of each lane that is about the message which was published."""
+def _receptions(start: Point, points: Sequence[Point]) -> list[Point]:
+    """In each other lane, the first event about the message that was published at `start`."""
     first: dict[int, Point] = {}
     for point in points:
         if point.event.message_id == start.event.sends and point.x != start.x:
@@ -73,7 +69,7 @@ def _heard(start: Point, points: Sequence[Point]) -> list[Point]:
 
 
 def _short(text: str) -> str:
-    return text if len(text) <= _LETTERS else f"{text[: _LETTERS - 1]}…"
+    return text if len(text) <= _MAX_LABEL else f"{text[: _MAX_LABEL - 1]}…"
 
 
 def _span(gap: timedelta) -> str:

@@ -10,7 +10,7 @@ from ..operations.errors import Gaps, InvalidRequest
 from ..operations.failed_messages import FailedMessage, FailedMessages, Selection
 
 MAX_BODY = 2**20
-"""Bytes that a page shows and edits."""
+"""The largest body, in bytes, that a page shows in full and allows to be edited."""
 
 
 def filters_of(values: Mapping[str, object]) -> dict[str, str]:
@@ -21,14 +21,14 @@ def filters_of(values: Mapping[str, object]) -> dict[str, str]:
 async def matching(
     source: FailedMessages, filters: Mapping[str, str], gaps: Gaps | None = None
 ) -> Sequence[FailedMessage]:
-    """The messages of a list, and of its "all" buttons."""
+    """The messages that match the filters. A list page and its "all" buttons use the same selection."""
     consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
     found = await source.find(Selection(consumer=consumer, reason=reason, message_id=message_id), gaps)
     return [message for message in found if _lines(filters["text"]) in _lines(message.description)]
 
 
 def edit_of(form: Mapping[str, object]) -> Edit:
-    """Empty fields change nothing. Raises `InvalidRequest`."""
+    """Read the edit from a form. Empty fields change nothing. Raises `InvalidRequest`."""
 
     def entries(field: str) -> list[str]:
         return [line.strip() for line in _lines(str(form.get(field, ""))).split("\n") if line.strip()]
@@ -53,9 +53,9 @@ class EditableBody:
     """A body as a page shows it."""
 
     text: str
-    """What can be read of it."""
+    """The body as text, with invalid bytes escaped. A large body is truncated."""
     digest: str | None
-    """Goes with the form, to tell whether it was changed; None for a body that no form can hold."""
+    """Submitted with the form, to detect whether the text was changed. None if the body cannot be edited in a form."""
 
     @classmethod
     def of(cls, body: bytes) -> Self:
@@ -81,5 +81,5 @@ def _digest(text: str) -> str:
 
 
 def _lines(text: str) -> str:
-    """Forms end every line with CR LF, however it was."""
+    """Normalize line endings, because browsers submit every line break as CR LF."""
     return text.replace("\r\n", "\n").replace("\r", "\n")

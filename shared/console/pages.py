@@ -26,7 +26,7 @@ from .pending_operations import offered
 from .rendering import Renderer, section_of
 
 _ROWS = 100
-"""On a page."""
+"""The number of rows on one page of a list."""
 _CAUSES, _CAUSE_LENGTH = 5, 200
 _MAX_AUDIT_ROWS = 1_000
 _SHOWN_ELSEWHERE = ("name", "description", "property_names")
@@ -43,7 +43,7 @@ class Page[Row]:
 
     @classmethod
     def of(cls, rows: Sequence[Row], request: web.Request) -> "Page[Row]":
-        """The page nearest to the requested one."""
+        """The page that the request asks for. A number out of range gives the first or the last page."""
         asked, last = request.query.get("page", ""), max(1, -(-len(rows) // _ROWS))
         number = min(max(int(asked) if re.fullmatch(r"[0-9]{1,6}", asked) else 1, 1), last)
         return cls(rows[(number - 1) * _ROWS : number * _ROWS], number, last, len(rows))
@@ -60,7 +60,7 @@ class Pages:
             web.get("/queued", self._queued),
             web.get("/{section:dead-letters|parked}", self._messages),
             web.get("/{section:dead-letters|parked}/one", self._message),
-            web.post("/{section:dead-letters|parked}/one", self._message),  # keeps the edits made so far
+            web.post("/{section:dead-letters|parked}/one", self._message),  # a POST carries unsaved edits
             web.get("/{section:effects|outbox|sessions|claims|lines}", self._pending),
             web.get("/{section:history|story}", self._history),
             web.get("/audit", self._audit),
@@ -78,7 +78,9 @@ class Pages:
         counts = Counter[str]()
         for group in groups:
             counts[group.command] += group.count
-        since = max((each.since for each in consumers if each.since), default=None)  # known of every container
+        since = max(
+            (each.since for each in consumers if each.since), default=None
+        )  # the period read in every container
         times = {each.consumer: each.processed for each in consumers if each.since}
         values = {
             "gaps": gaps,
@@ -170,5 +172,5 @@ class Pages:
 
 
 def _cause(message: FailedMessage) -> tuple[str, str]:
-    """A `Failed` description has the exception and its call site before the semicolon, and counts after it."""
+    """The key for grouping by cause. It omits the retry counts after the semicolon of a `Failed` description."""
     return message.reason, message.description.partition(";")[0][:_CAUSE_LENGTH]

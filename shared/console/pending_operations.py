@@ -15,7 +15,7 @@ class Operation:
     outcome: str
     consequence: str
     states: tuple[str, ...] = ()
-    """Those in which it is offered; all if empty."""
+    """The states of an item in which the button is shown. If empty, it is always shown."""
     destructive: bool = False
 
 
@@ -57,7 +57,7 @@ OPERATIONS = {
         destructive=True,
     ),
 }
-"""By path."""
+"""Keyed by the URL path that the button posts to."""
 
 
 def offered(section: str, item: Pending) -> dict[str, Operation]:

@@ -35,7 +35,7 @@ _ALIASES = {"claims": "effects", "lines": "sessions", "story": "history"}
 
 
 def section_of(request: web.Request) -> str:
-    """The first segment of the path, under its current name."""
+    """The first segment of the URL path, with an old alias replaced by the current name."""
     first = request.path.split("/")[1]
     return _ALIASES.get(first, first)
 
@@ -67,7 +67,7 @@ class Renderer:
 
     @web.middleware
     async def explained(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """A middleware that shows an error as the command line words it."""
+        """Middleware that renders an error page with the same message that the command line prints."""
         try:
             return await handler(request)
         except (InvalidRequest, ServiceUnavailable) as error:
@@ -90,7 +90,7 @@ def _visible(value: object) -> str:
 
 
 def _prose(text: str) -> Markup:
-    """Text in backticks as code. The style sheet shortens hashes, which are still copied whole."""
+    """Render text in backticks as code. The style sheet shortens hashes, but copying one gives its full value."""
     forms = cycle(map(Markup, ("{0}", "<code>{0}</code>", '<code class="hash" title="{0}">{0}</code>')))
     return Markup().join(
         form.format(part) for form, part in zip(forms, _CODE.split(_visible(text)), strict=False) if part

@@ -14,22 +14,22 @@ from .forms import MAX_BODY
 from .pages import Pages
 from .rendering import CommandLine, Renderer
 
-_HERE = "127.0.0.1"
+_LOOPBACK = "127.0.0.1"
 _LARGEST_FORM = 7 * MAX_BODY
-"""Bytes: a form writes a line break as six."""
+"""The largest request, in bytes. Form encoding turns a one-byte line break into six bytes."""
 
 
 def site(services: Services, auth: Auth, command_line: CommandLine = shell_words) -> web.Application:
     """All pages, behind authentication."""
     renderer = Renderer(auth, services.target, command_line)
-    whole = web.Application(middlewares=[auth.guard, renderer.explained], client_max_size=_LARGEST_FORM)
-    whole.add_routes(Pages(services, renderer).routes())
-    whole.add_routes(Actions(services, renderer).routes())
-    whole.router.add_get("/style.css", _style)
-    return whole
+    application = web.Application(middlewares=[auth.guard, renderer.explained], client_max_size=_LARGEST_FORM)
+    application.add_routes(Pages(services, renderer).routes())
+    application.add_routes(Actions(services, renderer).routes())
+    application.router.add_get("/style.css", _style)
+    return application
 
 
-async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - a handler's
+async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - aiohttp's signature
     return web.FileResponse(Path(__file__).with_name("style.css"))
 
 
@@ -37,11 +37,11 @@ async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - a 
 async def serving(services: Services, command_line: CommandLine = shell_words) -> AsyncIterator[str]:
     """Yields the URL that signs one browser in."""
     auth = Auth()
-    runner = web.AppRunner(site(services, auth, command_line), access_log=None)  # it would write down the token
+    runner = web.AppRunner(site(services, auth, command_line), access_log=None)  # an access log would contain the token
     await runner.setup()
     try:
-        await web.TCPSite(runner, _HERE, 0).start()
+        await web.TCPSite(runner, _LOOPBACK, 0).start()
         port = runner.addresses[0][1]
-        yield f"http://{_HERE}:{port}/?token={auth.token}"
+        yield f"http://{_LOOPBACK}:{port}/?token={auth.token}"
     finally:
         await runner.cleanup()

@@ -22,20 +22,20 @@ from .text import escaped
 
 TABLE = "OperatorActions"
 _SCHEMA = 2
-"""Rows without one have neither parameters nor outcome. Subjects are stored the same way in both."""
+"""Rows without a `Schema` column have no parameters and no outcome. Both formats store subjects the same way."""
 _MAX_COLUMN = 30_000
 """A string column holds 32,768 characters (Microsoft Learn, "Understanding the Table service data model")."""
 _MAX_ID = 200
 _MAX_TERMS = 8
 _MAX_REASON = 1_000
 _PERIODS_DAYS = (1, 7, 30, 365)
-"""A table is read oldest first, so a limited search reads these periods in turn."""
+"""Rows are returned oldest first, so a search with a row limit reads these periods one by one, newest first."""
 _SCOPE = "https://storage.azure.com/.default"
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """What an action changes."""
+    """The message, session, claim or outbox document that an action changes."""
 
     name: str
     message_id: str | None
@@ -47,7 +47,7 @@ class Subject:
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """What an operator did to one subject."""
+    """One audit entry: an operator's action on one subject."""
 
     at: datetime
     who: str
@@ -67,7 +67,7 @@ class Action:
 
 
 class Audit:
-    """The rows of one command. Each is written before its change, so no change is without one."""
+    """Writes the audit rows of one command. Each row is written before its change, so no change goes unrecorded."""
 
     def __init__(self, services: Services, who: str, why: str) -> None:
         self.who = who
@@ -78,7 +78,10 @@ class Audit:
 
     @classmethod
     async def begin(cls, services: Services, why: str | None, *, dry_run: bool = False) -> "Audit | None":
-        """None for a dry run, which checks the reason and the storage settings too. Raises `InvalidRequest`."""
+        """Start the audit trail of a command. Raises `InvalidRequest`.
+
+        Returns None for a dry run, but still validates the reason and the storage settings.
+        """
         why = escaped((why or "").strip())
         if not why and not dry_run:
             raise InvalidRequest("Give a reason for the audit trail with --why, or use --dry-run.")
@@ -177,7 +180,7 @@ def _actions(row: Mapping[str, Any]) -> Iterator[Action]:
 
 
 def _groups(subjects: Sequence[Subject]) -> Iterator[list[Subject]]:
-    """As many subjects as fit into a row: a row for each would cost as much as the change itself."""
+    """Group as many subjects as fit into one row. One row per subject would cost as much as the change itself."""
     group, size = list[Subject](), 0
     for subject in subjects:
         length = len(json.dumps([_pair(subject), _terms(subject)]))
@@ -203,7 +206,7 @@ def _sortable(at: datetime) -> str:
 
 
 async def _operator(credential: AsyncTokenCredential | None) -> str:
-    """The name in the storage account's token or, with an account key, the user of this machine."""
+    """Identify the operator from the storage access token or, with an account key, from the local user name."""
     if credential is None:
         return f"{getpass.getuser()} on {socket.gethostname()}"
     payload = (await credential.get_token(_SCOPE)).token.split(".")[1]

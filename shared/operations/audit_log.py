@@ -8,16 +8,16 @@ from functools import cache
 from ..telemetry.bounded import bounded_id, bounded_text
 
 _logger = logging.getLogger("idempotency.operators")
-_ABOUT_ITSELF = (
+_DISABLE_EXPORTER_EXTRAS = (
     "APPLICATIONINSIGHTS_STATSBEAT_DISABLED_ALL",
     "APPLICATIONINSIGHTS_SDKSTATS_DISABLED",
     "APPLICATIONINSIGHTS_CONTROLPLANE_DISABLED",
 )
-"""Keep the exporter from telling Microsoft how it does, and from asking for orders: a command lives for seconds."""
+"""These variables turn off the exporter's own usage statistics and remote configuration. A command runs for seconds."""
 
 
 def log(who: str, action: str, subject: str, message_id: str, why: str) -> None:
-    """Say what is about to be done, as the table does."""
+    """Log an action before it is carried out, with the same fields as its row in the audit table."""
     fields = {
         "who": who,
         "action": action,
@@ -31,11 +31,12 @@ def log(who: str, action: str, subject: str, message_id: str, why: str) -> None:
 
 @cache
 def export_to(connection_string: str, *, keyless: bool) -> None:
-    """Have all that is told sent to an Application Insights, what is left at the end of the process included.
+    """Export this module's log records to Application Insights. Buffered records are flushed when the process exits.
 
-    `keyless`: as the person who is signed in. What does not arrive is lost: the table has it.
+    `keyless` authenticates as the signed-in user. A failed export is not saved for later, because the audit table
+    has the same data.
     """
-    # Not before: they take half a second to load, and most commands change nothing.
+    # Imported here because they take half a second to load, and most commands change nothing.
     from azure.identity import DefaultAzureCredential
     from azure.monitor.opentelemetry.exporter import AzureMonitorLogExporter
     from opentelemetry.instrumentation.logging.handler import LoggingHandler
@@ -43,7 +44,7 @@ def export_to(connection_string: str, *, keyless: bool) -> None:
     from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
     from opentelemetry.sdk.resources import Resource
 
-    os.environ |= dict.fromkeys(_ABOUT_ITSELF, "true")
+    os.environ |= dict.fromkeys(_DISABLE_EXPORTER_EXTRAS, "true")
     exporter = AzureMonitorLogExporter(
         connection_string=connection_string,
         credential=DefaultAzureCredential() if keyless else None,

@@ -1,4 +1,4 @@
-"""What the Functions host keeps of event hubs in the app's storage account: who reads a partition, and how far."""
+"""Reads the Event Hubs ownership and checkpoint blobs that the Functions host keeps in the app's storage account."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,35 +10,35 @@ from azure.core.exceptions import ResourceNotFoundError
 from .services import Services
 
 _CONTAINER = "azure-webjobs-eventhub"
-"""Azure/azure-sdk-for-net, `EventHubOptions`; the names of its blobs are in `BlobCheckpointStoreInternal`."""
+"""From `EventHubOptions` in Azure/azure-sdk-for-net. `BlobCheckpointStoreInternal` there defines the blob names."""
 
 
 @dataclass(slots=True)
 class Reading:
-    """Of one partition, through one consumer group."""
+    """The ownership and checkpoint of one partition in one consumer group."""
 
     owned_at: datetime | None = None
-    """When its owner was last heard of; None where it has none."""
+    """When the owner last renewed its ownership, or None if the partition has no owner."""
     read: int | None = None
-    """The last event that is done; None before the first checkpoint."""
+    """The sequence number in the checkpoint, or None before the first checkpoint."""
     read_at: datetime | None = None
-    """When that was noted."""
+    """When the checkpoint was written."""
 
 
 async def readings(services: Services, hub: str, group: str) -> Mapping[str, Reading]:
-    """By partition; none where nobody has read anything yet. Raises what the SDK raises."""
+    """The state of each partition by its id; empty if the hub has never been read. SDK exceptions are not caught."""
     found: dict[str, Reading] = {}
     storage = services.runtime.clients.storage(_CONTAINER)
     try:
         with suppress(ResourceNotFoundError):
             async for blob in storage.container.list_blobs(include=["metadata"]):
-                told, (_, *place, kind, partition) = blob.metadata or {}, blob.name.split("/")
+                values, (_, *place, kind, partition) = blob.metadata or {}, blob.name.split("/")
                 if place != [hub.lower(), group.lower()]:
                     continue
                 reading = found.setdefault(partition, Reading())
-                if kind == "ownership" and told.get("ownerid"):
+                if kind == "ownership" and values.get("ownerid"):
                     reading.owned_at = blob.last_modified
-                elif kind == "checkpoint" and (number := told.get("sequencenumber")):
+                elif kind == "checkpoint" and (number := values.get("sequencenumber")):
                     reading.read, reading.read_at = int(number), blob.last_modified
     finally:
         await storage.close()

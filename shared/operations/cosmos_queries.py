@@ -31,7 +31,7 @@ _OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "park
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A document, or some of its fields, and where it is."""
+    """A document, or some of its fields, with its container and partition."""
 
     container: str
     partition: str
@@ -52,14 +52,14 @@ class Stored:
 
     @property
     def marker(self) -> Marker | None:
-        """None for a document without one, and for one that only a newer version of the app can read."""
+        """None if the document has no marker, or has one that only a newer version of the app can read."""
         with suppress(KeyError, TypeError, ValueError):
             return Marker.from_json(self.body["marker"])
         return None
 
 
 class CosmosQueries:
-    """Methods raise `InvalidRequest` or `ServiceUnavailable`."""
+    """Queries on the app's containers. Methods raise `InvalidRequest` or `ServiceUnavailable`."""
 
     def __init__(self, runtime: Runtime, calling: Callable[[], AbstractAsyncContextManager[None]]) -> None:
         self._runtime = runtime
@@ -81,7 +81,7 @@ class CosmosQueries:
         return [each for each in newest if (marker := each.marker) and marker.message_id == message_id]
 
     async def newest(self, container: str, partition: str, limit: int) -> list[Stored]:
-        """Id, type and marker of a partition's newest documents. None if no partition can have this name."""
+        """The id, type and marker of a partition's newest documents; empty if `partition` is not a valid key value."""
         try:
             self._key(container).value(partition)
         except ValueError:
@@ -135,11 +135,11 @@ class CosmosQueries:
                     yield Stored(container, key.of(row), row)
 
     async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
-        """A consumer's line documents that wait for a message."""
+        """The session state documents with this id whose session is blocked behind a failed message."""
         return await self._select(container, "c.id = @id AND ARRAY_LENGTH(c.awaited) > 0", {"id": id})
 
     async def processed_since(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
-        """Consumer and time of the newest markers of committed messages."""
+        """The consumer and the processing time of the most recently committed messages."""
         where = "c._ts >= @second AND c.marker.processedAt >= @since AND NOT IS_DEFINED(c.marker.claim.until)"
         where += " ORDER BY c._ts DESC"
         values = {"second": int(since.timestamp()), "since": since.isoformat()}
@@ -147,7 +147,7 @@ class CosmosQueries:
         return [(row["consumer"], datetime.fromisoformat(row["processedAt"])) for row in rows]
 
     async def properties(self, container: str) -> Mapping[str, Any]:
-        """A container's definition. Raises what the SDK raises."""
+        """Read a container's definition. SDK exceptions are not caught."""
         return await (await self._container(container)).read()
 
     async def _select(
@@ -174,7 +174,7 @@ class CosmosQueries:
         self, container: str, selected: str, where: str, values: Mapping[str, Any], limit: int, **scope: Any
     ) -> list[Mapping[str, Any]]:
         text = f"SELECT {selected} FROM c WHERE {where}"  # noqa: S608 - values are parameters
-        if "ORDER BY" in where:  # the SDK reads a sorted query whole
+        if "ORDER BY" in where:  # the SDK fetches all results of a sorted query at once
             text += f" OFFSET 0 LIMIT {limit}"
         rows = []
         async with self._calling(), self._reporting_missing(container):

@@ -27,18 +27,18 @@ from .identification import aliases_of
 from .services import Services
 
 _PAGE = 250
-"""Messages in one request: few enough to settle long before their locks expire."""
+"""The most messages in one request. They can all be settled long before their locks expire."""
 _WAIT = 5.0
-"""Seconds for the broker to hand over the messages that it has."""
+"""Seconds to wait for messages in one receive call."""
 _PEEK_TIMEOUT = 15.0
-"""Seconds, including the time to sign in and open the link."""
+"""Seconds for one peek, including the time to authenticate and open the AMQP link."""
 _MAX_LINKS = 8
 _SAMPLES = 20
-"""Messages of each reason whose content a listing keeps, so that their next step needs no second connection."""
+"""A listing caches this many messages per reason, so that suggesting a next step needs no second connection."""
 _ADDED_BY_BROKER = frozenset({"DeadLetterReason", "DeadLetterErrorDescription"})
 _BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
 _MAX_TIME_TO_LIVE = timedelta(milliseconds=2**32 - 1)
-"""The AMQP header cannot hold more. A longer one is left to the entity's default."""
+"""The largest TTL that fits into the AMQP header. A message with a longer one gets the entity's default."""
 
 type _Page = Sequence[ServiceBusReceivedMessage]
 
@@ -84,7 +84,7 @@ class DeadLetters:
         return list(chain(*await gather(gaps.collect(read) if gaps else read for read in reads)))
 
     async def search(self, matches: Callable[[OpenMessage], bool], limit: int, gaps: Gaps) -> list[FailedMessage]:
-        """The matches among the first `limit` messages of each queue."""
+        """Search the first `limit` messages of each dead-letter queue."""
 
         async def search(consumer: str) -> list[FailedMessage]:
             found, read = list[FailedMessage](), 0
@@ -99,7 +99,7 @@ class DeadLetters:
         return list(chain(*await gather(gaps.collect(search(each)) for each in self._entities)))
 
     async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
-        """To lock a message, those before it are locked too, and released at the end."""
+        """Locking a message also locks the messages ahead of it in the queue. Those are abandoned at the end."""
         wanted = {_sequence_number(message.name) for message in messages}
         if not wanted:
             return
@@ -163,7 +163,7 @@ class _Queue:
             start = page[-1].sequence_number + 1
 
     async def receive(self, wanted: set[int]) -> AsyncIterator[_Page]:
-        """Lock messages until the wanted ones were among them. One whose lock expires meanwhile is locked again."""
+        """Receive until all wanted messages are locked. A message whose lock expires meanwhile is received again."""
         seen, again = set[int](), 0
         while not seen >= wanted:
             page = await self._call("receive_messages", _PAGE, max_wait_time=_WAIT)
@@ -171,12 +171,12 @@ class _Queue:
             self._locked |= received
             again += len(received.keys() & seen)
             seen |= received.keys()
-            if not page or again > len(seen):  # all came again, and some of the wanted never
+            if not page or again > len(seen):  # the queue is repeating, so the missing messages are not in it
                 return
             yield [received[number] for number in sorted(received)]
 
     def opened(self, message: ServiceBusReceivedMessage) -> OpenMessage:
-        async def remove(state: str) -> None:  # noqa: ARG001 - only parked rows have one
+        async def remove(state: str) -> None:  # noqa: ARG001 - only parked events have a state
             await self._call("complete_message", message)
             del self._locked[message.sequence_number or 0]
 
@@ -204,7 +204,7 @@ class _Queue:
         )
 
     async def aclose(self) -> None:
-        """Release the messages that are still locked. If that fails, their locks expire."""
+        """Abandon the messages that are still locked. If that fails, their locks expire."""
         try:
             with suppress(ServiceUnavailable):
                 for messages in batched(self._locked.values(), _PAGE):
@@ -250,7 +250,11 @@ def _delivery(source: str, message: ServiceBusReceivedMessage) -> Delivery:
 
 
 def _broker_properties(message: ServiceBusReceivedMessage) -> dict[str, Any]:
-    """A dead-lettered message does not expire, but the SDK that sent it also wrote its lifetime as two times."""
+    """The broker properties to copy when the message is resubmitted.
+
+    A dead-lettered message may have lost its TTL. It is then derived from the creation time and the absolute expiry
+    time, which the sending SDK also wrote.
+    """
     sent, lifetime = message.raw_amqp_message.properties, message.time_to_live
     if not lifetime and sent and 0 < (sent.creation_time or 0) < (sent.absolute_expiry_time or 0):
         lifetime = timedelta(milliseconds=(sent.absolute_expiry_time or 0) - (sent.creation_time or 0))
@@ -261,7 +265,7 @@ def _broker_properties(message: ServiceBusReceivedMessage) -> dict[str, Any]:
 
 
 def _body(message: ServiceBusReceivedMessage) -> bytes:
-    """An AMQP value or sequence, which no trigger can bind, becomes its text or its JSON."""
+    """The body as bytes. No trigger can bind an AMQP value or sequence body, so it is converted to text or JSON."""
     if message.body_type is AmqpMessageBodyType.DATA:
         return b"".join(message.body)
     value = list(message.body) if message.body_type is AmqpMessageBodyType.SEQUENCE else message.body
@@ -291,6 +295,6 @@ def _utc(moment: datetime | None) -> datetime:
 
 
 def _sequence_number(name: str) -> int:
-    """0 for a name that no dead-lettered message can have."""
+    """The sequence number in a name such as `orders:17`, or 0 if the name is invalid."""
     consumer, _, number = name.rpartition(":")
     return int(number) if consumer and number.isdecimal() and len(number) < len(str(2**63)) else 0

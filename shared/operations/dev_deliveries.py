@@ -1,4 +1,4 @@
-"""Follows a message through a running `dev`, by the broker's counters and the app's delivery log."""
+"""Tracks a message through a running `dev`, using the broker's counters and the app's delivery log."""
 
 import asyncio
 import json
@@ -19,7 +19,7 @@ _POLL_SECONDS = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What became of one copy at the broker or at one consumer."""
+    """The outcome of one copy at the broker or at one consumer."""
 
     outcome: str
     consumer: str | None = None

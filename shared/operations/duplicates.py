@@ -1,4 +1,4 @@
-"""Deliveries that were duplicates. They change nothing in the database: the app's telemetry alone knows them."""
+"""Finds duplicate deliveries. They change nothing in the database, so only Application Insights records them."""
 
 import json
 import re
@@ -11,13 +11,13 @@ from .insights import NoTelemetry, ask
 from .services import Services
 
 _KEY = re.compile(r"[0-9a-f]{40}")
-"""Nothing else becomes part of a query."""
-_CLOCKS_DIFFER = timedelta(minutes=1)
-"""By so much at most, those of two instances: one writes a marker, another sees the duplicate."""
+"""Only keys that match are inserted into a query, which prevents KQL injection."""
+_MAX_CLOCK_SKEW = timedelta(minutes=1)
+"""The allowed clock skew between the instance that wrote a marker and the instance that logged the duplicate."""
 
 
 async def duplicates(services: Services) -> Mapping[str, str]:
-    """For each consumer, which part of its deliveries of the last minutes were duplicates, or why nobody can say."""
+    """For each consumer, the percentage of duplicates in the last 15 minutes, or the reason why it is unavailable."""
     try:
         rows = await ask(services, "duplicates")
     except NoTelemetry as why:
@@ -28,24 +28,24 @@ async def duplicates(services: Services) -> Mapping[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class Duplicate:
-    """A delivery that found its message done."""
+    """A delivery of a message that had already been processed."""
 
     at: datetime
-    """When it ended."""
+    """When the delivery ended."""
     marker: Marker
-    """What it found."""
+    """The marker that identified the delivery as a duplicate."""
     delivery_attempt: int
     """The broker's delivery count."""
     attempt_id: str
-    """Log lines and spans of this delivery have it, too."""
+    """Also appears in the log records and spans of this delivery."""
 
 
 async def duplicate_deliveries(services: Services, markers: Sequence[Marker]) -> Sequence[Duplicate]:
-    """All later deliveries of the messages that left these markers. Raises `NoTelemetry`."""
+    """The duplicate deliveries of the messages that these markers record. Raises `NoTelemetry`."""
     known = {marker.key: marker for marker in markers if _KEY.fullmatch(marker.key)}
     if not known:
         return []
-    since = min(marker.processed_at for marker in known.values()).astimezone(UTC) - _CLOCKS_DIFFER
+    since = min(marker.processed_at for marker in known.values()).astimezone(UTC) - _MAX_CLOCK_SKEW
     given = f"let since = datetime({since:%Y-%m-%dT%H:%M:%SZ});\nlet keys = dynamic({json.dumps(sorted(known))});\n"
     return [
         Duplicate(datetime.fromisoformat(row["timestamp"]), known[row["key"]], row["attempt"], row["attemptId"])

@@ -14,18 +14,18 @@ from .errors import InvalidRequest
 from .identification import deliveries_of, reads_of
 
 _MAX_DIFF_LINES = 5_000
-"""Of each body: comparing takes quadratic time."""
+"""The number of lines of each body that are compared. Comparing takes quadratic time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Edit:
-    """False if it changes nothing."""
+    """The changes to make to a message. An edit that changes nothing is falsy."""
 
     body: bytes | None = field(default=None, repr=False)
     new_id: str | None = None
-    """Makes it another message: for one that reused an id, or has none."""
+    """A new message id, for a message that has none or that reused the id of another."""
     partition_key: str | None = None
-    """Also the session id of a message that has one: Service Bus requires them to be equal."""
+    """Also replaces the session id, if the message has one, because Service Bus requires the two to be equal."""
     properties: Mapping[str, Property] = field(default_factory=dict, repr=False)
     """Application properties to set."""
     remove_properties: tuple[str, ...] = ()
@@ -38,7 +38,7 @@ class Edit:
         return self.body is not None or self.new_id is not None
 
     def parameters(self) -> dict[str, Any]:
-        """For the audit trail."""
+        """Describe the edit for the audit trail, without the body and the property values."""
         parameters = {
             "body_sha256": self.body is not None and hashlib.sha256(self.body).hexdigest(),
             "new_id": self.new_id,
@@ -103,7 +103,7 @@ def diff(original: Delivery, edited: Delivery) -> list[str]:
 def _lines(message: Delivery) -> list[str]:
     head = {"message id": message.message_id, "partition key": message.partition_key, "session id": message.session_id}
     body = message.body.decode(errors="backslashreplace").splitlines()
-    if len(body) == 1:  # compact JSON: one field for each line, with numbers as they were written
+    if len(body) == 1:  # split compact JSON into one field per line, without parsing and reformatting it
         body = re.split(r'(?<=,)\s*(?=["{])', body[0])
     if len(body) > _MAX_DIFF_LINES:
         rest = hashlib.sha256("\n".join(body[_MAX_DIFF_LINES:]).encode()).hexdigest()

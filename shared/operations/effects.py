@@ -34,7 +34,7 @@ _UNRESOLVED = ("in-doubt", "invalid-result")
 
 
 async def find(services: Services) -> list[Pending]:
-    """Claims that no worker is processing, also those of a consumer that no longer exists."""
+    """The claims that no worker is processing, including those of consumers that no longer exist."""
     found: list[Stored] = []
     for name in _containers_with_claims(services):
         found += await services.queries.idle_claims(name, datetime.now(UTC))
@@ -106,7 +106,7 @@ def _containers_with_claims(services: Services) -> list[str]:
 
 
 def unresolved(item: Pending) -> list[str]:
-    """The effects that `resolve` applies to."""
+    """The effects that are in doubt or have an invalid result, and so can be resolved."""
     return [call["effect"] for call in item.calls if call["state"] in _UNRESOLVED]
 
 
@@ -118,7 +118,7 @@ async def _change(
     change: Callable[..., Awaitable[None]],
     parameters: Mapping[str, Any] | None = None,
 ) -> Pending:
-    """A refused request changes nothing, so it leaves no audit record."""
+    """Validate with a dry run first, so that an invalid request leaves no audit record, and then make the change."""
     item = await _by_name(services, name)
     change = partial(change, _consumer(services, item), item.partition, item.stored.id)
     try:
@@ -133,7 +133,7 @@ async def _change(
 
 
 async def _by_name(services: Services, name: str) -> Pending:
-    """Also finds a claim that the provider refused, which is not listed."""
+    """Find a claim by name. This includes claims that `effects list` omits because the provider refused their call."""
     key, _, partition = name.partition(":")
     found = [
         item
@@ -148,7 +148,7 @@ async def _by_name(services: Services, name: str) -> Pending:
 
 
 def _consumer(services: Services, item: Pending) -> IdempotentConsumer[Any]:
-    """For a consumer that no longer exists, another one in its container supplies store and retention."""
+    """The claim's consumer. If it no longer exists, another consumer of the container supplies store and retention."""
     for declared in sorted(services.consumers.values(), key=lambda each: each.consumer.name != item.owner):
         consumer, container = declared.consumer, services.runtime.container_of(declared)
         if container == item.stored.container and isinstance(consumer, IdempotentConsumer):

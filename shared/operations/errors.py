@@ -1,4 +1,4 @@
-"""The two ways in which an operation fails. Both carry one line: what failed, the cause and the next step."""
+"""The two errors that operations raise. Each has a one-line message with what failed, the cause and the next step."""
 
 import asyncio
 from collections.abc import Awaitable, Iterable, Sequence
@@ -13,12 +13,12 @@ class ServiceUnavailable(Exception):
 
 
 def first_line(error: BaseException) -> str:
-    """An error without the headers and bodies that the Azure SDKs append."""
+    """The first line of an error's message, without the headers and bodies that the Azure SDKs append."""
     return str(error).strip().partition("\n")[0].rstrip(". \r") or type(error).__name__
 
 
 class Gaps:
-    """What a report is missing. One failed service does not hide the results of the others."""
+    """Collects the reasons why a report is incomplete, so that one failed service does not hide the other results."""
 
     def __init__(self) -> None:
         self.errors: list[InvalidRequest | ServiceUnavailable] = []
@@ -26,7 +26,7 @@ class Gaps:
         """Limits that were reached, and optional sources that were not read."""
 
     async def collect[T](self, results: Awaitable[Sequence[T]]) -> Sequence[T]:
-        """The results, or none if reading them failed."""
+        """Await the results. If that fails, record the error and return an empty sequence."""
         try:
             return await results
         except (InvalidRequest, ServiceUnavailable) as error:
@@ -40,7 +40,7 @@ class Gaps:
 
 
 async def gather[T](calls: Iterable[Awaitable[T]]) -> list[T]:
-    """Run calls concurrently, each to its end, and then raise the first failure."""
+    """Run the calls concurrently, wait for all of them, and then raise the first failure, if any."""
     tasks = [asyncio.ensure_future(call) for call in calls]
     await asyncio.gather(*tasks, return_exceptions=True)
     return [task.result() for task in tasks]

@@ -17,7 +17,7 @@ class FailedMessage:
     name: str
     """Its name in commands, such as `orders:17`."""
     consumer: str
-    """May name a consumer that no longer exists. For a queue or subscription without one, this is its path."""
+    """May name a consumer that no longer exists. For a queue or subscription with no consumer, it is the path."""
     source: str
     """The queue, topic, event hub or `http/<route>`."""
     reason: str
@@ -30,7 +30,7 @@ class FailedMessage:
     state: str | None = None
     """What an operator did with a parked event; None while it needs attention."""
     aliases: frozenset[str] = field(default=frozenset(), repr=False)
-    """The ids under which its consumer knows it: those of its CloudEvents, or the value of a custom identity."""
+    """Other ids by which the consumer identifies it: those of its CloudEvents, or a custom `identity` value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,11 +39,11 @@ class OpenMessage:
 
     failed: FailedMessage
     delivery: Delivery = field(repr=False)
-    """Under the producer's identity. A dead-lettered CloudEvent is still in its envelope; a parked one is not."""
+    """Has the producer's original id. A dead-lettered CloudEvent includes its envelope; a parked one does not."""
     remove: Callable[[str], Awaitable[None]] = field(repr=False)
-    """Remove the message, or set the state of its row. Needs `lock=True`."""
+    """Removes a dead-lettered message, or sets the state of a parked event. Requires `open(..., lock=True)`."""
     broker_properties: Mapping[str, Any] = field(default_factory=dict)
-    """Those that `Delivery` lacks, by their names in `ServiceBusMessage`."""
+    """The broker properties that `Delivery` has no field for, by their names in `ServiceBusMessage`."""
     delivery_count: int | None = None
     was_resubmitted: bool = False
 
@@ -106,11 +106,11 @@ class FailedMessages(Protocol):
     """The command that lists them."""
 
     async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
-        """By consumer, in order of arrival. With `gaps`, a queue that cannot be read is reported there."""
+        """The matches, by consumer and in order of arrival. With `gaps`, read errors are recorded, not raised."""
         ...
 
     def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
-        """The content of one consumer's messages, in batches. Omits those that are gone or locked by another."""
+        """Yield one consumer's messages with their content, in batches. Skips those that are gone or locked."""
         ...
 
 

@@ -26,7 +26,7 @@ from .text import moment
 
 UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
 _MAX_DEAD_LETTERS = 2_000
-"""Searched in each queue: four seconds at the throttled rate."""
+"""The number of messages searched in each dead-letter queue. That takes four seconds at the throttled rate."""
 _MAX_ID = 2_048
 _MAX_PARKED = 10_000
 _MAX_AUDIT_ROWS = 1_000
@@ -40,11 +40,11 @@ class Event:
     who: str
     """A consumer or an operator."""
     what: str
-    """In a word or two."""
+    """A label of one or two words, such as `processed`."""
     text: str
     message_id: str = ""
     sends: str = ""
-    """The id of the message that it published."""
+    """For a `published` event, the id of the outgoing message."""
     failed: bool = False
 
 
@@ -57,7 +57,10 @@ class History:
 
 
 async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
-    """`id`: a message id, an HTTP idempotency key, a partition or a marker's key. `source`: of a CloudEvent."""
+    """Collect the history of `id`: a message id, an HTTP idempotency key, a partition key value or a marker's key.
+
+    `source` is the source of a CloudEvent with this id.
+    """
     if not 0 < len(id) <= _MAX_ID or any("\ud800" <= each <= "\udfff" for each in id + (source or "")):
         raise InvalidRequest(f"An id must be valid Unicode, with 1 to {_MAX_ID:,} characters.")
     search = MarkerSearch(services, gaps)
@@ -90,7 +93,7 @@ def _failure(what: str, message: FailedMessage) -> Event:
 
 
 async def _blocked(services: Services, terms: set[str], gaps: Gaps) -> list[Event]:
-    if gaps.errors:  # the database has failed already
+    if gaps.errors:  # the marker search failed, so do not query the database again
         return []
     return [
         Event(

@@ -25,7 +25,7 @@ def entity_of(declared: Declared) -> str | None:
 
 
 def as_broker_message(message: Delivery) -> Delivery:
-    """A parked CloudEvent has lost its envelope, so its attributes travel as properties."""
+    """A parked CloudEvent has no envelope, so it is sent in binary mode, with its attributes as properties."""
     return in_binary(message) if message.meaning else message
 
 
@@ -39,14 +39,14 @@ def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
 
 
 def key_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> DeduplicationKey | None:
-    """None if the app's code finds no usable id, whatever it raises."""
+    """The deduplication key, or None if the app's `identity` function raises or returns no usable id."""
     with suppress(Exception):
         return DeduplicationKey.of(consumer.name, delivery.source, consumer.identity(delivery))
     return None
 
 
 def partition_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str | None:
-    """None if the app's code finds no usable partition, whatever it raises."""
+    """The partition key value, or None if the app's `partition` function raises or returns no usable value."""
     with suppress(Exception):
         return named_partition(consumer.partition(delivery), consumer.store)
     return None
@@ -85,7 +85,7 @@ def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
 
 
 def _partition_in_body(definition: str, body: bytes) -> str | None:
-    """For a body that fails validation: the field that is named like the partition key, in any naming style."""
+    """Guess an invalid body's partition from the field named like the partition key, ignoring case and `_`."""
     with suppress(ValueError, RecursionError, AttributeError):
         wanted = PartitionKey.parse(definition).levels[-1].names[-1].replace("_", "").lower()
         for name, value in json.loads(body).items():

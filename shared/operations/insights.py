@@ -1,4 +1,4 @@
-"""Questions to Application Insights, as whoever is signed in."""
+"""Runs queries against Application Insights as the signed-in user."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -15,24 +15,24 @@ from .services import Services
 
 _QUERIES = Path(__file__).with_name("queries")
 _PUBLIC_CLOUD = "https://api.applicationinsights.io"
-"""Where Application Insights is asked, unless its connection string has a `QueryEndpoint`. That member is ours:
-Microsoft's only say where telemetry is sent."""
-_ANSWERS_WITHIN = 8.0
-"""Seconds; of these, a person's token takes one to three."""
-_REFUSED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+"""The query endpoint, unless the connection string has a `QueryEndpoint`. That key is this project's own extension:
+Microsoft's connection strings have no endpoint for queries."""
+_TIMEOUT = 8.0
+"""Seconds for one query, including the one to three seconds that getting a user's token takes."""
+_ACCESS_DENIED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 type Row = Mapping[str, Any]
 """Values by the names of their columns."""
 
 
 class NoTelemetry(Exception):
-    """The text says why, in two words; docs/operations.md explains them."""
+    """Telemetry is unavailable. The message is a two-word cause, which docs/console.md explains."""
 
 
 async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
-    """The answer to one of the queries in `queries/`, by its name. Raises `NoTelemetry`.
+    """Run the query with this name in `queries/`, and return its rows. Raises `NoTelemetry`.
 
-    `given`: statements that come before it.
+    `given` holds KQL statements to put before the query.
     """
     members = dict(each.partition("=")[::2] for each in (services.insights or "").split(";"))
     if not (id := members.get("ApplicationId")):
@@ -40,18 +40,18 @@ async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
     endpoint = members.get("QueryEndpoint", _PUBLIC_CLOUD).rstrip("/")
     text = given + (_QUERIES / f"{query}.kql").read_text("utf-8")
     try:
-        async with asyncio.timeout(_ANSWERS_WITHIN):
+        async with asyncio.timeout(_TIMEOUT):
             return await _rows(endpoint, id, services.credential if services.has_storage else None, text)
     except ClientAuthenticationError as error:
         raise NoTelemetry("access denied") from error
     except ClientResponseError as refusal:
-        raise NoTelemetry("access denied" if refusal.status in _REFUSED else "no response") from refusal
+        raise NoTelemetry("access denied" if refusal.status in _ACCESS_DENIED else "no response") from refusal
     except (AzureError, ClientError, TimeoutError, TransientFailure) as error:
         raise NoTelemetry("no response") from error
 
 
 async def _rows(endpoint: str, id: str, credential: AsyncTokenCredential | None, query: str) -> Sequence[Row]:
-    """`credential`: that of the storage account. With a key in it nobody is signed in, and none is needed here."""
+    """`credential` is the storage account's. It is None with an account key, and the request then has no token."""
     headers = {}
     if credential:
         token = await credential.get_token(f"{endpoint}/.default")

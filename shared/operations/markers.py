@@ -16,13 +16,14 @@ from .identification import entity_of, marker_id_of
 from .services import Services
 
 _MAX_DOCUMENTS = 100
-"""Read from one partition. Also the number of markers and of published messages that are followed at each step."""
+"""The most documents read from one partition, and the most markers or published messages followed in each step."""
 _MAX_UNINDEXED = 1_000
 _MAX_DEPTH = 4
-"""A message, the messages that it published, those that they published, and so on."""
+"""The length of the chain that is followed: a message, the messages that it published, and so on."""
 _SHOWN_DOCUMENTS = 20
 _INTERNAL_ID = re.compile(rf"{MARKER_PREFIX}|{OUTBOX_PREFIX}|(line|version)-[0-9a-f]{{40}}$")
-"""The last two prefixes are not reserved: `line-1` is a business document."""
+"""Matches the library's own documents. `line-` and `version-` are not reserved, so they need a digest to match:
+`line-1` is a business document."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +82,7 @@ class MarkerSearch:
         ]
 
     def _marker_ids(self, container: str, ids: Collection[str], source: str | None) -> Iterator[str]:
-        """Where the consumers of a container would have stored the markers of these ids."""
+        """The document ids under which the container's consumers would store the markers of these message ids."""
         yield from (MARKER_PREFIX + id for id in ids)
         for declared in self._services.consumers.values():
             consumer = declared.consumer
@@ -99,7 +100,7 @@ class MarkerSearch:
                     yield marker_id
 
     async def _from_any_source(self, id: str, *, scan: bool) -> list[Stored]:
-        """The key of an HTTP request includes its caller, and that of a CloudEvent its source. Neither is known."""
+        """Search by message id, because an HTTP request's key needs its caller, and a CloudEvent's its source."""
         indexed = [name for name in self._containers if self._queries.indexes_message_ids(name)]
         others = [name for name in self._containers if name not in indexed]
         found = list(chain(*await gather(self._queries.by_message_id(name, id, _MAX_DOCUMENTS) for name in indexed)))

@@ -19,7 +19,7 @@ _CHUNK_BYTES = 60_000
 
 
 def snapshot(message: OpenMessage) -> dict[str, Any]:
-    """Everything about a message."""
+    """All of a message's fields, including its body and properties."""
     delivery = message.delivery
     content = {"properties": delivery.properties, "headers": delivery.headers, "meaning": delivery.meaning}
     return message.details() | {name: value for name, value in content.items() if value} | {"body": delivery.body}
@@ -34,7 +34,7 @@ async def save(services: Services, key: str, originals: Mapping[str, Mapping[str
 
 
 async def load(services: Services, key: str, subject: str) -> dict[str, Any] | None:
-    """What `save` stored of a subject; None if it has been deleted since."""
+    """The original that `save` stored for a subject, or None if it has been deleted."""
     rows = services.read_rows(TABLE, "PartitionKey eq @key", key=key)
     data = b"".join([row["Data"] async for row in rows])
     original: dict[str, Any] | None = json.loads(zlib.decompress(data)).get(subject) if data else None

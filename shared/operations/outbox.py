@@ -16,12 +16,12 @@ from .services import Services
 
 PARKED, REFUSED, LATE = "parked outbox message", "refused outbox message", "late outbox message"
 _LATE_AFTER = timedelta(minutes=5)
-"""A published message is sent within a second, and the sweep looks for those older than this."""
+"""A message is normally sent within a second. The relay's sweep picks up those that are older than this."""
 _NEVER_SENDABLE = (SendRefusal.TOO_LARGE, SendRefusal.UNSENDABLE)
 
 
 async def find(services: Services) -> list[Pending]:
-    """Messages that are late or parked, also in a container whose consumers no longer publish."""
+    """Late and parked messages, including those in containers whose consumers no longer publish."""
     found: list[Stored] = []
     for name in services.runtime.stores:
         if services.topology.indexes(name, "/unsent/?"):
@@ -38,7 +38,7 @@ async def oldest_unsent(services: Services) -> datetime | None:
 
 
 async def send(services: Services, name: str, audit: Audit | None) -> Pending:
-    """Hand a parked message back to the relay."""
+    """Queue a parked message, so that the relay tries to send it again."""
     item, document = await _read(services, name, "parked", "is not parked: the relay still retries it")
     if audit:
         async with changing(services, audit, "send", item) as store:

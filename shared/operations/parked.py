@@ -14,11 +14,11 @@ from .failed_messages import FailedMessage, OpenMessage, Selection
 from .services import Services
 
 _BATCH = 100
-"""Events whose bodies are in memory together."""
+"""The number of events whose bodies are held in memory at once."""
 _NAME_DIGITS = 12
-"""Of a row's digest: enough to tell a million rows apart."""
+"""The number of digits of a row's digest that its name contains: enough to distinguish a million rows."""
 _SEARCHED_BODIES = 200
-"""Each takes a request of its own."""
+"""The most bodies that a search reads. Each needs its own request."""
 
 
 class ParkedEvents:
@@ -42,7 +42,7 @@ class ParkedEvents:
     async def search(
         self, ids: Collection[str], matches: Callable[[OpenMessage], bool], limit: int, gaps: Gaps
     ) -> list[FailedMessage]:
-        """Among the first `limit` rows: those with one of the ids, and the matches among the newest open ones."""
+        """Search the first `limit` rows by message id, and their newest unsettled events with `matches`."""
         rows = list[FailedMessage]()
         async for message in self._all():
             if len(rows) == limit:

@@ -1,4 +1,4 @@
-"""Work that waits for an operator in the database, and the step that moves it on."""
+"""Items in the database that need an operator's attention, and the next step for each."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -38,7 +38,7 @@ class Pending:
     partition: str
     since: datetime
     state: str
-    """In a few words."""
+    """A short label, such as `blocked session`."""
     description: str
     next_step: Step
     stored: Stored = field(repr=False)
@@ -47,7 +47,7 @@ class Pending:
 
 
 type Change = Callable[[Services, str, Audit | None], Awaitable[Pending]]
-"""Changes the item of a name, and returns it as it was. Without an audit, it only validates."""
+"""Changes the item with the given name, and returns its previous state. Without an audit, it only validates."""
 
 
 def named(items: Sequence[Pending], name: str, command: str) -> Pending:
@@ -67,7 +67,7 @@ async def changing(
     parameters: Mapping[str, Any] | None = None,
     original: Mapping[str, Any] | None = None,
 ) -> AsyncIterator[Store]:
-    """An audited change to an item's document. Raises `InvalidRequest` if another writer was faster."""
+    """Audit the change that the block makes to an item's document. Raises `InvalidRequest` on a concurrent update."""
     subject = Subject(item.name, item.message_id, {item.partition}, original or {"document": item.stored.body})
     async with audit.recording(action, [subject], parameters), services.calling(Service.COSMOS):
         try:

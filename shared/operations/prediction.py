@@ -32,16 +32,16 @@ from ..transports.consuming import Consumes
 from .identification import marker_id_of, partition_of
 
 RETRY_BUDGET = 10.0
-"""Seconds for which an outage is retried. An operator is waiting, and can run the command again."""
+"""Seconds for which transient failures are retried. It is short because an operator is waiting, and can try again."""
 
 
 class Advice(StrEnum):
     SEND = "send"
-    """It has not been processed, and its consumer can read it."""
+    """The message has not been processed, and its consumer can parse it."""
     DONE = "done"
-    """It has been processed with this content."""
+    """The message has already been processed with the same content."""
     SKIP = "skip"
-    """It would fail again, or could be processed twice."""
+    """The message would fail again, or could be processed twice."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,13 +83,13 @@ def read_only(consumer: IdempotentConsumer[Any]) -> IdempotentConsumer[Any]:
 
 
 def retention_of(consumer: Consumes) -> timedelta | None:
-    """How long its markers live; None if they do not expire, or if it has none."""
+    """The TTL of the consumer's markers, or None if it has no markers or they never expire."""
     placement = consumer.placement if isinstance(consumer, IdempotentConsumer) else None
     return placement.retention.duration if isinstance(placement, InboxMarker) else None
 
 
 def raised(error: Exception) -> str:
-    """Describes an exception from the app's code. Its text may quote the body, so only type and place are given."""
+    """Describe an exception from the app's code by type and location only, because its message may quote the body."""
     return f"The app's code raised {place_of(error)}. Fix the code or edit the message."
 
 
@@ -133,7 +133,7 @@ def _from_content(consumer: LatestStateConsumer[Any], delivery: Delivery) -> Pre
 
 
 def _combined(predictions: Sequence[Prediction]) -> Prediction:
-    """A message with several events is sent whole, and its processed events are duplicates."""
+    """A message with several events is sent whole. Its events that were already processed then end as duplicates."""
     for advice in (Advice.SKIP, Advice.SEND):
         if found := [each for each in predictions if each.advice is advice]:
             return found[0]
@@ -142,7 +142,7 @@ def _combined(predictions: Sequence[Prediction]) -> Prediction:
 
 @dataclass(frozen=True, slots=True)
 class _ReadOnlyStore:
-    """A `Store` that never writes, and can read the markers of many messages ahead in one request."""
+    """A `Store` that never writes, and that can prefetch the markers of many messages in one request."""
 
     store: Store
     documents: Mapping[Place, Document | None]
@@ -175,5 +175,5 @@ class _ReadOnlyStore:
         return await read_across(self.store, places)
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> NoReturn:  # noqa: ARG002
-        """Reached only for a message with an open claim, in which the flow would record how it ended."""
+        """Called only for a message with an open claim, when the consumer tries to record the outcome in it."""
         raise Superseded("Not previously processed.")

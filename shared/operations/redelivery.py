@@ -44,14 +44,14 @@ class Copy:
 
 
 class Redelivery(Protocol):
-    """The way to one consumer."""
+    """Delivers copies of failed messages to one consumer."""
 
     async def check(self, copy: Copy) -> None:
         """Raises `ValueError` for a message that the broker would refuse. Sends nothing."""
         ...
 
     async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
-        """Deliver in order. Returns, by name, why a message is already known to have failed again."""
+        """Deliver the copies in order. Returns the reason, by name, for each that is known to have failed again."""
         ...
 
     async def aclose(self) -> None: ...
@@ -81,11 +81,11 @@ class _ServiceBus:
         if copy.has_grown:
             async with self._calling():
                 batch = await self._services.throttle.call(self._link().create_message_batch)
-            if len(copy.original.delivery.body) < batch.max_size_in_bytes:  # Premium takes larger single messages
+            if len(copy.original.delivery.body) < batch.max_size_in_bytes:  # Premium accepts larger single messages
                 batch.add_message(self._message(copy))
 
     async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
-        # An entity with partitions or sessions takes only one key in a request.
+        # A partitioned or session-enabled entity accepts only one partition key or session id per batch.
         by_key = defaultdict[object, list[ServiceBusMessage]](list)
         for message in map(self._message, copies):
             by_key[message.session_id, message.partition_key or message.session_id].append(message)
@@ -151,7 +151,11 @@ class _EventHub:
 
 @dataclass(frozen=True, slots=True)
 class _InProcess:
-    """A webhook's sender was told 204 and will not repeat the event, and only it can sign a request."""
+    """Runs the handler in this process.
+
+    The webhook's sender got a 204 response and will not send the event again, and only that sender can sign a
+    request.
+    """
 
     services: Services
     declared: Declared
@@ -182,7 +186,7 @@ class _InProcess:
 
 
 def _outgoing(copy: Copy, entity: str, consumer: str) -> Outgoing:
-    """The message under an id that is new to the broker, but the same for every attempt to send this copy."""
+    """Build the outgoing message. Its id is new to the broker, but the same for every attempt to send this copy."""
     failed, message = copy.original.failed, as_broker_message(copy.delivery)
     identity = [failed.name, failed.since.isoformat(), message.source, message.message_id, consumer]
     edited = [message.partition_key, sorted(message.properties.items())]

@@ -30,14 +30,14 @@ REMEDIES: Mapping[str, Step] = {
     "MaxDeliveryCountExceeded": Step("Wait for the outage to end, or fix the deployment.", ("resubmit",)),
     "TTLExpiredException": Step("Check that the app is running.", ("resubmit",)),
 }
-"""By reason. The action and options follow `dead-letters` or `parked`."""
+"""The default step for each failure reason. Its arguments come after `dead-letters` or `parked`."""
 _OTHER = Step("Remove the cause that the description names.", ("resubmit",))
 _IN_BULK = frozenset({"Failed", "Blocked", "MaxDeliveryCountExceeded", "TTLExpiredException"})
-"""Messages with one of these reasons share their cause."""
+"""Messages with one of these reasons usually have a common cause, so one command resubmits them all."""
 
 
 async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
-    """The command that deals with a message, and with all like it if they share the cause."""
+    """The command that deals with a message, or with all similar messages if they usually share a cause."""
     remedy = REMEDIES.get(message.reason, _OTHER)
     advice, (action, *options) = remedy.advice, remedy.arguments
     discard = (source.command, "discard", message.name, *WHY)
@@ -73,7 +73,7 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
 async def _claim(
     services: Services, source: FailedMessages, declared: Declared, message: FailedMessage
 ) -> StoredClaim | None:
-    """A claim can refuse every copy of its message without being listed itself."""
+    """Read the message's claim. A refused claim rejects every copy of the message, but `effects list` omits it."""
     consumer = declared.consumer
     if not isinstance(consumer, IdempotentConsumer) or not consumer.effects:
         return None
@@ -88,7 +88,7 @@ async def _claim(
 
 
 def _successor(services: Services, source: FailedMessages, message: FailedMessage) -> Declared | None:
-    """A renamed consumer: the only one that reads the hub or route of a parked event."""
+    """Guess the new name of a renamed consumer: the only consumer that reads the parked event's hub or route."""
     readers = [
         each
         for each in services.consumers.values()
@@ -98,7 +98,7 @@ def _successor(services: Services, source: FailedMessages, message: FailedMessag
 
 
 def _key_options(declared: Declared, message: Delivery, reason: str) -> tuple[str, ...]:
-    """The id may be fine, and the partition or the entity id missing."""
+    """The `resubmit` options that fix the key. `NoStableKey` can also mean a missing partition or entity id."""
     consumer = declared.consumer
     if not isinstance(consumer, IdempotentConsumer):
         return _BODY

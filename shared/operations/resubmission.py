@@ -63,11 +63,11 @@ class Result:
     outcome: Disposition
     detail: str
     diff: Sequence[str] = ()
-    """Of an edited message."""
+    """The unified diff, if the message was edited."""
 
 
 type Report = Callable[[Result], None]
-"""Called once for each message. What it has been told stays true if the operation then fails."""
+"""Called once for each message. A reported result remains valid even if the operation fails afterwards."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,7 +128,7 @@ class Resubmission:
 
     def _copy(self, declared: Declared, message: OpenMessage) -> Copy:
         delivery = self.edit.apply(declared, message.delivery)
-        if self.edit and getattr(declared.consumer, "line", None):  # it keeps its position in a blocked session
+        if self.edit and getattr(declared.consumer, "line", None):  # keep its position in a blocked session
             first, *_ = deliveries_of(declared, message.delivery) or [message.delivery]
             delivery = replace(delivery, properties={**delivery.properties, REPLACES: first.message_id or ""})
         return Copy(message, delivery)
@@ -136,7 +136,7 @@ class Resubmission:
     async def _carry_out(
         self, audit: Audit, declared: Declared, redelivery: Redelivery, planned: Sequence[tuple[Copy, Prediction]]
     ) -> dict[str, str]:
-        """Returns, by name, why a message failed again."""
+        """Audit, send and remove the messages. Returns the reason, by message name, for each that failed again."""
         options = {"beyond_retention": self.beyond_retention, "to": self.to}
         parameters = self.edit.parameters() | {name: value for name, value in options.items() if value}
         failures: dict[str, str] = {}
@@ -202,7 +202,10 @@ async def _in_batches(
     *,
     lock: bool,
 ) -> None:
-    """When cancelled, it finishes the current batch: Ctrl-C leaves no message both sent and dead-lettered."""
+    """Process the messages in batches.
+
+    On cancellation the current batch is finished, so that Ctrl-C leaves no message both sent and dead-lettered.
+    """
     remaining = dict.fromkeys(message.name for message in messages)
 
     async def finish(batch: Sequence[OpenMessage]) -> None:

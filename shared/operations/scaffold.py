@@ -22,7 +22,7 @@ _PYTEST_CONFIGURATION = ("pyproject.toml", "setup.cfg", "tox.ini")
 """A pytest.ini would take precedence over these."""
 _PRIVATE_FOLDERS = (".azure", ".idempotent-consumers")
 _LONGEST_NAME = 63
-"""Of an azd project."""
+"""The maximum length of an azd project name."""
 
 
 def project_name(folder: Path) -> str:
@@ -46,7 +46,7 @@ def package_source(given: str | None = None) -> str:
 
 def source_from(direct_url: str | None) -> str:
     """Convert the installer's record (PEP 610) to a URL. A git URL is pinned to the installed commit."""
-    if not direct_url:  # a bare name would install whatever somebody else publishes under it
+    if not direct_url:  # a bare package name could install an unrelated package from PyPI
         raise InvalidRequest(f"pip did not record where {_DISTRIBUTION} came from. Pass --source WHEEL or a git+ URL.")
     record = json.loads(direct_url)
     url: str = record["url"]
@@ -89,14 +89,14 @@ def write_missing(folder: Path, files: Mapping[str, str]) -> list[str]:
         try:
             path.write_bytes(text.encode())
         except BaseException:
-            path.unlink()  # the next run would keep a truncated file
+            path.unlink()  # otherwise the next run would keep the truncated file
             raise
         created.append(name)
     return created
 
 
 def manual_steps(folder: Path, files: Mapping[str, str]) -> Iterator[str]:
-    """The edits that the user's own files need, since they are never changed."""
+    """The edits that the user must make by hand, because existing files are never changed."""
     own = {name: found for name, text in files.items() if (found := _read(folder / name)) != text}
     for name in sorted(own.keys() & {"requirements.txt", "requirements-dev.txt"}):
         for line, package in re.findall(r"(?m)^(([a-z][a-z-]+).*)", files[name]):

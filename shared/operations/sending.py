@@ -1,4 +1,4 @@
-"""Sends copies of one message to a queue, topic or event hub, and reports what became of each."""
+"""Sends copies of one message to a queue, topic or event hub, and reports the outcome of each."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping

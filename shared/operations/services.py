@@ -1,4 +1,4 @@
-"""The app and its Azure services as operations use them. Nothing connects before it is needed."""
+"""Gives operations access to the app's consumers and Azure services. Clients connect on first use."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Mapping
@@ -55,7 +55,7 @@ class Services:
 
     @classmethod
     def of(cls, app: object, target: Target) -> "Services":
-        """`app`: the user's function app."""
+        """Create the services for the user's function app."""
         return cls(Runtime(app, target.settings), target)
 
     def service_bus(self) -> ServiceBusClient:
@@ -77,7 +77,7 @@ class Services:
 
     @property
     def credential(self) -> AsyncTokenCredential | None:
-        """The operator's identity; None if the storage account is entered with a key."""
+        """The operator's credential, or None if the storage connection uses an account key."""
         return self.storage.identity
 
     async def write_row(self, table: str, row: Mapping[str, Any]) -> None:
@@ -111,9 +111,10 @@ class Services:
     async def calling(
         self, service: Service, subject: str = "", *, timeout: float | None = TIMEOUT
     ) -> AsyncIterator[None]:
-        """Give calls a deadline, and raise their failure as `InvalidRequest` or `ServiceUnavailable`.
+        """Apply a deadline to the block, and raise service errors as `InvalidRequest` or `ServiceUnavailable`.
 
-        `subject`: the queue or hub, for the message. `Service.COSMOS` stands for any store, also a table.
+        `subject` names the queue or hub in the error message. `Service.COSMOS` stands for any store, including a
+        table.
         """
         try:
             async with asyncio.timeout(timeout):
@@ -164,7 +165,7 @@ class Services:
         )
         if isinstance(error, TimeoutError):
             return ServiceUnavailable(f"{name} did not respond in time. {advice}.")
-        failure = first_line(error).partition(". Check ")[0]  # a store's own advice does not know the target
+        failure = first_line(error).partition(". Check ")[0]  # drop the store's advice, which does not name the target
         return ServiceUnavailable(f"{name} is unavailable: {failure}. {advice}.")
 
 

@@ -55,7 +55,7 @@ async def unblock(services: Services, name: str, audit: Audit | None) -> Pending
 
 
 class SessionOrder:
-    """Follows blocked sessions through one resubmission, to send their messages in the order that they wait for."""
+    """Tracks blocked sessions during one resubmission, so that each gets its messages in the order it expects."""
 
     def __init__(self, declared: Declared) -> None:
         self._consumer = declared.consumer
@@ -64,7 +64,7 @@ class SessionOrder:
     async def plan(
         self, messages: Sequence[Sequence[Delivery]], predictions: Sequence[Prediction]
     ) -> list[tuple[int, Prediction]]:
-        """The index of each message, in sending order, and its prediction: skipped if it would be `Blocked`."""
+        """Each message's index and prediction, in sending order. A message that would end as `Blocked` is skipped."""
         consumer = self._consumer
         if not isinstance(consumer, IdempotentConsumer) or not consumer.line:
             return list(enumerate(predictions))

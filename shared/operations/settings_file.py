@@ -10,7 +10,7 @@ import json5
 from .errors import InvalidRequest
 
 _MAX_BYTES = 256 * 1024
-"""Far above any real settings file, and parsed within seconds."""
+"""Far larger than any real settings file, but small enough for json5 to parse within seconds."""
 
 
 def read_object(path: Path) -> Mapping[str, Any]:
@@ -56,7 +56,7 @@ def _string(path: Path, name: str, value: object) -> str:
     if isinstance(value, dict | list):
         raise InvalidRequest(f"Setting {name} in {path} must be a string, not an object or array.")
     text = value if isinstance(value, str) else json.dumps(value)
-    text = text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")  # json5 leaves escaped pairs apart
+    text = text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")  # json5 keeps surrogate pairs split
     if "\ufffd" in name + text:
         raise InvalidRequest(f"Setting {name} in {path} is not valid UTF-8. Save the file as UTF-8.")
     if "=" in name or "\0" in name + text:

@@ -18,7 +18,7 @@ from .services import Services
 
 SOURCES: Mapping[str, Callable[[Services], FailedMessages]] = {"dead-letters": DeadLetters, "parked": ParkedEvents}
 PENDING = {"effects": effects.find, "sessions": sessions.find, "outbox": outbox.find}
-"""Both by the command that lists them."""
+"""`SOURCES` and `PENDING` are keyed by the name of the command that lists the items."""
 
 type _Failed = Mapping[FailedMessages, Sequence[FailedMessage]]
 
@@ -39,7 +39,7 @@ class Group:
 
 
 async def status(services: Services, gaps: Gaps) -> list[Group]:
-    """In-doubt calls and blocked sessions come first: their messages cannot be resubmitted before."""
+    """In-doubt calls and blocked sessions come first, because they prevent their messages from being resubmitted."""
     failed, pending = await asyncio.gather(
         _failed(services, gaps), gather(gaps.collect(find(services)) for find in PENDING.values())
     )
@@ -79,7 +79,8 @@ def _awaits_message(command: str, item: Pending) -> bool:
 
 
 async def _step(services: Services, command: str, item: Pending, failed: _Failed, gaps: Gaps) -> Step:
-    """An item's own step gives up on its message. If that message can be resubmitted, that comes first."""
+    """Choose an item's next step. Its default step gives up on the message, so resubmitting is preferred if
+    possible."""
     if not _awaits_message(command, item):
         return item.next_step
     for source, messages in failed.items():
@@ -99,7 +100,7 @@ async def _step(services: Services, command: str, item: Pending, failed: _Failed
 
 
 async def _is_out_of_order(source: FailedMessages, message: FailedMessage) -> bool:
-    """A message that needs one behind it is refused however often it is resubmitted."""
+    """Whether it was refused again after a resubmission, which suggests that it depends on a later message."""
     if message.reason != Reason.REFUSED:
         return False
     opened = await peek(source, message)

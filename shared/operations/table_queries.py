@@ -13,7 +13,7 @@ from .cosmos_queries import MAX_RESULTS, CosmosQueries, Stored
 from .errors import ServiceUnavailable
 
 _IDS_IN_A_FILTER = 14
-"""A filter takes 15 comparisons (Microsoft Learn, "Querying tables and entities"), and the schema is one."""
+"""A filter allows 15 comparisons (Microsoft Learn, "Querying tables and entities"). The schema check uses one."""
 _RATE_SECONDS = 5.0
 """The console's overview waits this long for a scan."""
 
@@ -75,7 +75,8 @@ class Queries(CosmosQueries):
     async def _newest(
         self, table: str, where: str, limit: int = MAX_RESULTS, *, markers: bool = False, **values: Any
     ) -> list[Stored]:
-        """With `markers`, only documents that have one."""
+        """The newest documents that match the filter. With `markers`, only documents that have a marker are
+        returned."""
         found: list[Stored] = []
         async for page in self._scan(table, where, **values):
             found += (each for each in page if not markers or each.marker)

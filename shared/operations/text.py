@@ -10,7 +10,7 @@ from typing import Any
 
 
 def escaped(text: str, *, keep: str = "") -> str:
-    """Control, formatting and surrogate characters as backslash escapes, except those in `keep`."""
+    """Replace control, formatting and surrogate characters with backslash escapes, except those in `keep`."""
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() or each in keep else ascii(each)[1:-1] for each in text)
@@ -27,7 +27,7 @@ def _ansi_quoted(word: str) -> str:
 
 
 def tally(counts: Counter[str]) -> str:
-    """`3 Malformed, 1 Refused`."""
+    """Format counts as `3 Malformed, 1 Refused`."""
     return ", ".join(f"{number:,} {name}" for name, number in counts.most_common())
 
 
@@ -51,7 +51,7 @@ def public_fields(value: Any) -> dict[str, Any]:
 
 
 def plain(value: object) -> object:
-    """The `default` of `json.dumps`."""
+    """Convert a value that `json.dumps` cannot serialize. Pass this function as its `default`."""
     if is_dataclass(value):
         return public_fields(value)
     match value:

@@ -10,21 +10,21 @@ from collections.abc import Awaitable, Callable, Sized
 from azure.servicebus.exceptions import ServiceBusServerBusyError
 
 _CREDITS_PER_SECOND = 500
-"""Leaves half for the app."""
+"""Half of the namespace's credits. The other half is left for the app."""
 _RETRY_DELAYS = (2.0, 2.0, 4.0, 8.0, 8.0)
-"""Seconds. The service asks for two; the sum is well within a message lock."""
+"""Seconds between attempts. Service Bus asks for at least two, and the total is well within a message lock."""
 _TIMEOUT = 20.0
 """Seconds for one attempt."""
 
 
 class Throttle:
-    """Shared by all calls of one command."""
+    """A rate limiter that all Service Bus calls of one command share."""
 
     def __init__(self) -> None:
         self._paid_until = 0.0
 
     async def call[T](self, request: Callable[[], Awaitable[T]], *, sends: int = 0) -> T:
-        """Make a request. It is charged for the messages that it `sends` and those that it returns."""
+        """Make a request, and count one credit for each message that it sends or returns."""
         now, delays = asyncio.get_running_loop().time, iter(_RETRY_DELAYS)
         while True:
             while (wait := self._paid_until - now()) > 0:  # noqa: ASYNC110 - concurrent calls extend the wait

@@ -1,7 +1,7 @@
 """Throughput and backlog of each consumer.
 
-Database and brokers tell it, not the app: so it is true of an app that stands still, too, and needs no right that an
-operator does not have anyway. Duplicates leave no trace there: `duplicates` asks the telemetry.
+The figures come from the database and the brokers, so they are correct while the app is down, and need no extra
+role. Duplicates are not recorded there; the module `duplicates` gets them from Application Insights.
 """
 
 from collections.abc import Sequence
@@ -20,26 +20,24 @@ from .services import Services
 from .text import age
 
 _WINDOW = timedelta(minutes=5)
-"""What is counted was done since then."""
-_MOST = 1_000
-"""Markers that are read of a container: where there are more, they tell of a shorter time."""
-_LOOKED_AT = 10
-"""Messages at the head of a queue, of which some may be there for a later time."""
-_ANSWERS_WITHIN = 5.0
-"""Seconds for the broker to show them."""
+"""The period over which throughput is measured."""
+_MAX_MARKERS = 1_000
+"""The most markers read from one container. If there are more, throughput is measured over a shorter period."""
+_PEEK_COUNT = 10
+"""The number of messages peeked at the head of a queue. Some of them may be scheduled for later."""
+_PEEK_TIMEOUT_SECONDS = 5.0
 _NOTHING = "none"
 
 
 @dataclass(frozen=True, slots=True)
 class Traffic:
-    """Of one consumer."""
+    """The throughput and backlog of one consumer."""
 
     consumer: str
-    """Its name."""
     a_minute: float | None
-    """Messages that it has done lately; None for one that leaves no markers."""
+    """Messages processed per minute, or None if the consumer has no markers or they could not be read."""
     waiting: str
-    """For how long a message waits for it, or how many events do; empty for one that reads from no broker."""
+    """The backlog as text: the age of the oldest message, or the number of unread events. Empty without a broker."""
     can_peek: bool = False
     """Whether `queued` has messages to show."""
     since: datetime | None = None
@@ -48,7 +46,7 @@ class Traffic:
 
 
 async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic]:
-    """Of all consumers, in the order of their declaration. A service that fails is reported in `gaps`."""
+    """The traffic of every consumer, in declaration order. Service errors are recorded in `gaps`."""
     containers = {
         name: services.runtime.container_of(each)
         for name, each in services.consumers.items()
@@ -58,7 +56,7 @@ async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic
     backlogs: dict[str, tuple[str, bool]] = {}
 
     async def read_markers(container: str) -> None:
-        markers[container] = await services.queries.processed_since(container, now - _WINDOW, _MOST)
+        markers[container] = await services.queries.processed_since(container, now - _WINDOW, _MAX_MARKERS)
 
     async def read_backlog(name: str) -> None:
         backlogs[name] = await _backlog(services, services.consumers[name], now)
@@ -67,7 +65,7 @@ async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic
         backlog, found = backlogs.get(name, ("unknown", False)), markers.get(containers.get(name))
         if found is None:
             return Traffic(name, None, *backlog)
-        since = min(at for _, at in found) if len(found) == _MOST else now - _WINDOW
+        since = min(at for _, at in found) if len(found) == _MAX_MARKERS else now - _WINDOW
         times = [at for consumer, at in found if consumer == name]
         return Traffic(name, len(times) * 60 / max((now - since).total_seconds(), 1), *backlog, since, times)
 
@@ -88,34 +86,34 @@ async def queued(services: Services, consumer: str, limit: int) -> list[ServiceB
         else:
             opening = client.get_subscription_receiver(declared.topic, declared.subscription)
         async with opening as receiver:
-            messages = await receiver.peek_messages(limit, timeout=_ANSWERS_WITHIN)
+            messages = await receiver.peek_messages(limit, timeout=_PEEK_TIMEOUT_SECONDS)
     return [each for each in messages if each.state is ServiceBusMessageState.ACTIVE]
 
 
 async def _backlog(services: Services, declared: Declared, now: datetime) -> tuple[str, bool]:
-    """`Traffic.waiting` and `Traffic.can_peek`."""
+    """Return the values for `Traffic.waiting` and `Traffic.can_peek`."""
     match declared:
         case StreamConsumer(hub=hub):
             async with services.calling(Service.EVENT_HUBS, hub):
-                return await _behind(services, hub), False
+                return await _unread_events(services, hub), False
         case QueueConsumer(session_lock=timedelta()) | SubscriptionConsumer(session_lock=timedelta()):
             return "unavailable for session queues", False
         case QueueConsumer() | SubscriptionConsumer():
-            messages = await queued(services, declared.consumer.name, _LOOKED_AT)
+            messages = await queued(services, declared.consumer.name, _PEEK_COUNT)
             oldest = min(filter(None, (each.enqueued_time_utc for each in messages)), default=None)
             return (f"waiting for {age(oldest, now)}", True) if oldest else (_NOTHING, False)
     return "", False
 
 
-async def _behind(services: Services, hub: str) -> str:
-    """Events that no checkpoint has passed, in each consumer group of a hub."""
+async def _unread_events(services: Services, hub: str) -> str:
+    """Describe the number of events after the last checkpoint, for each consumer group of a hub."""
     spans, groups = (
         await services.runtime.clients.brokers.event_hubs().spans(hub),
         services.topology.event_hub(hub).consumer_groups,
     )
-    told = []
+    texts = []
     for group in groups:
         read = {id: each.read for id, each in (await readings(services, hub, group)).items() if each.read is not None}
         events = sum(last - max(before, read.get(id, before)) for id, (before, last) in spans.items())
-        told.append((f"{events:,} events" if events else _NOTHING) + (f" in {group}" if len(groups) > 1 else ""))
-    return ", ".join(told)
+        texts.append((f"{events:,} events" if events else _NOTHING) + (f" in {group}" if len(groups) > 1 else ""))
+    return ", ".join(texts)

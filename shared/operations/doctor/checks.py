@@ -12,13 +12,13 @@ from ...app import Service
 from ..errors import InvalidRequest, ServiceUnavailable
 from ..services import Services, causes
 
-_NO_TOKEN = "client-error"  # noqa: S105 - the SDK's condition for a missing hub or an invalid key
+_NO_TOKEN = "client-error"  # noqa: S105 - the SDK's error condition for a missing hub or an invalid key
 _TIMEOUT = 20.0
-"""Seconds for each check, and so for all of them."""
+"""Seconds for each check. The checks run concurrently, so this also limits the whole run."""
 
 
 class CheckFailed(Exception):
-    """The text says what is wrong and what to do."""
+    """The message describes the problem and how to fix it."""
 
 
 class Verdict(StrEnum):
@@ -44,7 +44,7 @@ class Check:
     what: str
     role: Role
     run: Callable[[], Awaitable[str | None]]
-    """Returns any detail. Raises `CheckFailed`, `PermissionError`, and what the SDKs raise."""
+    """Returns optional detail text. Raises `CheckFailed`, `PermissionError` or an SDK exception."""
 
 
 @dataclass(frozen=True, slots=True)

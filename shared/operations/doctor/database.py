@@ -1,4 +1,4 @@
-"""Containers, tables, commits and leases. Probes write documents in a partition of their own, and remove them."""
+"""Checks of containers, tables, commits and leases. Test documents get their own partition, and are deleted again."""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -17,36 +17,35 @@ _READER = Role(Service.COSMOS, "Cosmos DB Built-in Data Reader")
 _WRITER = Role(Service.COSMOS, "Cosmos DB Built-in Data Contributor")
 _TABLES = Role(Service.STORAGE, "Storage Table Data Contributor")
 _SKEW_SECONDS = 5.0
-"""Between this machine and the database. Claims are judged with as much to spare."""
+"""The largest accepted clock skew between this machine and the database. Claim leases depend on synchronized clocks."""
 
 
 def checks(services: Services) -> Iterator[Check]:
-    """All of them."""
     for name, store in services.runtime.stores.items():
         fit = "has its partition key, TTL enabled, one write region and a supported consistency level"
         kind, reader, writer = "container", _READER, _WRITER
         if name in services.topology.tables:
             kind, fit, reader, writer = "table", "exists", _TABLES, _TABLES
-        yield Check(f"{kind} {name} {fit}", reader, partial(_opens, store))
+        yield Check(f"{kind} {name} {fit}", reader, partial(_check_settings, store))
         safe = "batches are atomic, ETags are enforced, clocks agree"
-        if not PartitionKey.parse(store.partition_property).includes_id:  # its partitions cannot hold a batch
-            yield Check(f"{kind} {name}: {safe}", writer, partial(_commits, services, name))
+        if not PartitionKey.parse(store.partition_property).includes_id:  # partitioning by id rules out batches
+            yield Check(f"{kind} {name}: {safe}", writer, partial(_check_commits, services, name))
     if services.runtime.relays:
         yield Check(
             f"container {services.topology.lease_container} can hold change feed leases",
             _READER,
-            partial(_leases, services),
+            partial(_check_lease_container, services),
         )
 
 
-async def _opens(store: Store) -> None:
-    """Opening it checks all that; see shared/stores/cosmos_account.py."""
+async def _check_settings(store: Store) -> None:
+    """The first read validates the container's settings; see shared/stores/cosmos_account.py."""
     await store.read(PartitionKey.parse(store.partition_property).placeholder("doctor"), "doctor")
 
 
-async def _commits(services: Services, container: str) -> None:
+async def _check_commits(services: Services, container: str) -> None:
     store = services.runtime.stores[container]
-    await _opens(store)  # connecting takes time, which is not clock skew
+    await _check_settings(store)  # connect first, so that the connection time is not measured as clock skew
     probe, now = f"doctor-{uuid4()}", datetime.now(UTC)
     partition, one, two = PartitionKey.parse(store.partition_property).placeholder(probe), f"{probe}-1", f"{probe}-2"
     first, second = ({"id": id, "type": "probe"} for id in (one, two))
@@ -72,8 +71,8 @@ async def _commits(services: Services, container: str) -> None:
             await store.commit(partition, [Delete(one, left.etag)])
 
 
-async def _leases(services: Services) -> None:
-    """As the host asks for it, which cannot make it without a key."""
+async def _check_lease_container(services: Services) -> None:
+    """Check the lease container. The Functions host cannot create it when it connects without an account key."""
     try:
         properties = await services.queries.properties(services.topology.lease_container)
     except CosmosResourceNotFoundError:

@@ -1,4 +1,4 @@
-"""Markers that outlive every copy of a message."""
+"""Checks that markers are kept for as long as a duplicate of their message can arrive."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -10,14 +10,14 @@ from .checks import Check, CheckFailed, Role
 
 
 def outlives(declared: Declared, covered: RetentionWindow) -> Iterator[Check]:
-    """Nothing for a consumer whose markers stay, or that has none."""
+    """Yields no check for a consumer that has no markers, or whose markers never expire."""
     if kept := retention_of(declared.consumer):
         text = f"markers of {declared.consumer.name} live {kept.days} days: longer than any copy of a message"
         yield Check(
-            text, Role(Service.COSMOS, ""), partial(_is_longer, kept >= covered.duration, covered.duration.days)
+            text, Role(Service.COSMOS, ""), partial(_check_retention, kept >= covered.duration, covered.duration.days)
         )
 
 
-async def _is_longer(so: bool, days: int) -> None:
-    if not so:
+async def _check_retention(is_enough: bool, days: int) -> None:
+    if not is_enough:
         raise CheckFailed(f"A copy can arrive after {days} days. Increase the retention, or leave it to the topology.")

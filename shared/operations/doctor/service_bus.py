@@ -1,4 +1,4 @@
-"""Service Bus: queues, topics and subscriptions as the topology says, and dead letters that can be read."""
+"""Checks that queues, topics and subscriptions match the topology, and that dead-letter queues can be read."""
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from datetime import timedelta
@@ -21,25 +21,26 @@ from .retention import outlives
 _OWNER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Owner")
 _RECEIVER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Receiver")
 _ALL = "all messages"
-_WORKS: Mapping[str, Any] = {"status": "Active"}
-_HANDS_OVER: Mapping[str, Any] = {
+_ACTIVE: Mapping[str, Any] = {"status": "Active"}
+_RECEIVING_SETTINGS: Mapping[str, Any] = {
     "dead_lettering_on_message_expiration": True,
     "forward_to": None,
     "forward_dead_lettered_messages_to": None,
 }
-"""What the topology leaves out, since it is the same for all; as in infra/modules."""
+"""Settings that topology.json omits because infra/modules gives every queue and subscription the same values."""
 
 type Ask = Callable[[ServiceBusAdministrationClient], Awaitable[Any]]
 
 
 def checks(services: Services) -> Iterator[Check]:
-    """All of them."""
     for what, ask, wanted in _entities(services):
-        yield Check(f"{what} matches the topology", _OWNER, partial(_is_so, services, ask, wanted))
+        yield Check(f"{what} matches the topology", _OWNER, partial(_check_entity, services, ask, wanted))
     for name, topic in services.topology.topics.items():
         for reader, each in topic.subscriptions.items():
             filters = {f"label = {rule.correlation_filter.label!r}" for rule in each.rules.values()} or {_ALL}
-            compare = partial(_is_so, services, partial(_rules, name, reader), {"filter": " or ".join(sorted(filters))})
+            compare = partial(
+                _check_entity, services, partial(_rules, name, reader), {"filter": " or ".join(sorted(filters))}
+            )
             yield Check(f"rules of subscription {name}/{reader} match the topology", _OWNER, compare)
     for declared in services.consumers.values():
         match declared:
@@ -52,24 +53,24 @@ def checks(services: Services) -> Iterator[Check]:
         yield Check(
             f"the dead-letter queue of {declared.consumer.name} can be read",
             _RECEIVER,
-            partial(_peeks, services, declared),
+            partial(_check_dead_letter_queue, services, declared),
         )
         yield from outlives(declared, covered)
 
 
 def _entities(services: Services) -> Iterator[tuple[str, Ask, Mapping[str, Any]]]:
-    """What each is called, how to ask for it, and what it should have, by the SDK's names."""
+    """For each entity: its label, the call that reads it, and the expected values by the SDK's attribute names."""
     for name, queue in services.topology.queues.items():
         wanted = {
             "lock_duration": queue.lock_duration,
             "max_delivery_count": queue.max_delivery_count,
             "requires_session": queue.requires_session,
-            **_entrance(queue.default_message_time_to_live, queue.duplicate_detection_history_time_window),
+            **_sending_settings(queue.default_message_time_to_live, queue.duplicate_detection_history_time_window),
         }
-        yield f"queue {name}", methodcaller("get_queue", name), {**wanted, **_HANDS_OVER}
+        yield f"queue {name}", methodcaller("get_queue", name), {**wanted, **_RECEIVING_SETTINGS}
     for name, topic in services.topology.topics.items():
-        entrance = _entrance(topic.default_message_time_to_live, topic.duplicate_detection_history_time_window)
-        yield f"topic {name}", methodcaller("get_topic", name), entrance
+        sending = _sending_settings(topic.default_message_time_to_live, topic.duplicate_detection_history_time_window)
+        yield f"topic {name}", methodcaller("get_topic", name), sending
         for reader, subscription in topic.subscriptions.items():
             wanted = {
                 "lock_duration": subscription.lock_duration,
@@ -78,23 +79,23 @@ def _entities(services: Services) -> Iterator[tuple[str, Ask, Mapping[str, Any]]
                 "default_message_time_to_live": topic.default_message_time_to_live,
             }
             asked = partial(_subscription, name, reader, topic.default_message_time_to_live)
-            yield f"subscription {name}/{reader}", asked, {**wanted, **_HANDS_OVER, **_WORKS}
+            yield f"subscription {name}/{reader}", asked, {**wanted, **_RECEIVING_SETTINGS, **_ACTIVE}
 
 
-def _entrance(time_to_live: timedelta, window: timedelta) -> Mapping[str, Any]:
+def _sending_settings(time_to_live: timedelta, window: timedelta) -> Mapping[str, Any]:
     return {
         "default_message_time_to_live": time_to_live,
         "requires_duplicate_detection": True,
         "duplicate_detection_history_time_window": window,
-        **_WORKS,
+        **_ACTIVE,
     }
 
 
 async def _subscription(topic: str, name: str, longest: timedelta, client: ServiceBusAdministrationClient) -> Any:
-    """As its messages live: no longer than the topic lets them, whatever the subscription says."""
+    """Read a subscription with its effective TTL, which is capped by the TTL of its topic."""
     found = await client.get_subscription(topic, name)
-    lives = found.default_message_time_to_live
-    found.default_message_time_to_live = min(lives, longest) if isinstance(lives, timedelta) else lives
+    own_ttl = found.default_message_time_to_live
+    found.default_message_time_to_live = min(own_ttl, longest) if isinstance(own_ttl, timedelta) else own_ttl
     return found
 
 
@@ -112,16 +113,16 @@ def _filter(rule: RuleProperties) -> str:
     return f"{text} with an action" if rule.action else text
 
 
-async def _is_so(services: Services, ask: Ask, wanted: Mapping[str, Any]) -> None:
+async def _check_entity(services: Services, ask: Ask, wanted: Mapping[str, Any]) -> None:
     try:
         async with services.runtime.clients.brokers.service_bus().administration() as client:
             found = await ask(client)
-    except ClientAuthenticationError as error:  # 401 is what the service says of rights that are missing
+    except ClientAuthenticationError as error:  # Service Bus responds with 401 to a missing role
         raise PermissionError from error
-    except (ResourceNotFoundError, AttributeError):  # the SDK raises the latter for a topic in the place of a queue
+    except (ResourceNotFoundError, AttributeError):  # the SDK raises AttributeError if the queue is really a topic
         raise CheckFailed("It does not exist. Deploy the infrastructure.") from None
     faults = [
-        f"{name.replace('_', ' ')} is {_told(had)}, not {_told(value)}"
+        f"{name.replace('_', ' ')} is {_display(had)}, not {_display(value)}"
         for name, value in wanted.items()
         if (had := getattr(found, name)) != value
     ]
@@ -129,14 +130,14 @@ async def _is_so(services: Services, ask: Ask, wanted: Mapping[str, Any]) -> Non
         raise CheckFailed("; ".join(faults))
 
 
-def _told(value: object) -> str:
+def _display(value: object) -> str:
     match value:
         case None:
             return "unset"
         case bool():
             return "on" if value else "off"
-    return str(value).removesuffix(", 0:00:00")  # of whole days
+    return str(value).removesuffix(", 0:00:00")  # shorten a duration of whole days
 
 
-async def _peeks(services: Services, declared: Declared) -> None:
+async def _check_dead_letter_queue(services: Services, declared: Declared) -> None:
     await DeadLetters(services).probe(declared.consumer.name)

@@ -17,10 +17,11 @@ import fastavro
 from .records import Damaged
 
 _MAX_BLOCK = 64 * 2**20
-"""Bytes, before and after decompression: three times the largest event of any Event Hubs tier."""
+"""The largest block in bytes, compressed or not: three times the largest event of any Event Hubs tier."""
 _MAX_HEADER = 2**20
 _MAX_READS = 100_000
-"""For one record. A property takes about five reads, and far more memory than file space."""
+"""The most reads for one record. This limits its properties, which take about five reads each, and far more space in
+memory than in the file."""
 _MAGIC, _SYNC_BYTES = b"Obj\x01", 16
 _PRIMITIVES = ("boolean", "int", "long", "float", "double", "bytes", "string")
 _CODECS: Mapping[bytes, Callable[[bytes, int], bytes]] = {
@@ -110,7 +111,7 @@ def _schema(schema: Any, fields: Collection[str]) -> Any:
 
 
 def _takes_space(schema: Any) -> bool:
-    """Whether every value is read from the file. A few bytes can declare an endless array of nulls."""
+    """Whether every value takes space in the file. Otherwise a few bytes could declare a huge array of nulls."""
     match schema:
         case list():
             return all(each == "null" or _takes_space(each) for each in schema)

@@ -1,7 +1,7 @@
-"""Files of Event Hubs Capture: events as Avro, with everything but their partition, which only the path tells.
+"""Reads the Avro files of Event Hubs Capture. An event's partition is not in the file, only in its path.
 
-Sources: Microsoft Learn, "Capture events through Azure Event Hubs" (schema and path); the names in `SystemProperties`
-are those under which AMQP clients see them.
+The schema and the path are from Microsoft Learn, "Capture events through Azure Event Hubs". The keys of
+`SystemProperties` are the names that AMQP clients see.
 """
 
 import re
@@ -20,9 +20,9 @@ from .records import Record
 
 SUFFIX = ".avro"
 _PATH = re.compile(r"(?:^|/)([^/]+)/(\d+)/(\d{4})/(\d\d)/(\d\d)/(\d\d)/(\d\d)/(\d\d)\.avro$", re.IGNORECASE)
-"""…/{EventHub}/{PartitionId}/{Year}/{Month}/{Day}/{Hour}/{Minute}/{Second}.avro: the form that Azure proposes."""
+"""Azure's default path format: …/{EventHub}/{PartitionId}/{Year}/{Month}/{Day}/{Hour}/{Minute}/{Second}.avro."""
 _ENQUEUED = "%m/%d/%Y %I:%M:%S %p"
-"""`12/2/2021 2:58:24 PM`, in UTC."""
+"""Capture's format for `EnqueuedTimeUtc`, such as `12/2/2021 2:58:24 PM`."""
 _FIELDS: Mapping[str, tuple[type, ...]] = {
     "SequenceNumber": (int,),
     "EnqueuedTimeUtc": (object,),
@@ -34,18 +34,16 @@ _FIELDS: Mapping[str, tuple[type, ...]] = {
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """What a path tells of the events in its file."""
+    """The event hub, partition and time window that a capture file's path names."""
 
     hub: str
-    """The event hub's name."""
     partition: str
-    """The partition's id."""
     began_at: datetime
-    """No event in it was accepted much earlier."""
+    """The start of the window. No event in the file was enqueued much earlier."""
 
     @classmethod
     def of(cls, name: str) -> Self | None:
-        """None for a path of another form."""
+        """Parse a path. Returns None if it does not have the default format."""
         found = _PATH.search(name)
         if not found:
             return None
@@ -58,13 +56,12 @@ class Window:
 
 @dataclass(frozen=True, slots=True)
 class CaptureReader:
-    """Reads events as the consumer's trigger would hand them over."""
+    """Converts captured events to the same deliveries that the consumer's trigger would produce."""
 
     subscribed: StreamConsumer[Any]
-    """Whose hub was captured."""
+    """The consumer of the captured hub."""
 
     def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:
-        """As `Read`."""
         window = Window.of(name)
         for number, event in records_in(file, _FIELDS):
             yield self._record(number, event, window)
@@ -88,13 +85,13 @@ class CaptureReader:
 
 
 def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
-    """The event as a plain message: what the Functions host would say of it."""
+    """Convert an event to a delivery with the fields that the Functions host would provide."""
     system = event["SystemProperties"] or {}
     return Delivery(
         source=hub,
         message_id=_text(system.get("message-id")),
         body=event["Body"] or b"",
-        attempt=2,  # it was delivered before, or should have been: so its marker is looked for first
+        attempt=2,  # probably a duplicate, so its marker is read first
         properties=MappingProxyType(event["Properties"] or {}),
         system_properties=MappingProxyType(system),
         content_type=_text(system.get("content-type")),
@@ -106,7 +103,7 @@ def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
 
 
 def _enqueued_at(text: object) -> datetime | None:
-    """None where it is written in yet another way."""
+    """Parse Capture's time format or ISO 8601. Returns None for any other format."""
     for read in (lambda text: datetime.strptime(text, _ENQUEUED), datetime.fromisoformat):
         try:
             moment = read(str(text))
@@ -117,7 +114,7 @@ def _enqueued_at(text: object) -> datetime | None:
 
 
 def _text(value: object) -> str | None:
-    """As the host gives it: always text, whatever its AMQP type."""
+    """Convert a property of any AMQP type to text, as the Functions host does."""
     match value:
         case bytes():
             return value.decode(errors="replace") or None

@@ -18,7 +18,7 @@ from ..services import Services
 from .records import Damaged
 
 _READ_SECONDS = 60
-"""The longest pause in a download."""
+"""The longest time that a download may receive no data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class File:
     """Its path, or `<container>/<blob>`."""
     size: int
     changed_at: datetime
-    """No message in it is newer."""
+    """When the file was last modified. No message in it can be newer."""
     open: Callable[[], AbstractAsyncContextManager[BinaryIO]]
     """Raises `Damaged`, `InvalidRequest` or `ServiceUnavailable`."""
 
@@ -78,7 +78,7 @@ def _on_disk(path: Path) -> File:
 
 @asynccontextmanager
 async def _downloaded(services: Services, container: ContainerClient, name: str) -> AsyncIterator[BinaryIO]:
-    """To a temporary file: a capture can have 500 MB."""
+    """Download a blob to a temporary file, because a capture file can be as large as 500 MB."""
     with tempfile.TemporaryFile() as file:
         async with services.calling(Service.STORAGE, name, timeout=None):
             download = await container.download_blob(name, read_timeout=_READ_SECONDS)

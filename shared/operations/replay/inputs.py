@@ -18,7 +18,7 @@ from .records import Read
 
 _BLOBS = "blob:"
 _NAMED = 5
-"""Skipped files that are listed by name."""
+"""The most skipped files that the note lists by name."""
 
 type Messages = StreamConsumer[Any] | QueueConsumer[Any] | SubscriptionConsumer[Any]
 
@@ -39,7 +39,7 @@ def consumer_named(services: Services, name: str) -> Messages:
 async def files_in(
     services: Services, place: str, declared: Messages, journal: Path | None
 ) -> tuple[Sequence[File], str]:
-    """The files of a place that the consumer can read, and a sentence that names any others."""
+    """The files at a path or blob prefix that the consumer can read, and a note that names the skipped files."""
     if place.startswith(_BLOBS):
         container, _, prefix = place.removeprefix(_BLOBS).partition("/")
         found = await blobs_at(services, container, prefix)

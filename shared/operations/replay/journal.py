@@ -25,17 +25,17 @@ _MAX_HEADER = 4_096
 class _Batch:
     entries: int
     report: Report
-    """Of the entries that succeeded."""
+    """The counts of the entries that succeeded."""
     retry: Sequence[int] = ()
-    """The indexes of the others."""
+    """The indexes of the entries that did not succeed."""
     digest: str | None = None
 
 
 class Journal:
-    """Without a path it records nothing. Methods raise `InvalidRequest`."""
+    """The progress of one replay. Without a path it records nothing. Methods raise `InvalidRequest`."""
 
     def __init__(self, path: Path | None, consumer: str, *, dry_run: bool, target: str = "") -> None:
-        """`target`: progress in one environment does not count in another."""
+        """`target` names the environment, so that progress in one environment is not reused in another."""
         self._path = path
         self._target = target
         self._batches: dict[tuple[str, int], _Batch] = {}
@@ -53,7 +53,7 @@ class Journal:
             raise InvalidRequest(f"{path} is not a replay journal. Give --journal the name of a new file.") from error
 
     def entries_at(self, file: File, start: int) -> int | None:
-        """The size of the recorded batch that follows `start` entries."""
+        """The number of entries in the recorded batch that starts at index `start`, or None if there is none."""
         batch = self._batches.get((file.name, start))
         return batch.entries if batch else None
 
@@ -67,7 +67,7 @@ class Journal:
         return Report(), range(len(records))
 
     def note(self, file: File, start: int, records: Sequence[Record], report: Report, retry: Sequence[int]) -> None:
-        """Record what `resume` returns for these records in the next run."""
+        """Record the results of a batch, so that `resume` can return them in the next run."""
         if self._path:
             batch = _Batch(len(records), report, retry, self._digest(records))
             self._append({"version": _VERSION, "file": file.name, "start": start, **asdict(batch)})

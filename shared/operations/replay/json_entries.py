@@ -11,7 +11,7 @@ from .records import Damaged
 
 _CHUNK = 2**16
 _BLANK = " \t\r\n\ufeff\x1a"
-"""Concatenating files leaves byte order marks inside, and on Windows a Ctrl-Z at the end."""
+"""Characters that count as whitespace. Concatenated files can contain byte order marks and, on Windows, a Ctrl-Z."""
 _CONTENT = re.compile(f"[^{_BLANK}]")
 _MULTILINE = re.compile(r'\[\s*[{\]]|\{[ \t]*[\r\n]\s*"')
 """The start of an array of objects, or of an indented object."""

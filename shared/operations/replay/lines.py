@@ -1,4 +1,4 @@
-"""Messages as JSON objects, such as `{"messageId": "m1", "body": {"cents": 5}}`."""
+"""Reads messages that are written as JSON objects, such as `{"messageId": "m1", "body": {"cents": 5}}`."""
 
 import json
 import re
@@ -18,9 +18,9 @@ from .records import Record
 
 SUFFIXES = (".jsonl", ".ndjson", ".json")
 _MAX_ENTRY = 4 * 2**20
-"""Characters, unless the consumer accepts larger bodies. Parsing takes up to 30 times as much memory."""
+"""The most characters in an entry, unless the consumer accepts larger bodies. Parsing can use 30 bytes for each."""
 _MAX_METADATA = 2**18
-"""Characters outside the body: four times the limit of Service Bus."""
+"""The most characters outside the body: four times the limit of Service Bus."""
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 type _Properties = dict[str, str | int | float | bool | None]
@@ -46,7 +46,8 @@ class Line(BaseModel):
 
 FIELDS = ("body", *map(to_camel, Line.model_fields))
 IGNORED = ("sequenceNumber", "offset", "deliveryCount")
-"""Any other field is an error: a misspelled id or time could process a message twice."""
+"""Fields that are accepted but not used. Any other field is an error, because a misspelled id or time field could
+cause a message to be processed twice."""
 _SPELLINGS = {name.lower(): name for name in (*FIELDS, *IGNORED)}
 
 
@@ -59,7 +60,7 @@ class LineReader:
     max_body_bytes: int
     encoding: str | None = None
 
-    def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:  # noqa: ARG002 - as `Read`
+    def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:  # noqa: ARG002 - required by `Read`
         limit = max(_MAX_ENTRY, 2 * self.max_body_bytes)
         for line, text in entries_in(file, limit, self.encoding):
             try:

@@ -1,4 +1,4 @@
-"""What the readers of files return."""
+"""The types that all file readers share."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -21,11 +21,11 @@ class Record:
     """One entry of a file."""
 
     line: int
-    """Where it starts. In an Avro file, its number. Both count from 1."""
+    """The line on which the entry starts or, in an Avro file, the record's number. Both count from 1."""
     deliveries: tuple[Delivery, ...] = ()
     """The message, or the CloudEvents in it."""
     unreadable: str | None = None
-    """Why it is not a message. Never quotes its values."""
+    """Why the entry is not a valid message. The text never quotes the entry's values."""
     captured_at: datetime | None = None
     """The start of its capture window."""
 

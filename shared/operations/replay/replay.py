@@ -32,17 +32,17 @@ from .records import Damaged, Read, Record
 from .report import Failure, Failures, Report
 
 _BATCH = 100
-"""Entries that share commits: as many as one invocation of the trigger."""
+"""The entries in one batch, which can share commits. It equals the batch size of one trigger invocation."""
 _BATCH_BYTES = 16 * 2**20
 """A batch ends early after reading this much."""
 _RETRY_BUDGET = 60.0
-"""Seconds for which an outage is waited out."""
+"""Seconds for which transient failures are retried."""
 
 type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
 type Progress = Callable[[int, int], None]
-"""Receives the bytes and messages finished since its last call."""
+"""A callback that receives the numbers of bytes and of messages finished since its last call."""
 type _End = Outcome | BaseException | None
-"""None for a message that was too old to process."""
+"""How a delivery ended. None means that the message was too old to process."""
 
 
 class Stopped(Exception):
@@ -60,11 +60,11 @@ class Replay:
     past_retention: bool = False
     """Include messages whose markers may have expired. They may be processed twice."""
     report: Report = field(default_factory=Report)
-    """Includes what the journal has of these files. Like `failures`, it stays valid if `run` raises."""
+    """Includes the counts that the journal has for these files. Like `failures`, it stays valid if `run` raises."""
     failures: Failures = field(default_factory=Failures)
 
     async def run(self, files: Sequence[File], progress: Progress) -> Report:
-        """Raises `Stopped`, `TransientFailure` in an outage, and what files and journal raise."""
+        """Raises `Stopped`, `TransientFailure` in an outage, and the errors of `File.open` and the journal."""
         for file in files:
             position = 0
             try:
@@ -92,7 +92,7 @@ class Replay:
         return [file for file in files if self._is_too_old(file.changed_at)]
 
     async def _replay(self, file: File, start: int, batch: Sequence[Record]) -> int:
-        """Returns the number of messages that the journal did not have."""
+        """Process one batch. Returns the number of messages that the journal did not already record as done."""
         succeeded, indexes = self.journal.resume(file, start, batch)
         self.report.add(succeeded)
         if not indexes:
@@ -118,7 +118,10 @@ class Replay:
         return sum(len(batch[index].deliveries) for index in indexes)
 
     async def _consume(self, deliveries: Sequence[Delivery]) -> tuple[dict[int, _End], Exception | None]:
-        """The end of each delivery by its `id()`. When `consume_all` raises, only its hook has the single ends."""
+        """Returns each delivery's outcome by its `id()`, and the exception of `consume_all`, if any.
+
+        When `consume_all` raises, the individual outcomes are only available through the hook.
+        """
         consumer = comparing(self.consumer) if self.dry_run else self.consumer
         ends: dict[int, _End] = {}
 
@@ -127,7 +130,7 @@ class Replay:
                 ends[id(event.delivery)] = event.outcome or event.error
             consumer.hook(event)
 
-        # Retrying an exception protects the delivery count, which a file does not have.
+        # Do not retry unexpected exceptions. Those retries save a broker's delivery attempts, and a file has none.
         observed = replace(consumer, hook=hook, holding=replace(consumer.holding, seconds=0))
 
         try:
@@ -149,7 +152,7 @@ class Replay:
         return report
 
     def _problem(self, delivery: Delivery, end: _End) -> tuple[str, str] | None:
-        """Reason and cause, unless the message is done."""
+        """The reason and cause of a failure, or None if the message needs no attention."""
         match end:
             case None:
                 return "TooOld", "Skipped, because its marker may have expired. --past-retention includes it."
@@ -171,14 +174,14 @@ class Replay:
 
 
 def comparing(consumer: Consumer) -> IdempotentConsumer[Any]:
-    """The consumer of a dry run. Raises `InvalidRequest`."""
+    """A read-only copy of the consumer, for a dry run. Raises `InvalidRequest`."""
     if isinstance(consumer, LatestStateConsumer):
         raise InvalidRequest(f"--dry-run needs markers, and the latest-state consumer {consumer.name} has none.")
     return read_only(consumer)
 
 
 def _take(records: Iterator[Record], count: int) -> tuple[list[Record], Damaged | None]:
-    """The next batch, and the damage that ended it."""
+    """Read the next batch. Also returns the error that ended it early, if any."""
     batch, size = list[Record](), 0
     try:
         while len(batch) < count and size < _BATCH_BYTES and (record := next(records, None)):

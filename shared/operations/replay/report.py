@@ -8,7 +8,7 @@ from ...idempotency import Busy, Duplicate, Outcome, Processed, Reason, Rejected
 
 _MAX_ID = 1_024
 _LISTED = 20
-"""Failures of each reason, so that a frequent reason does not hide a rare one."""
+"""The most failures listed per reason, so that a frequent reason does not hide a rare one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +92,7 @@ class Report:
                 self.rejected[str(reason)] = self.rejected.get(str(reason), 0) + 1
 
     def add(self, other: "Report") -> None:
-        """Count what another one counted."""
+        """Add another report's counts to this one."""
         for name, value in asdict(other).items():
             if name == "rejected":
                 self.rejected = dict(Counter(self.rejected) + Counter(value))
@@ -101,13 +101,13 @@ class Report:
 
     @property
     def read(self) -> int:
-        """Messages in all."""
+        """The total number of messages."""
         ended = self.processed + self.missing + self.duplicates + self.stale + self.busy + self.mismatches
         return ended + self.failed + sum(self.rejected.values()) + self.too_old
 
     @property
     def is_clean(self) -> bool:
-        """Whether nothing is left for anybody to do."""
+        """Whether no message or file needs attention."""
         left = self.missing + self.busy + self.mismatches + sum(self.rejected.values())
         return not (left + self.failed + self.too_old + self.unreadable + self.damaged)
 
