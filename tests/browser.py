@@ -13,8 +13,8 @@ from typing import Any
 import aiohttp
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
-_PATIENCE = 60.0
-"""Seconds for a start, or for a page."""
+_TIMEOUT = 60.0
+"""Seconds to wait for the browser to start, or for a page."""
 _POLL = 0.05
 
 
@@ -26,62 +26,63 @@ class Browser:
     _numbers: Iterator[int] = field(default_factory=itertools.count)
 
     async def goes_to(self, address: str) -> None:
-        """As typed into the address bar."""
+        """Navigate to a URL."""
         await self._call("Page.navigate", url=address)
 
     async def emulates(self, width: int, scheme: str = "light", height: int = 800) -> None:
-        """A window of this size and colour scheme."""
+        """Emulate a window of this size and colour scheme."""
         await self._call(
             "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False
         )
         await self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     async def until(self, script: str) -> Any:
-        """What an expression says of the page, once it says anything; pages may be loaded meanwhile."""
-        async with asyncio.timeout(_PATIENCE):
-            while not (said := await self._asks(script)):  # noqa: ASYNC110 - the page does not call
+        """Evaluate a JavaScript expression until its value is truthy, and return it. The page may navigate
+        meanwhile."""
+        async with asyncio.timeout(_TIMEOUT):
+            while not (result := await self._evaluate(script)):  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(_POLL)
-        return said
+        return result
 
     async def clicks(self, words: str) -> None:
-        """On the link or button with these words, once it is there."""
+        """Wait for the link or button that contains these words, and click it."""
         found = f"[...document.querySelectorAll('a, button')].find(each => each.textContent.includes({words!r}))"
         await self.until(f"(found => found && (found.click(), true))({found})")
 
     async def writes(self, name: str, text: str) -> None:
-        """Into the field of this name, once it is there."""
+        """Wait for the form field with this name, and set its value."""
         field = f"document.querySelector('[name={name}]:not([type=hidden])')"
         await self.until(f"(field => field && (field.value = {text!r}, true))({field})")
 
-    async def _asks(self, script: str) -> Any:
-        answer = await self._call("Runtime.evaluate", expression=script, returnByValue=True)
-        return answer["result"].get("value") if "exceptionDetails" not in answer else None
+    async def _evaluate(self, script: str) -> Any:
+        response = await self._call("Runtime.evaluate", expression=script, returnByValue=True)
+        return response["result"].get("value") if "exceptionDetails" not in response else None
 
     async def _call(self, method: str, **given: Any) -> dict[str, Any]:
         number = next(self._numbers)
         await self.socket.send_json({"id": number, "method": method, "params": given})
-        while (told := await self.socket.receive_json(timeout=_PATIENCE)).get("id") != number:
+        while (reply := await self.socket.receive_json(timeout=_TIMEOUT)).get("id") != number:
             pass
-        return told.get("result", {"exceptionDetails": told})
+        return reply.get("result", {"exceptionDetails": reply})
 
 
 @asynccontextmanager
 async def browser(profile: Path) -> AsyncIterator[Browser]:
-    """Chromium with a profile of its own."""
+    """Start headless Chromium with its own profile folder."""
     assert CHROMIUM
     options = ["--headless", "--remote-debugging-port=0", f"--user-data-dir={profile}", "--disable-dev-shm-usage"]
     if os.geteuid() == 0:
-        options.append("--no-sandbox")  # it refuses to run as root with one
+        options.append("--no-sandbox")  # Chromium's sandbox does not run as root
     quiet = {"stdout": asyncio.subprocess.DEVNULL, "stderr": asyncio.subprocess.DEVNULL}
     process = await asyncio.create_subprocess_exec(CHROMIUM, *options, "about:blank", **quiet)
     try:
         port = profile / "DevToolsActivePort"
-        async with asyncio.timeout(_PATIENCE):
-            while not (port.exists() and port.read_text()):  # noqa: ASYNC110 - nor does this file
+        async with asyncio.timeout(_TIMEOUT):
+            while not (port.exists() and port.read_text()):  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(_POLL)
         async with aiohttp.ClientSession(f"http://127.0.0.1:{port.read_text().split()[0]}") as session:
-            async with session.get("/json/list") as answer:
-                [tab] = [each for each in await answer.json() if each["type"] == "page"]
+            async with session.get("/json/list") as response:
+                [tab] = [each for each in await response.json() if each["type"] == "page"]
             async with session.ws_connect(tab["webSocketDebuggerUrl"]) as socket:
                 yield Browser(socket)
     finally:

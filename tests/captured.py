@@ -28,7 +28,7 @@ PATH = f"shop/{HUB}/2/2026/01/31/12/00/00.avro"
 def captured(
     events: Sequence[Sent], *, at: str = "1/31/2026 12:00:00 PM", first: int = FIRST, codec: str = "deflate"
 ) -> bytes:
-    """A window's events; a small one has a block for each."""
+    """The Avro file of one capture window. Each event gets its own block."""
     file = io.BytesIO()
     records = [
         {

@@ -1,4 +1,4 @@
-"""An app with every trigger, whose messages say how they fail. The tests of the operator commands use it."""
+"""The app that the tests of the operator commands use. It has every trigger, and each message selects how it fails."""
 
 import json
 from contextlib import suppress
@@ -37,9 +37,9 @@ class Booking(BaseModel):
     room: str
     nights: int = 1
     fault: str = ""
-    """Lasts until the room has a document `fixed`."""
+    """The failure to simulate. It occurs until the room's partition has a document with the id `fixed`."""
     after: int = 0
-    """The nights that must have been booked before."""
+    """The booking is refused unless this many nights are already booked."""
     confirm: bool = False
 
 

@@ -29,7 +29,8 @@ class Run:
 
 
 async def run(*arguments: object, times: int = 1) -> Run:
-    """In a thread, because local services may be running on this event loop. `times`: so many at once."""
+    """Run a command in a thread, because local services may be using this event loop. `times` runs concurrent
+    copies."""
     with redirect_stdout(StringIO()) as out, redirect_stderr(StringIO()) as err, patch.dict(os.environ):
         words = list(map(str, arguments))
         if times == 1:
@@ -46,7 +47,7 @@ async def side_by_side(operators) -> list[list[int]]:
     """
     with patch.object(Invocation, "exported_settings", nullcontext), patch.dict(os.environ):
         threads = [asyncio.create_task(asyncio.to_thread(list, map(main, commands))) for commands in operators]
-        await asyncio.wait(threads)  # also after a failure, so that none runs into the next test
+        await asyncio.wait(threads)  # wait for all, even after a failure, so none outlives the test
     return [thread.result() for thread in threads]
 
 

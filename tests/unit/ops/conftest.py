@@ -43,19 +43,19 @@ class Hotel:
         return total.body["nights"] if total else 0
 
     async def deliver(self, body: bytes, id: str, consumer: str = "bookings", **fields):
-        """As the app would process it."""
+        """Pass a message directly to its consumer, and return the outcome."""
         delivery = replace(Delivery(source=consumer, message_id=id, body=body), **fields)
         return await self.services.consumers[consumer].consumer.consume(delivery)
 
     async def dead_letter(self, *messages: ServiceBusMessage, queue: str = "bookings") -> None:
-        """Let messages expire. They are named `<queue>:1`, `<queue>:2` and so on."""
+        """Dead-letter messages by letting them expire. They get the names `<queue>:1`, `<queue>:2` and so on."""
         async with self.services.service_bus().get_queue_sender(queue) as sender:
             for start in range(0, len(messages), 500):
                 await sender.send_messages(messages[start : start + 500])
         self.bus.advance(TIME_TO_LIVE.total_seconds() + 1)
 
     def counts(self, queue: str = "bookings") -> tuple[int, int]:
-        """Active and dead-lettered messages."""
+        """The numbers of active and of dead-lettered messages."""
         counts = self.bus.statistics()["queues"][queue]
         return counts["active"], counts["dead_letter"]
 

@@ -1,4 +1,4 @@
-"""Operators' changes stand in the table, and in the telemetry of the app."""
+"""Operators' changes are recorded in the audit table and in the app's telemetry."""
 
 import asyncio
 import json
@@ -15,8 +15,8 @@ from tests.hotel import booking
 from tests.terminal import WHY
 
 
-async def test_every_change_is_logged_as_the_table_has_it(hotel, caplog) -> None:
-    """One line for each message, however many a command changes and however long their ids are."""
+async def test_the_log_and_the_audit_table_record_the_same_actions(hotel, caplog) -> None:
+    """There is one log record per message, even if the messages fill several table rows."""
     caplog.set_level(logging.INFO, "idempotency.operators")
     subjects = [Subject(f"bookings:{number}", "é" * 120) for number in range(101)]
     async with Audit(hotel.services, "operator", "Fixed.").recording("Resubmitted", subjects):
@@ -56,8 +56,7 @@ async def test_a_large_original_is_kept_whole(hotel, tmp_path) -> None:
     assert (tmp_path / "body").read_bytes() == body
 
 
-async def test_a_command_that_ends_at_once_has_told_all(tmp_path) -> None:
-    """What it has to say leaves with it, to the Application Insights of the settings."""
+async def test_log_records_are_exported_before_the_process_exits(tmp_path) -> None:
     program = """if True:
         import sys
         from shared.operations import audit_log

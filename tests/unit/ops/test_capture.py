@@ -1,4 +1,4 @@
-"""Captured events as they are read: the same messages as those of the stream, whatever state a file is in."""
+"""Reading Event Hubs Capture files, including empty, truncated and corrupt ones."""
 
 import io
 import json
@@ -36,7 +36,7 @@ def deliveries(records: Sequence[Record]) -> list[Delivery]:
 
 
 def identity(delivery: Delivery) -> tuple[object, ...]:
-    """All that decides what a message is, where it lives and what it says."""
+    """The fields that determine a message's key, partition and fingerprint."""
     return delivery.source, delivery.message_id, delivery.partition_key, delivery.body, delivery.meaning
 
 
@@ -46,8 +46,8 @@ def identity(delivery: Delivery) -> tuple[object, ...]:
     [movement(), Sent(body=b"", key="sku-1"), Sent(body=BATCHED, system={"content-type": "application/json"})],
     ids=["with an id", "without", "events in an event"],
 )
-def test_a_captured_event_is_the_one_of_the_stream(sent: Sent, subscribed: StreamConsumer[Any]) -> None:
-    """Its marker is found, whichever of the two ways it came first."""
+def test_a_captured_event_has_the_same_identity_as_the_live_event(sent: Sent, subscribed: StreamConsumer[Any]) -> None:
+    """A replay therefore finds the marker that the trigger wrote, and the other way round."""
     live = arrivals_in(batch(sent), hub=HUB, attempt=1, keyless=subscribed.keyless, max_body_bytes=2**20)
     found = deliveries(read(captured([sent]), subscribed=subscribed))
     assert [identity(each) for each in found] == [identity(each.delivery) for each in live]
@@ -56,20 +56,19 @@ def test_a_captured_event_is_the_one_of_the_stream(sent: Sent, subscribed: Strea
 @pytest.mark.parametrize(
     "at", ["1/31/2026 12:00:00 PM", "2026-01-31T12:00:00", "2026-01-31T14:00:00+02:00", "2026-01-31T12:00:00.0000000Z"]
 )
-def test_its_time_is_read_in_every_form(at: str) -> None:
-    """It decides whether a marker may have expired."""
+def test_the_enqueued_time_is_parsed_in_every_format(at: str) -> None:
+    """The enqueued time decides whether the event's marker may have expired."""
     (delivery,) = deliveries(read(captured([movement()], at=at)))
     assert delivery.enqueued_at == datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
 def test_windows_without_events_are_empty() -> None:
-    """Capture writes a file for each, of a header or of nothing."""
+    """For such a window, Capture writes a file with only a header, or an empty file."""
     assert read(captured([])) == read(b"") == []
 
 
 @pytest.mark.parametrize("codec", ["deflate", "null", "bzip2", "xz"])
-def test_a_file_that_is_cut_off_is_read_up_to_there(codec: str) -> None:
-    """Its whole blocks count; then it is said that something is missing."""
+def test_a_truncated_file_yields_its_complete_blocks_and_then_raises(codec: str) -> None:
     records = CaptureReader(DECLARED)(PATH, io.BytesIO(captured([movement(), movement("m-2")], codec=codec)[:-40]))
     assert next(records).deliveries[0].message_id == "m-1"
     with pytest.raises(Damaged):
@@ -77,7 +76,7 @@ def test_a_file_that_is_cut_off_is_read_up_to_there(codec: str) -> None:
 
 
 @pytest.mark.parametrize("codec", ["deflate", "null"])
-def test_every_cut_inside_a_block_is_damage_and_no_corrupt_byte_crashes(codec):
+def test_any_truncation_inside_a_block_is_detected_and_no_corrupt_byte_causes_a_crash(codec):
     whole, accepted = captured([movement(), movement("m-2")], codec=codec), []
     for at in range(1, len(whole)):
         with suppress(Damaged):
@@ -92,14 +91,13 @@ def test_system_properties_reach_the_consumer():
     assert event.system_properties["iothub-connection-device-id"] == "door-1"
 
 
-def test_what_is_no_avro_is_damaged() -> None:
-    """Somebody renamed it, or a download failed."""
+def test_a_file_that_is_not_avro_is_reported_as_damaged() -> None:
     with pytest.raises(Damaged):
         read(b"<html>not found</html>")
 
 
-def test_a_path_of_another_form_tells_no_partition() -> None:
-    """Only consumers whose events are named by it need it."""
+def test_only_keyless_consumers_need_the_default_path_format() -> None:
+    """They identify an event by its partition and sequence number, and only the path has the partition."""
     assert deliveries(read(captured([movement()]), "events.avro")) != []
     (record,) = read(captured([movement()]), "events.avro", KEYLESS)
     assert record.unreadable

@@ -1,4 +1,4 @@
-"""Exit codes, errors, JSON, and text from producers."""
+"""The command line's exit codes, error messages and JSON output, and its escaping of text from producers."""
 
 import re
 import shlex
@@ -41,13 +41,13 @@ def test_the_released_commands_accept_unique_abbreviations(option, code):
     assert main(["parked", "resubmit", "--dry", option, "--help"], abbreviations=True) == code
 
 
-def test_completion():
+def test_completion_suggests_commands_and_options():
     completion = BashComplete(group, {}, "idempotent-consumers", "")
     assert [each.value for each in completion.get_completions([], "dead")] == ["dead-letters"]
     assert [each.value for each in completion.get_completions(["parked", "discard"], "--dr")] == ["--dry-run"]
 
 
-async def test_an_app_that_cannot_be_imported(tmp_path, monkeypatch):
+async def test_an_import_error_is_reported_in_one_line(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)
     (tmp_path / "broken_app.py").write_text("\n1 / 0\n")
     for app, cause in ((tmp_path, "No module function_app"), (tmp_path / "broken_app.py", "(broken_app.py, line 2)")):

@@ -1,4 +1,4 @@
-"""The operators' page: who is let in, what it shows, and that nothing happens before it was shown."""
+"""The web console: authentication, escaping, and the preview before each change."""
 
 import html
 import re
@@ -24,41 +24,39 @@ BODY = b'{"personal":\r\n "secret"}'
 
 
 class Operator:
-    """Somebody with a browser."""
+    """Sends requests as the operator's browser would."""
 
     def __init__(self) -> None:
-        self.door = Auth()
+        self.auth = Auth()
 
-    async def enter(self, client: TestClient[Any, Any]) -> None:
-        """As with the printed address."""
-        assert (await client.get("/", params={"token": self.door.token or ""})).status == 200
+    async def sign_in(self, client: TestClient[Any, Any]) -> None:
+        """Sign in with the token from the printed URL."""
+        assert (await client.get("/", params={"token": self.auth.token or ""})).status == 200
 
     async def posts(self, client: TestClient[Any, Any], path: str, **form: str) -> ClientResponse:
-        """As a page's own form."""
+        """Post a form with the CSRF token and the console's own origin."""
         origin = {"Origin": str(client.make_url("/")).rstrip("/")}
-        return await client.post(path, data={"token": self.door.form_token, **form}, headers=origin)
+        return await client.post(path, data={"token": self.auth.form_token, **form}, headers=origin)
 
 
-async def nothing(*_: object) -> tuple[()]:
-    """Goes on."""
+async def no_traffic(*_: object) -> tuple[()]:
     return ()
 
 
 @pytest.fixture
 def operator(monkeypatch: pytest.MonkeyPatch) -> Operator:
-    monkeypatch.setattr("shared.operations.traffic.traffic", nothing)
+    monkeypatch.setattr("shared.operations.traffic.traffic", no_traffic)
     return Operator()
 
 
 @pytest.fixture
 async def client(hotel, operator: Operator) -> AsyncIterator[TestClient[Any, Any]]:
-    async with TestClient(TestServer(site(hotel.services, operator.door))) as client:
+    async with TestClient(TestServer(site(hotel.services, operator.auth))) as client:
         yield client
 
 
-async def test_the_address_lets_one_browser_in(hotel, operator, client) -> None:
-    """Nobody comes in without it, and it is good once; the cookie is out of reach for scripts and other sites."""
-    address = {"token": operator.door.token}
+async def test_the_sign_in_token_is_required_and_works_once(hotel, operator, client) -> None:
+    address = {"token": operator.auth.token}
     assert (await client.get("/")).status == 403
     assert (await client.get("/", params={"token": "guessed"})).status == 403
     cookie = (await client.get("/", params=address)).headers["Set-Cookie"]
@@ -68,12 +66,11 @@ async def test_the_address_lets_one_browser_in(hotel, operator, client) -> None:
     assert (await client.get("/", params=address)).status == 403
 
 
-async def test_other_sites_reach_nothing(hotel, operator, client) -> None:
-    """A name that leads here, a form of another page, and one without the token are turned away."""
-    await operator.enter(client)
+async def test_a_foreign_host_a_foreign_origin_or_a_missing_csrf_token_is_rejected(hotel, operator, client) -> None:
+    await operator.sign_in(client)
     name = await hotel.park(booking("1"), "e1")
     own = str(client.make_url("/")).rstrip("/")
-    form = {"token": operator.door.form_token, "name": name}
+    form = {"token": operator.auth.form_token, "name": name}
     path = "/parked/resubmit"
     assert (await client.get("/", headers={"Host": f"evil.example:{client.port}"})).status == 403
     for origin in ({}, {"Origin": "null"}, {"Origin": "https://evil.example"}):
@@ -82,21 +79,19 @@ async def test_other_sites_reach_nothing(hotel, operator, client) -> None:
     assert (await client.post(path, data=form, headers={"Origin": own})).status == 200
 
 
-async def test_what_messages_say_is_text(hotel, operator, client) -> None:
-    """An id or a description with markup does nothing, and no page may run a script; content is shown on demand."""
-    await operator.enter(client)
+async def test_message_fields_are_escaped_and_the_body_is_shown_only_on_request(hotel, operator, client) -> None:
+    await operator.sign_in(client)
     name = await hotel.park(BODY, HOSTILE, description=HOSTILE)
     for path in ("/", "/parked", f"/parked/one?name={name}", "/parked?message_id=<script>"):
-        answer = await client.get(path)
-        text = await answer.text()
-        assert (answer.status, "<script" in text, "secret" in text) == (200, False, False), path
-        assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
+        response = await client.get(path)
+        text = await response.text()
+        assert (response.status, "<script" in text, "secret" in text) == (200, False, False), path
+        assert "default-src 'none'" in response.headers["Content-Security-Policy"]
     assert "secret" in await (await client.get(f"/parked/one?name={name}&body=yes")).text()
 
 
-async def test_nothing_happens_before_it_was_shown(hotel, operator, client) -> None:
-    """The first form only tells, the second needs a reason, and a second click does nothing."""
-    await operator.enter(client)
+async def test_a_change_needs_a_preview_and_a_reason_and_runs_once(hotel, operator, client) -> None:
+    await operator.sign_in(client)
     name = await hotel.park(booking("1"), "e1")
     shown = await (await operator.posts(client, "/parked/resubmit", name=name)).text()
     assert ("would be resubmitted" in shown, await find_actions(hotel.services)) == (True, [])
@@ -115,9 +110,9 @@ async def test_nothing_happens_before_it_was_shown(hotel, operator, client) -> N
     assert len(await find_actions(hotel.services)) == 1
 
 
-async def test_only_a_changed_body_takes_the_place_of_what_came(hotel, operator, client) -> None:
-    """A form writes line ends anew; that alone mends nothing."""
-    await operator.enter(client)
+async def test_the_body_is_replaced_only_if_the_operator_changed_it(hotel, operator, client) -> None:
+    """Browsers submit line breaks as CR LF, which must not count as an edit."""
+    await operator.sign_in(client)
     body = booking("1", nights=2).replace(b", ", b",\n")
     name = await hotel.park(body, "e0")
     page = await (await client.get(f"/parked/one?name={name}&body=yes")).text()
@@ -133,21 +128,19 @@ async def test_only_a_changed_body_takes_the_place_of_what_came(hotel, operator,
         assert (await find_actions(hotel.services))[-1].parameters.get("body_sha256") == sent
 
 
-async def test_what_goes_on_is_shown_without_telemetry(hotel, operator, client, monkeypatch) -> None:
-    """The share of duplicates is missing, and says why; the rest is there."""
+async def test_the_overview_shows_traffic_without_application_insights(hotel, operator, client, monkeypatch) -> None:
 
     async def traffic(*_: object) -> list[Traffic]:
         return [Traffic("bookings", 6.0, "for 3 h")]
 
     monkeypatch.setattr("shared.operations.traffic.traffic", traffic)
-    await operator.enter(client)
+    await operator.sign_in(client)
     cells = re.findall(r"<td[^>]*>(.*?)</td>", await (await client.get("/")).text())
     assert cells == ["6.0", "", "not configured", "for 3 h"]
 
 
-async def test_a_long_list_comes_in_pages(hotel, operator, client, monkeypatch) -> None:
-    """Ten thousand letters are a hundred pages, and each leads to the next with the same filter."""
-    await operator.enter(client)
+async def test_a_long_list_is_paged_and_the_links_keep_the_filter(hotel, operator, client, monkeypatch) -> None:
+    await operator.sign_in(client)
     await hotel.park(booking("1"), "e1")
     [one] = await ParkedEvents(hotel.services).find(Selection())
 
@@ -162,9 +155,8 @@ async def test_a_long_list_comes_in_pages(hotel, operator, client, monkeypatch) 
     assert "Page 1 of 100" in await (await client.get("/parked?page=-1")).text()
 
 
-async def test_a_call_is_resolved_as_on_the_command_line(hotel, operator, client) -> None:
-    """What the other side has answered is shown before it is written, and has to be JSON."""
-    await operator.enter(client)
+async def test_resolving_a_call_requires_json_and_is_previewed_and_audited(hotel, operator, client) -> None:
+    await operator.sign_in(client)
     await hotel.deliver(booking("1", fault="Uncertain"), "m")
     [name] = re.findall(r'name="name" value="([^"]+)"', await (await client.get("/claims")).text())
     form = {"name": name, "effect": "charge", "answer": "done"}

@@ -1,4 +1,4 @@
-"""An operator finishes each kind of job in the console."""
+"""Each recovery task, carried out from start to finish in the web console."""
 
 import html
 import re
@@ -19,7 +19,7 @@ from tests.hotel import booking
 
 
 class Console:
-    """Checks that every page names its target."""
+    """An HTTP client for the console. It asserts that every page names its target."""
 
     def __init__(self, client, auth):
         self.client, self.auth = client, auth
@@ -39,7 +39,7 @@ class Console:
         return await self.post("/do", status, plan=value_of("plan", preview), why="Checked.")
 
     async def press(self, path, **form):
-        """A button of the first item in a list."""
+        """Press a button of the first item in a list, and confirm the preview."""
         page = await self.get(path.rpartition("/")[0])
         assert f'action="{path}"' in page
         return await self.confirm(await self.post(path, name=value_of("name", page), **form))
@@ -85,7 +85,7 @@ async def test_groups_open_their_own_messages_and_only_those_previewed_are_disca
     assert "room-a" in await console.follow(await console.get("/audit?id=a"), "Show original")
 
 
-async def test_a_failing_service_hides_neither_itself_nor_the_others(hotel, console, monkeypatch):
+async def test_an_outage_is_reported_and_the_other_services_are_still_shown(hotel, console, monkeypatch):
     await hotel.deliver(booking("1"), "done")
     await hotel.deliver(booking("2", fault="Declined"), "not processed")
     async with hotel.services.service_bus().get_queue_sender("bookings") as sender:

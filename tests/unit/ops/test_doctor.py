@@ -1,4 +1,4 @@
-"""What `doctor` says of brokers and of the database's leases: that all is as it has to be, or what is not."""
+"""The `doctor` checks of Service Bus, Event Hubs and the lease container."""
 
 from collections.abc import AsyncIterator, Mapping
 from datetime import UTC, datetime, timedelta
@@ -25,22 +25,22 @@ def declared() -> dict[str, Any]:
 
 
 async def lines(module: Any, services: Services, about: str) -> list[str]:
-    """What is said of the checks whose lines begin so."""
+    """The output lines of the checks whose description starts with `about`."""
     return [str(await run_check(services, check)) for check in module.checks(services) if check.what.startswith(about)]
 
 
-def an_app(**clients: Any) -> Any:
+def services_with(**clients: Any) -> Any:
     services = Services.of(hotel.app, Target("none", {}))
     brokers = services.runtime.clients.brokers
     brokers.service_bus = brokers.event_hubs = lambda: SimpleNamespace(**clients)
     return services
 
 
-async def of_broker(topology: Mapping[str, Any], about: str) -> list[str]:
-    """What is said of a broker that was made by some topology."""
+async def check_broker(topology: Mapping[str, Any], about: str) -> list[str]:
+    """The output lines for a local Service Bus that was created from this topology."""
     async with ServiceBus.serving(topology) as bus:
         namespace = KeyedNamespace(bus.connection_string)
-        return await lines(service_bus, an_app(administration=lambda: administration(namespace)), about)
+        return await lines(service_bus, services_with(administration=lambda: administration(namespace)), about)
 
 
 @pytest.mark.parametrize(
@@ -55,35 +55,33 @@ async def of_broker(topology: Mapping[str, Any], about: str) -> list[str]:
         ("deadLetteringOnMessageExpiration", False, "dead lettering on message expiration is off, not on"),
     ],
 )
-async def test_a_queue_that_differs_from_the_topology(member, value, told) -> None:
-    """The line names what differs, with both values; the other queues are well."""
+async def test_a_differing_queue_setting_is_reported_with_both_values(member, value, told) -> None:
     topology = declared()
-    assert await of_broker(topology, "queue bookings") == ["ok   queue bookings matches the topology"]
+    assert await check_broker(topology, "queue bookings") == ["ok   queue bookings matches the topology"]
     topology["queues"]["bookings"][member] = value
     if value is None:
         del topology["queues"]["bookings"][member]
-    bad, *others = sorted(await of_broker(topology, "queue"))
+    bad, *others = sorted(await check_broker(topology, "queue"))
     assert bad.startswith("BAD  queue bookings")
     assert bad.endswith(told)
     assert {line[:4] for line in others} == {"ok  "}
 
 
-async def test_topics_and_subscriptions_that_differ_or_are_not_there() -> None:
-    """They have lines of their own."""
+async def test_differing_or_missing_topics_and_subscriptions_are_reported() -> None:
     topology = declared()
     topic = topology["topics"]["news"]
     topic["duplicateDetectionHistoryTimeWindow"] = "PT1M"
     topic["subscriptions"]["billing"] |= {"lockDuration": "PT5S", "defaultMessageTimeToLive": "P1D"}
-    [said] = await of_broker(topology, "topic")
-    assert "0:01:00, not 0:10:00" in said
-    [shorter] = await of_broker(topology, "subscription")
+    [output] = await check_broker(topology, "topic")
+    assert "0:01:00, not 0:10:00" in output
+    [shorter] = await check_broker(topology, "subscription")
     del topic["subscriptions"]["billing"]
-    [missing] = await of_broker(topology, "subscription")
+    [missing] = await check_broker(topology, "subscription")
     assert ("not exist" in missing, "0:00:05, not 0:01:00" in shorter, "1 day, not 7 days" in shorter) == (True,) * 3
 
 
 class Queues:
-    """The SDK's client, for what no local broker does."""
+    """A fake administration client, for responses that the local broker cannot give."""
 
     def __init__(self, answer: Any) -> None:
         self._answer = answer
@@ -100,22 +98,21 @@ class Queues:
         return self._answer
 
 
-async def test_a_queue_that_hands_its_messages_on() -> None:
-    """Its consumer would wait for ever."""
+async def test_a_queue_with_auto_forwarding_is_reported() -> None:
+    """Its consumer would never receive a message."""
     async with (
         ServiceBus.serving(declared()) as bus,
         administration(KeyedNamespace(bus.connection_string)) as client,
     ):
         bookings = await client.get_queue("bookings")
     bookings.forward_to = "sb://elsewhere/archive"
-    said, *_ = await lines(service_bus, an_app(administration=lambda: Queues(bookings)), "queue bookings")
-    assert said.endswith("forward to is sb://elsewhere/archive, not unset")
+    output, *_ = await lines(service_bus, services_with(administration=lambda: Queues(bookings)), "queue bookings")
+    assert output.endswith("forward to is sb://elsewhere/archive, not unset")
 
 
-async def test_what_a_person_may_not_see_is_no_failure() -> None:
-    """The line names the role that it takes, and nothing is to be mended."""
+async def test_a_missing_role_is_named_and_does_not_fail_the_check() -> None:
     refused = ClientAuthenticationError("Manage,EntityRead claims required for this operation.")
-    assert await lines(service_bus, an_app(administration=lambda: Queues(refused)), "queue bookings") == [
+    assert await lines(service_bus, services_with(administration=lambda: Queues(refused)), "queue bookings") == [
         "?    queue bookings matches the topology: not checked, needs the role Azure Service Bus Data Owner"
     ]
 
@@ -128,12 +125,12 @@ async def test_what_a_person_may_not_see_is_no_failure() -> None:
         {"sqlExpression": "a = 1"},
     ],
 )
-async def test_a_subscription_rule_that_differs(rule) -> None:
-    """It can drop a resubmitted message."""
+async def test_a_differing_subscription_rule_is_reported(rule) -> None:
+    """Such a rule can filter out a resubmitted message."""
     topology = declared()
-    assert await of_broker(topology, "rules") == ["ok   rules of subscription news/billing match the topology"]
+    assert await check_broker(topology, "rules") == ["ok   rules of subscription news/billing match the topology"]
     topology["topics"]["news"]["subscriptions"]["billing"]["rules"] = {"$Default": rule}
-    [line] = await of_broker(topology, "rules")
+    [line] = await check_broker(topology, "rules")
     assert (line[:3], line.endswith(", not all messages")) == ("BAD", True)
 
 
@@ -141,7 +138,7 @@ JUST_NOW, LONG_AGO = timedelta(), timedelta(hours=2)
 
 
 class Hub:
-    """The SDK's client of a hub with two partitions."""
+    """A fake Event Hubs client. It takes each partition's last sequence number, or -1 for an empty partition."""
 
     def __init__(self, *last: int) -> None:
         self._last = last
@@ -171,7 +168,7 @@ def blob(kind: str, partition: int, ago: timedelta, **metadata: str) -> Any:
     return SimpleNamespace(name=name, metadata=metadata, last_modified=datetime.now(UTC) - ago)
 
 
-async def of_hub(hub: Hub, *blobs: Any) -> str:
+async def check_hub(hub: Hub, *blobs: Any) -> str:
     async def listed(include: list[str]) -> AsyncIterator[Any]:
         if not blobs:
             raise ResourceNotFoundError
@@ -181,41 +178,39 @@ async def of_hub(hub: Hub, *blobs: Any) -> str:
     async def close() -> None:
         pass
 
-    app = an_app(client=lambda name: hub)
+    app = services_with(client=lambda name: hub)
     app.runtime.clients.storage = lambda container: SimpleNamespace(
         container=SimpleNamespace(list_blobs=listed), close=close
     )
-    [said] = await lines(event_hubs, app, "hub doors is read")
-    return said
+    [output] = await lines(event_hubs, app, "hub doors is read")
+    return output
 
 
-async def test_a_hub_that_is_read() -> None:
-    """Its line tells how many partitions have an owner, and how old the last checkpoint is."""
+async def test_a_healthy_hub_reports_its_owners_and_checkpoint_age() -> None:
     owners = [blob("ownership", number, JUST_NOW, ownerid="a") for number in (0, 1)]
-    said = await of_hub(Hub(7, -1), *owners, blob("checkpoint", 0, LONG_AGO, sequencenumber="7"))
-    assert said.endswith("$Default: 2 of 2 partitions have an owner now, and the last checkpoint is 2 h old")
+    output = await check_hub(Hub(7, -1), *owners, blob("checkpoint", 0, LONG_AGO, sequencenumber="7"))
+    assert output.endswith("$Default: 2 of 2 partitions have an owner now, and the last checkpoint is 2 h old")
 
 
-async def test_an_app_at_rest_reads_nothing_and_nothing_waits() -> None:
-    """It has no instances then: no owner is no fault, and neither is an app that has never run."""
+async def test_unowned_partitions_without_unread_events_are_healthy() -> None:
+    """An idle app scales to zero, and a new app has no checkpoints yet."""
     left = blob("ownership", 0, LONG_AGO, ownerid="a")
-    assert "0 of 2" in await of_hub(Hub(7, -1), left, blob("checkpoint", 0, LONG_AGO, sequencenumber="7"))
-    assert "no checkpoint yet" in await of_hub(Hub(-1, -1))
+    assert "0 of 2" in await check_hub(Hub(7, -1), left, blob("checkpoint", 0, LONG_AGO, sequencenumber="7"))
+    assert "no checkpoint yet" in await check_hub(Hub(-1, -1))
 
 
-async def test_events_that_nobody_reads() -> None:
-    """Told by partition: one has lost its owner, one never had any, one stands still."""
-    given_back, behind = blob("ownership", 0, JUST_NOW, ownerid=""), blob("checkpoint", 0, LONG_AGO, sequencenumber="5")
-    said = await of_hub(Hub(7, 0), given_back, behind)
-    assert "partition 0 has no owner, and 2 events wait" in said
-    assert "partition 1 has no owner, and 1 events wait" in said
+async def test_unread_events_in_unowned_or_stalled_partitions_are_reported() -> None:
+    released, behind = blob("ownership", 0, JUST_NOW, ownerid=""), blob("checkpoint", 0, LONG_AGO, sequencenumber="5")
+    output = await check_hub(Hub(7, 0), released, behind)
+    assert "partition 0 has no owner, and 2 events wait" in output
+    assert "partition 1 has no owner, and 1 events wait" in output
     owned = blob("ownership", 0, JUST_NOW, ownerid="a")
-    assert "partition 0 is stalled, and 2 events wait" in await of_hub(Hub(7, -1), owned, behind)
-    assert "partition 0 is stalled, and 8 events wait" in await of_hub(Hub(7, -1), owned), "it was never read"
+    assert "partition 0 is stalled, and 2 events wait" in await check_hub(Hub(7, -1), owned, behind)
+    assert "partition 0 is stalled, and 8 events wait" in await check_hub(Hub(7, -1), owned), "it was never read"
 
 
 @pytest.mark.parametrize(
-    ("answer", "said"),
+    ("answer", "output"),
     [
         ({"partitionKey": {"paths": ["/id"]}}, "ok   "),
         ({"partitionKey": {"paths": ["/id"]}, "defaultTtl": -1}, "ok   "),
@@ -225,15 +220,15 @@ async def test_events_that_nobody_reads() -> None:
         (CosmosHttpResponseError(status_code=403, message="No."), "?    "),
     ],
 )
-async def test_the_container_of_leases(answer, said) -> None:
-    """Without it, or with another key, no change feed is read; with a time to live it is read anew."""
+async def test_the_lease_container_must_exist_be_partitioned_by_id_and_have_no_ttl(answer, output) -> None:
+    """Otherwise the change feed cannot be read or, when leases expire, is read again from the start."""
 
     async def read(container: str) -> Any:
         if isinstance(answer, Exception):
             raise answer
         return answer
 
-    app = an_app()
+    app = services_with()
     app.queries.properties = read
     [line] = await lines(database, app, "container leases")
-    assert line.startswith(said)
+    assert line.startswith(output)

@@ -1,4 +1,4 @@
-"""The share of duplicates on the operators' page: asked of the stand-in for Application Insights, and not to be had."""
+"""The console's percentage of duplicates, queried from a stand-in for Application Insights."""
 
 import asyncio
 from datetime import UTC, datetime, timedelta
@@ -19,13 +19,13 @@ from shared.operations.duplicates import duplicates
 
 
 def app(insights: str | None, credential: object = None) -> Any:
-    """With two consumers, and telemetry there."""
+    """A fake `Services` with two consumers and this Application Insights connection string."""
     consumers = ("place_order", "register_customer")
     return SimpleNamespace(consumers=consumers, insights=insights, has_storage=True, credential=credential)
 
 
-class Person(AsyncTokenCredential):
-    """Somebody who is signed in, or is not."""
+class FakeCredential(AsyncTokenCredential):
+    """A user's credential. Without a token, the user is not signed in."""
 
     def __init__(self, token: str | None) -> None:
         self.token = token
@@ -40,8 +40,8 @@ class Person(AsyncTokenCredential):
     async def __aexit__(self, *_: object) -> None: ...
 
 
-def told(number: int, outcome: str, ago: timedelta) -> dict[str, Any]:
-    """Deliveries of `place_order`, as the exporter tells them."""
+def metric(number: int, outcome: str, ago: timedelta) -> dict[str, Any]:
+    """A metric of deliveries to `place_order`, as the exporter sends it."""
     attributes = {"consumer": "place_order", "outcome": outcome}
     metrics = [{"name": "idempotency.deliveries", "value": number}]
     return {
@@ -52,13 +52,12 @@ def told(number: int, outcome: str, ago: timedelta) -> dict[str, Any]:
     }
 
 
-async def test_the_share_is_that_of_the_last_minutes(tmp_path: Path) -> None:
-    """Of all deliveries, whatever became of them; older ones no longer count."""
+async def test_the_percentage_covers_all_outcomes_of_the_last_15_minutes(tmp_path: Path) -> None:
     items = [
-        told(1, "duplicate", timedelta(minutes=10)),
-        told(2, "processed", timedelta()),
-        told(1, "failed", timedelta()),
-        told(900, "duplicate", timedelta(minutes=16)),
+        metric(1, "duplicate", timedelta(minutes=10)),
+        metric(2, "processed", timedelta()),
+        metric(1, "failed", timedelta()),
+        metric(900, "duplicate", timedelta(minutes=16)),
     ]
     async with Monitor.serving(directory=tmp_path) as monitor, aiohttp.ClientSession() as session:
         await session.post(f"{monitor.endpoint}v2.1/track", json=items)
@@ -76,8 +75,9 @@ async def test_the_share_is_that_of_the_last_minutes(tmp_path: Path) -> None:
     ],
     ids=["answered", "no right", "outage", "not signed in"],
 )
-async def test_who_is_signed_in_asks(token: str | None, status: int, why: str) -> None:
-    """With a token for this very service; what stands in the way is told in two words."""
+async def test_the_query_uses_the_users_token_and_a_failure_names_its_cause(
+    token: str | None, status: int, why: str
+) -> None:
     asked = []
 
     async def answer(request: web.Request) -> web.Response:
@@ -88,20 +88,19 @@ async def test_who_is_signed_in_asks(token: str | None, status: int, why: str) -
     service.router.add_post("/v1/apps/ours/query", answer)
     async with TestServer(service) as server:
         endpoint = str(server.make_url("")).rstrip("/")
-        shares = await duplicates(app(f"ApplicationId=ours;QueryEndpoint={endpoint}/", Person(token)))
+        shares = await duplicates(app(f"ApplicationId=ours;QueryEndpoint={endpoint}/", FakeCredential(token)))
     assert set(shares.values()) == {why}
     assert asked == ([f"Bearer good for {endpoint}/.default"] if token else [])
 
 
-async def test_a_slow_answer_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The rest of the page would wait with it."""
-    monkeypatch.setattr("shared.operations.insights._ANSWERS_WITHIN", 0.01)
-    person = Person("good")
-    monkeypatch.setattr(person, "get_token", lambda _: asyncio.Event().wait())
-    assert set((await duplicates(app("ApplicationId=ours", person))).values()) == {"no response"}
+async def test_a_slow_query_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise it would delay the whole page."""
+    monkeypatch.setattr("shared.operations.insights._TIMEOUT", 0.01)
+    user = FakeCredential("good")
+    monkeypatch.setattr(user, "get_token", lambda _: asyncio.Event().wait())
+    assert set((await duplicates(app("ApplicationId=ours", user))).values()) == {"no response"}
 
 
-async def test_without_telemetry_nothing_is_asked() -> None:
-    """Neither where the settings name none, nor where they only say where to send it."""
+async def test_no_query_is_sent_without_an_application_id() -> None:
     for insights in (None, f"InstrumentationKey={INSTRUMENTATION_KEY}"):
         assert set((await duplicates(app(insights))).values()) == {"not configured"}

@@ -24,7 +24,7 @@ DONE_AT = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
 async def app(hotel, insights: str | None, key: str = KEY) -> Any:
-    """One order was placed, and left this marker."""
+    """Store the marker of one order, and configure Application Insights."""
     marker = Marker(
         key=key,
         consumer="place_order",
@@ -43,7 +43,7 @@ async def app(hotel, insights: str | None, key: str = KEY) -> Any:
 
 
 def ended(outcome: str, attempt: int, after: timedelta = timedelta(seconds=30), key: str = KEY) -> dict[str, Any]:
-    """The log line of a delivery's end, as the exporter tells it."""
+    """The log record of a finished delivery, as the exporter sends it."""
     fields = {"event": "DeliveryEnded", "outcome": outcome, "key": key, "attempt": str(attempt)}
     properties = {**fields, "attemptId": f"{outcome}-{attempt}"}
     return {
@@ -56,7 +56,8 @@ def ended(outcome: str, attempt: int, after: timedelta = timedelta(seconds=30), 
 
 @pytest.fixture
 async def insights(tmp_path: Path) -> AsyncIterator[str]:
-    """Connection string of an Application Insights that has heard of two duplicates, and of what is none of them."""
+    """The connection string of an Application Insights with two duplicates of `KEY`, and records that must not
+    match."""
     items = [
         ended("processed", 1, timedelta(milliseconds=5)),
         ended("duplicate", 2),
@@ -70,22 +71,22 @@ async def insights(tmp_path: Path) -> AsyncIterator[str]:
 
 
 async def printed(app: Any) -> str:
-    """By `explain`."""
+    """The output of `explain`."""
     ran = await app.cli("explain", ORDER_ID)
     assert ran.code == 0
     return ran.out
 
 
 async def shown(app: Any) -> str:
-    """By the page."""
-    door = Auth()
-    async with TestClient(TestServer(site(app.services, door))) as client:
-        await client.get("/style.css", params={"token": door.token or ""})
+    """The HTML of the console's history page."""
+    auth = Auth()
+    async with TestClient(TestServer(site(app.services, auth))) as client:
+        await client.get("/style.css", params={"token": auth.token or ""})
         return await (await client.get("/story", params={"id": ORDER_ID})).text()
 
 
-async def test_later_duplicates_are_told_in_their_order(insights: str, hotel) -> None:
-    """Each with its time and attempt, after what was done; neither other messages' nor those before the marker."""
+async def test_duplicates_are_listed_in_order_after_the_first_processing(insights: str, hotel) -> None:
+    """Duplicates of other messages, and those from before the marker was written, are left out."""
     text = await printed(await app(hotel, insights))
     first, *later = [line for line in text.splitlines() if "place_order" in line]
     assert "processed" in first
@@ -95,26 +96,23 @@ async def test_later_duplicates_are_told_in_their_order(insights: str, hotel) ->
     ]
 
 
-async def test_a_clock_may_be_behind(insights: str, hotel) -> None:
-    """That of the instance which saw the duplicate: it seems to have come before the message was done."""
+async def test_a_duplicate_is_found_despite_clock_skew(insights: str, hotel) -> None:
+    """The clock of the instance that logged the duplicate is behind, so its record is older than the marker."""
     assert "attempt duplicate-5" in await printed(await app(hotel, insights, OTHER_KEY))
 
 
-async def test_later_duplicates_are_in_the_picture(insights: str, hotel) -> None:
-    """As points on the lane of their consumer."""
+async def test_the_history_diagram_shows_duplicates_in_their_consumers_lane(insights: str, hotel) -> None:
     picture = (await shown(await app(hotel, insights))).partition("<svg")[2].partition("</svg>")[0]
     assert (picture.count(">duplicate delivery<"), picture.count('class="lane" x="204"')) == (2, 1)
 
 
-async def test_without_telemetry_the_rest_is_whole(hotel) -> None:
-    """And a line says what is missing."""
+async def test_without_telemetry_the_history_is_shown_with_a_note(hotel) -> None:
     for text in (await printed(await app(hotel, None)), await shown(hotel)):
         assert "the-first" in text
         assert "Duplicate deliveries are not shown (Application Insights: not configured)." in text
 
 
-async def test_only_keys_become_part_of_a_query(insights: str, hotel) -> None:
-    """Whatever else a document has in the place of one is not asked for."""
+async def test_an_invalid_marker_key_is_not_inserted_into_the_query(insights: str, hotel) -> None:
     text = await printed(await app(hotel, insights, key='"]); traces //'))
     assert ("the-first" in text, "Application Insights" in text) == (True, False)
 
@@ -134,7 +132,7 @@ async def test_a_partition_shows_its_failures_and_its_blocked_session(hotel) -> 
     assert (await hotel.cli.json("explain", "7"))["documents"] == ["rooms 7: line line-1"]
 
 
-async def test_failures_and_actions_downstream_of_an_http_key(hotel) -> None:
+async def test_an_http_key_shows_the_failures_and_actions_of_published_messages(hotel) -> None:
     await hotel.deliver(booking("7", confirm=True), "my-key", "desk", source="http/desk/principal:someone")
     found = await hotel.cli.json("explain", "my-key")
     assert found["documents"] == ["rooms 7: total"], "a document without a type"

@@ -1,4 +1,4 @@
-"""JSON lines as messages: exact bodies, and a reason for every line that is none."""
+"""Reading messages from JSON files: bodies are kept exactly, and each invalid entry gets a reason."""
 
 import io
 import json
@@ -15,9 +15,11 @@ def read(*lines: str) -> list[Record]:
 
 
 def test_a_line_is_a_message_with_its_exact_body() -> None:
-    """No number is read and written anew; blank lines are nothing."""
-    said = '"messageId": "1001/placed", "enqueuedAt": "2026-01-31T12:00:00Z", "properties": {"n": 1}'
-    first, second = read(f'{{{said}, "body": {{"total": 19.990}}}}', "", '{"bodyBase64": "AP8=", "partitionKey": "a"}')
+    """Numbers are not reformatted, and blank lines are skipped."""
+    metadata = '"messageId": "1001/placed", "enqueuedAt": "2026-01-31T12:00:00Z", "properties": {"n": 1}'
+    first, second = read(
+        f'{{{metadata}, "body": {{"total": 19.990}}}}', "", '{"bodyBase64": "AP8=", "partitionKey": "a"}'
+    )
     (order,), (raw,) = first.deliveries, second.deliveries
     assert (order.source, order.message_id, order.body) == ("orders", "1001/placed", b'{"total": 19.990}')
     assert (order.enqueued_at, repr(order.properties["n"])) == (datetime(2026, 1, 31, 12, tzinfo=UTC), "1")
@@ -25,7 +27,6 @@ def test_a_line_is_a_message_with_its_exact_body() -> None:
 
 
 def test_a_cloud_event_in_a_line_has_its_own_identity() -> None:
-    """As in every other message."""
     event = {"specversion": "1.0", "id": "7", "source": "/shop", "type": "placed", "data": {}}
     ((delivery,),) = [record.deliveries for record in read(json.dumps({"body": event}))]
     assert (delivery.source, delivery.message_id, delivery.subject) == ("/shop", "7", "placed")
@@ -47,8 +48,8 @@ def test_a_cloud_event_in_a_line_has_its_own_identity() -> None:
         pytest.param('{"body": "' + "x" * 2**22 + '"}', "longer than 4,194,304", id="long"),
     ],
 )
-def test_a_line_that_is_no_message_says_why(line: str, why: str) -> None:
-    """Without its content; the lines behind it are read."""
+def test_an_invalid_line_gets_a_reason_and_later_lines_are_still_read(line: str, why: str) -> None:
+    """The reason must not quote the line's content."""
     wrong, right = read(line, '{"body": 1}')
     assert wrong.unreadable
     assert why in wrong.unreadable

@@ -1,4 +1,4 @@
-"""docs/operations.md tells of every reason, and its commands are real."""
+"""Compares the tables and commands in docs/operations.md with the code."""
 
 import re
 import shlex
@@ -20,21 +20,19 @@ COMMANDS = re.findall(rf"`((?:{_OURS}) [^`]+)`", PAGE)
 
 
 def test_every_reason_has_a_row() -> None:
-    """What the library can say, a person finds here."""
     rows = set(re.findall(r"^\| `(\w+)` \|", PAGE, flags=re.MULTILINE))
     assert {reason.value for reason in Reason} <= rows
 
 
 @pytest.mark.parametrize("line", sorted(set(COMMANDS)))
-def test_its_commands_are_understood(line: str) -> None:
-    """As they stand there."""
+def test_every_documented_command_parses(line: str) -> None:
     command, words = group, shlex.split(line.replace("--body FILE", "--body -"))
     while isinstance(command, click.Group):
         _, command, words = command.resolve_command(click.Context(command), words)
     assert command.make_context(command.name, words).command.callback
 
 
-def test_the_list_of_what_waits_ends_as_the_page_does() -> None:
+def test_the_documented_next_steps_match_those_that_status_suggests() -> None:
     """The next step of a reason is the last cell of its row."""
     rows = re.findall(r"^\| `(\w+)` \|.*\| (?:`dead-letters ([^`]+)`|—) \|$", PAGE, flags=re.MULTILINE)
     assert {reason: tuple(re.sub(r" NAME| --reason \w+", "", step).split()) for reason, step in rows} == {
@@ -42,8 +40,7 @@ def test_the_list_of_what_waits_ends_as_the_page_does() -> None:
     }
 
 
-def test_every_alert_has_a_row_and_no_other() -> None:
-    """Whoever is woken finds what to do."""
+def test_the_alert_table_lists_exactly_the_alerts_in_bicep() -> None:
     names = "".join(re.findall(r"^\|([^|]*)", PAGE.partition("## Alerts")[2], flags=re.MULTILINE))
     rows = set(re.findall(r"`([\w-]+)(?:<\w+>)?`", names))
     bicep = "".join(path.read_text() for path in INFRA.glob("modules/*alerts.bicep"))

@@ -1,4 +1,4 @@
-"""What is said of a message before it is sent again."""
+"""Predicting the outcome of a resubmission."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -50,8 +50,9 @@ async def advice(consumer: IdempotentConsumer[Any], *deliveries: Any, **given: A
     return prediction.advice, prediction.why
 
 
-async def test_it_follows_from_the_marker(consumer, clock) -> None:
-    """Not done: send. Done: nothing to do. Done with other content: leave it. Looking changes nothing."""
+async def test_the_advice_depends_on_the_marker(consumer, clock) -> None:
+    """A new message is sent, a processed one is done, and one with other content is skipped. Predicting writes
+    nothing."""
     order = examples.delivery(attempt=2, enqueued_at=clock.now())
     for _ in range(2):
         assert (await advice(consumer, order))[0] is Advice.SEND
@@ -62,8 +63,8 @@ async def test_it_follows_from_the_marker(consumer, clock) -> None:
     assert (left, why.split(":")[0]) == (Advice.SKIP, "FingerprintMismatch")
 
 
-async def test_what_is_older_than_its_marker_goes_only_on_demand(consumer, clock) -> None:
-    """It may have been done, and nobody knows any more."""
+async def test_a_message_older_than_the_retention_is_sent_only_on_request(consumer, clock) -> None:
+    """Its marker may have expired, so it could be processed twice."""
     order = examples.delivery(attempt=2, enqueued_at=clock.now())
     await consumer.consume(order)
     clock.advance(KEPT.total_seconds() + 1)
@@ -72,8 +73,8 @@ async def test_what_is_older_than_its_marker_goes_only_on_demand(consumer, clock
     assert (await advice(consumer, order, beyond_retention=True))[0] is Advice.SEND
 
 
-async def test_a_message_of_several_events_goes_as_a_whole(consumer) -> None:
-    """One that is not done is reason enough, one that would do harm is reason to leave all; an empty one is done."""
+async def test_a_message_with_several_events_gets_one_prediction(consumer) -> None:
+    """It is sent if any event is new, unless an event must be skipped. An empty batch counts as done."""
     done, new = examples.delivery(attempt=2), examples.delivery(examples.place_order_body("2"), message_id="2/placed")
     bad = examples.delivery(b"{", message_id="3/placed")
     await consumer.consume(done)

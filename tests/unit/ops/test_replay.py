@@ -1,4 +1,4 @@
-"""A replay: what is done stays, what is missing is done, and it goes on where it was stopped."""
+"""A replay skips processed messages, processes the missing ones, and resumes from its journal."""
 
 import dataclasses
 import json
@@ -25,13 +25,13 @@ from tests.hotel import app
 
 
 class Shop:
-    """A consumer over a store that counts, and a folder with lines of messages."""
+    """A consumer whose store records its calls, and a folder of JSON lines files."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.clock = ManualClock()
         self.store = FaultyStore(MemoryStore("shelf", clock=self.clock))
-        self.told: list[tuple[int, int]] = []
+        self.progress: list[tuple[int, int]] = []
 
     def write(self, name: str, *messages: tuple[str | None, Any], at: str = "2026-01-31T11:00:00Z") -> None:
         lines = [json.dumps({"messageId": id, "body": body, "enqueuedAt": at}) for id, body in messages]
@@ -64,7 +64,7 @@ class Shop:
             **options,
         )
         files = [file for file in files_at(self.folder) if file.name.endswith(".jsonl")]
-        return await replay.run(files, lambda size, messages: self.told.append((size, messages)))
+        return await replay.run(files, lambda size, messages: self.progress.append((size, messages)))
 
 
 @pytest.fixture
@@ -72,8 +72,8 @@ def shop(tmp_path: Path) -> Shop:
     return Shop(tmp_path)
 
 
-async def test_what_is_missing_is_done_and_the_rest_is_told(shop: Shop) -> None:
-    """A day is replayed twice: the second time everything is a duplicate, and what was wrong is wrong again."""
+async def test_missing_messages_are_processed_and_the_others_are_counted(shop: Shop) -> None:
+    """In a second replay, the processed messages are duplicates and the invalid ones fail again."""
     shop.write("a.jsonl", ("1", 1), ("2", 2), ("1", 1), ("1", 9), (None, 3), ("4", 0))
     first = await shop.replay()
     assert (first.processed, first.duplicates, first.mismatches) == (2, 1, 1)
@@ -84,7 +84,7 @@ async def test_what_is_missing_is_done_and_the_rest_is_told(shop: Shop) -> None:
 
 
 async def test_a_dry_run_writes_nothing(shop: Shop) -> None:
-    """It tells what is missing, and what has changed under its id."""
+    """It counts the missing messages, and those whose content differs from what was processed."""
     shop.write("a.jsonl", ("1", 1))
     await shop.replay()
     shop.write("a.jsonl", ("1", 1), ("2", 2), ("1", 9), ("4", 0))
@@ -95,19 +95,19 @@ async def test_a_dry_run_writes_nothing(shop: Shop) -> None:
     assert (await shop.replay()).processed == 1
 
 
-async def test_it_goes_on_where_it_was_stopped(shop: Shop, tmp_path: Path) -> None:
-    """In an outage it ends; the next one passes over what is done, and reports all of it."""
+async def test_a_replay_resumes_from_its_journal_after_an_outage(shop: Shop, tmp_path: Path) -> None:
+    """The second run skips the finished entries, but includes them in its report."""
     journal = tmp_path / "journal"
     shop.write("a.jsonl", *((str(n), n) for n in range(1, 251)))
-    shop.store.on_commit = [*[_go_on] * 3, *[TransientFailure("503")] * 999]
+    shop.store.on_commit = [*[_succeed] * 3, *[TransientFailure("503")] * 999]
     with pytest.raises(TransientFailure):
         await shop.replay(journal)
     shop.store.on_commit = []
     journal.write_text(journal.read_text() + '{"file": "cut o')
-    shop.told.clear()
+    shop.progress.clear()
     report = await shop.replay(journal)
     assert report.processed + report.duplicates == 250
-    assert sum(messages for _, messages in shop.told) < 250
+    assert sum(messages for _, messages in shop.progress) < 250
     assert await shop.replay(journal) == report
     with pytest.raises(InvalidRequest, match="journal of a replay"):
         await shop.replay(journal, dry_run=True)
@@ -142,12 +142,12 @@ async def test_a_journal_without_digests_applies_to_unchanged_files(shop, tmp_pa
     assert bool(await shop.store.read("1", "d1")) == changed
 
 
-async def _go_on() -> None:
-    """A call that goes through."""
+async def _succeed() -> None:
+    """Lets a commit succeed."""
 
 
-async def test_what_is_older_than_markers_live_is_left_out(shop: Shop) -> None:
-    """Its marker may be gone, and it would be done twice; whoever wants that says so."""
+async def test_messages_older_than_the_retention_are_skipped_unless_requested(shop: Shop) -> None:
+    """Their markers may have expired, so they could be processed twice."""
     shop.write("a.jsonl", ("1", 1), at="2026-01-30T11:59:59Z")
     shop.write("b.jsonl", ("2", 2), at="2026-01-30T12:00:01Z")
     report = await shop.replay()
@@ -155,8 +155,7 @@ async def test_what_is_older_than_markers_live_is_left_out(shop: Shop) -> None:
     assert (await shop.replay(past_retention=True)).processed == 1
 
 
-def test_files_that_are_too_old_are_known_before(shop: Shop) -> None:
-    """By their last change: nothing in them is younger."""
+def test_expired_files_are_recognized_by_their_modification_time(shop: Shop) -> None:
     shop.write("a.jsonl", ("1", 1))
     replay = Replay(shop.consumer(), lambda _: LineReader("queue", 9), Journal(None, "keep", dry_run=False))
     files = files_at(shop.folder)
@@ -167,8 +166,7 @@ def test_files_that_are_too_old_are_known_before(shop: Shop) -> None:
     assert dataclasses.replace(replay, past_retention=True).expired(files) == []
 
 
-async def test_a_damaged_file_stops_no_other(shop: Shop) -> None:
-    """What could be read of it is done."""
+async def test_a_damaged_file_is_processed_up_to_the_damage_and_does_not_stop_the_replay(shop: Shop) -> None:
     shop.write("a.jsonl", ("1", 1))
     shop.write("b.jsonl", ("2", 2))
 
@@ -185,16 +183,15 @@ async def test_a_damaged_file_stops_no_other(shop: Shop) -> None:
     assert (report.processed, report.damaged, report.is_clean) == (2, 1, False)
 
 
-async def test_progress_adds_up(shop: Shop) -> None:
-    """To the size of all files, whatever is done already."""
+async def test_progress_adds_up_to_the_total_size_and_message_count(shop: Shop) -> None:
     shop.write("a.jsonl", *((str(n), n) for n in range(1, 151)))
     shop.write("b.jsonl")
     await shop.replay()
-    assert sum(size for size, _ in shop.told) == sum(file.size for file in files_at(shop.folder))
-    assert sum(messages for _, messages in shop.told) == 150
+    assert sum(size for size, _ in shop.progress) == sum(file.size for file in files_at(shop.folder))
+    assert sum(messages for _, messages in shop.progress) == 150
 
 
-def test_without_markers_there_is_nothing_to_compare_with() -> None:
-    """A consumer that keeps the newest state says so before anything is read."""
+def test_a_dry_run_is_refused_for_a_latest_state_consumer() -> None:
+    """It has no markers to compare with."""
     with pytest.raises(InvalidRequest, match="rates"):
         comparing(Runtime(app, {}).consumers["rates/$Default"].consumer)

@@ -1,4 +1,4 @@
-"""The `replay` command does what it prints, and says where and why an entry failed."""
+"""The `replay` command: skipped files, journals, encodings, size limits and failure reports."""
 
 import io
 import json
@@ -37,7 +37,7 @@ def write(tmp_path, monkeypatch):
     return write
 
 
-async def test_an_old_file_is_skipped_as_announced(hotel, write):
+async def test_an_old_file_is_skipped_with_a_note(hotel, write):
     os.utime(write("a.jsonl", entry("m")), (1e9, 1e9))
     ran = await hotel.cli("replay", "bookings", "a.jsonl")
     assert (ran.code, ran.json["too_old"], "are skipped" in ran.err, await hotel.nights("1")) == (1, 1, True, 0)

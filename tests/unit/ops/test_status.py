@@ -1,4 +1,4 @@
-"""`status`, and the commands for work that waits in the database."""
+"""`status`, and the `effects`, `sessions` and `outbox` commands."""
 
 from dataclasses import replace
 
@@ -31,7 +31,7 @@ async def test_messages_without_a_consumer_are_listed(hotel):
     assert await hotel.nights("1") == 1
 
 
-async def test_outbox_messages_are_grouped_and_each_has_a_way_out(hotel):
+async def test_outbox_messages_are_grouped_and_their_next_steps_work(hotel):
     refused = {"reason": "TooLarge", "description": "No.", "at": "2026-01-31T12:00:00+00:00"}
     for id, state in (("a", {"refused": refused}), ("b", {}), ("c", {})):
         body = {"id": f"outbox-{id}", "type": "outbox", "destination": "mail", "unsent": 1, "message": "kept", **state}

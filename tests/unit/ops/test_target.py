@@ -22,7 +22,7 @@ def write(path, name, **more):
     return path
 
 
-def test_each_source_wins_whole_over_the_next(tmp_path):
+def test_each_source_completely_replaces_those_with_lower_precedence(tmp_path):
     def chosen(environment=SHELL, file=None):
         return list(find_target(tmp_path, environment, file).settings.values())
 

@@ -16,7 +16,7 @@ from tests.hotel import booking
 from tests.terminal import WHY
 
 MESSAGES = 300
-"""More than one page."""
+"""Enough messages to need more than one receive request."""
 
 
 def in_virtual_time(work):

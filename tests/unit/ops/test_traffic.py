@@ -1,4 +1,4 @@
-"""What the page says of rates and of what waits."""
+"""The throughput and backlog figures of the console's overview."""
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import nullcontext
@@ -20,8 +20,8 @@ from tests import hotel
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
-class Behind(Services):
-    """An app whose database and brokers are in memory."""
+class FakeServices(Services):
+    """`Services` with an in-memory database and in-memory brokers."""
 
     def __init__(self) -> None:
         super().__init__(Runtime(hotel.app, {}), Target("none", {}))
@@ -30,7 +30,7 @@ class Behind(Services):
         self.runtime.clients.brokers.event_hubs = lambda: SimpleNamespace(spans=self._spans)
         self.runtime.clients.storage = self._storage
         self.done: dict[str, list[tuple[str, datetime]]] = {}
-        self.came: dict[str, list[Any]] = {}
+        self.messages: dict[str, list[Any]] = {}
         self.checkpoints: dict[str, int] = {}
 
     async def _processed(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
@@ -41,7 +41,7 @@ class Behind(Services):
 
     def get_queue_receiver(self, queue: str) -> Any:
         async def peek(number: int, timeout: float) -> list[Any]:
-            return self.came.get(queue, [])
+            return self.messages.get(queue, [])
 
         return nullcontext(SimpleNamespace(peek_messages=peek))
 
@@ -60,23 +60,25 @@ class Behind(Services):
         return SimpleNamespace(container=SimpleNamespace(list_blobs=blobs), close=close)
 
 
-async def told(app: Any) -> dict[str, tuple[float | None, str]]:
+async def rates_and_backlogs(app: Any) -> dict[str, tuple[float | None, str]]:
     return {each.consumer: (each.a_minute, each.waiting) for each in await traffic(app, NOON, Gaps())}
 
 
 def markers(number: int, over: timedelta) -> list[tuple[str, datetime]]:
-    """The newest first."""
+    """Markers that are spread evenly over a period, newest first."""
     return [("bookings", NOON - over * place / number) for place in range(1, number + 1)]
 
 
 @pytest.mark.parametrize(
     ("number", "over", "a_minute"), [(10, timedelta(minutes=5), 2), (5_000, timedelta(minutes=1), 5_000)]
 )
-async def test_a_rate_is_true_of_few_and_of_many(number: int, over: timedelta, a_minute: float) -> None:
-    """Of many markers only the newest are read, and they tell of a shorter time."""
-    app = Behind()
+async def test_the_rate_is_correct_below_and_above_the_marker_limit(
+    number: int, over: timedelta, a_minute: float
+) -> None:
+    """Above the limit only the newest markers are read, so the rate is measured over a shorter period."""
+    app = FakeServices()
     app.done["rooms"] = markers(number, over)
-    rates = await told(app)
+    rates = await rates_and_backlogs(app)
     assert rates["bookings"][0] == pytest.approx(a_minute)
     assert (rates["agency"][0], rates["rates/$Default"][0]) == (0, None), "one that leaves no markers"
 
@@ -86,17 +88,17 @@ def test_the_chart_counts_each_message_in_its_interval():
     assert Chart.of(times, NOON - timedelta(minutes=5), NOON) == Chart([2, 1, *[0] * 27, 3], "5 min", "10 s")
 
 
-async def test_what_waits_is_told_as_the_broker_shows_it() -> None:
-    """The first message that is there to be taken, and the events that are still there behind the last checkpoint."""
-    app = Behind()
+async def test_the_backlog_is_the_oldest_active_message_or_the_events_after_the_checkpoint() -> None:
+    """Scheduled messages and expired events are not counted."""
+    app = FakeServices()
     later, waiting = ServiceBusMessageState.SCHEDULED, ServiceBusMessageState.ACTIVE
-    app.came["bookings"] = [
+    app.messages["bookings"] = [
         SimpleNamespace(state=later, enqueued_time_utc=NOON - timedelta(days=2)),
         SimpleNamespace(state=waiting, enqueued_time_utc=NOON - timedelta(hours=3)),
     ]
     app.checkpoints["host/doors/$default/checkpoint/0"] = 4
-    app.checkpoints["host/doors/$default/checkpoint/1"] = 7  # long gone
-    rates = await told(app)
+    app.checkpoints["host/doors/$default/checkpoint/1"] = 7  # older than the oldest retained event
+    rates = await rates_and_backlogs(app)
     assert (rates["bookings"][1], rates["news/billing"][1]) == ("waiting for 3 h", "none")
     assert (rates["doors/$Default"][1], rates["rates/$Default"][1]) == ("25 events", "30 events")
     assert "session" in rates["stays"][1]

@@ -92,7 +92,7 @@ def test_an_existing_project_keeps_its_files_and_gets_a_list_of_edits(cli):
     assert all(part in step for part, step in zip(expected, result["manual_steps"], strict=True))
 
 
-def test_a_file_in_the_place_of_a_folder_stops_it_before_anything_is_written(cli):
+def test_init_writes_nothing_if_a_file_has_the_name_of_a_required_folder(cli):
     Path("infra").touch()
     assert "infra is a file" in cli("init")[1]["error"]
     assert contents(".") == {"infra": b""}
