@@ -57,9 +57,10 @@ type Declared = (
 """A consumer together with its transport."""
 
 DEFAULT_RETENTION = RetentionWindow(28 * 86_400)
-"""For triggers without a broker. Equals the window of a queue with default settings."""
+"""The marker lifetime for triggers without a broker. It equals that of a queue with default settings."""
 _CACHE_SIZE = 10_000
-"""About 10 MB per consumer. Only for brokers, which redeliver in bulk."""
+"""The default number of cached markers, about 10 MB per consumer. It applies only to brokers, which redeliver in
+bulk."""
 _EVENT_GRID = "eventgrid.azure.net"
 _MARKER_OPTIONS = {"entity_id", "retention", "cache_size", "after_rejection"}
 
@@ -147,7 +148,7 @@ class ConsumerFactory:
                 return _construct(TimerConsumer, values, schedule=declaration.name)
 
     def destination(self, entity: Destination) -> Destination:
-        """Complete a declared destination from the topology."""
+        """Return the destination with `requires_session` set if the topology requires sessions for it."""
         sessions = entity.requires_session or self.topology.requires_session(entity.name, entity.kind)
         values = {name: getattr(entity, name) for name in _fields(Destination)}
         return _construct(Destination, values, requires_session=sessions)

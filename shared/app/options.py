@@ -35,17 +35,17 @@ class ConsumerOptions(TypedDict, total=False):
     """Where the producer puts the id: a field, `BodyField`, `ApplicationProperty`, `SystemProperty`, `Header`, or a
     tuple of them. Defaults to the message id."""
     fingerprint: Callable[[Delivery], bytes]
-    """The fields in which copies must agree: `Ignore(...)` or `Include(...)`. Defaults to the whole body."""
+    """The fields that must be equal in every copy: `Ignore(...)` or `Include(...)`. Defaults to the whole body."""
     legacy_markers: bool
     """False skips the extra read for the few kinds of message that an earlier release gave another key."""
     meaning: Callable[[Delivery], Sequence[Property]]
-    """Values outside the body that count in the fingerprint."""
+    """Returns values outside the body, such as the subject, that must also be equal in every copy."""
     publishes: Sequence[Destination]
     """The entities that the handler may publish to. Registers the relay and the sweep."""
     effects: Sequence[Effect]
     """The handler's external calls. Registers reconciliation."""
     claims: Claims
-    """The lease on a message while its effects run."""
+    """Settings of the lease that keeps other workers from processing a message while its effects run."""
     entity_id: Selector
     """The id of a document that the handler creates. That document then carries the marker, which never expires."""
     versions: Selector | Versions
@@ -112,7 +112,7 @@ class HttpOptions(RouteOptions, total=False):
     """Options of `on_http`."""
 
     caller: Callable[[func.HttpRequest], str | Awaitable[str | None] | None]
-    """Names the client, within which keys are unique. Defaults to the principal, else the function key."""
+    """Returns the client's name; keys are unique per client. Defaults to the principal, or else the function key."""
     methods: Sequence[str]
     """Defaults to POST."""
     status: int

@@ -1,7 +1,8 @@
-"""The deliveries in a message: the message itself, or its CloudEvents in structured, batched or binary mode.
+"""Splits a message into deliveries: the message itself, or its CloudEvents in structured, batched or binary mode.
 
-A message claims to be a CloudEvent by its content type, or by a `specversion` among its properties or its top-level
-fields. From then on it is read as one or rejected: under the broker's message id, a copy would be processed again.
+A message counts as a CloudEvent if its content type says so, or if it has `specversion` as a property or top-level
+field. Such a message is rejected if it cannot be read. Falling back to the broker's message id would be unsafe, because
+a copy of the event can have another message id and would be processed again.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,15 +19,16 @@ from .legacy_readings import LegacyReadings
 from .resubmission import as_first_sent, with_resend_of
 
 MAX_EVENTS = 10_000
-"""In one batch: twice the most that Event Grid sends (Microsoft Learn, "Event Grid message delivery and retry")."""
+"""The limit for one batch: twice the most that Event Grid sends (Microsoft Learn, "Event Grid message delivery and
+retry")."""
 
 
 def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple[Delivery, ...]:
-    """The message itself, or one delivery for each CloudEvent in it, in order; a batch may be empty.
+    """Return the message itself, or one delivery for each CloudEvent in it, in order. A batch may be empty.
 
-    An event is identified by its source and id, whatever message carries it. One that cannot be read is delivered with
-    a `rejection`. A resubmitted message has the identity that its producer gave it.
-    `max_body_bytes`: a larger message is passed on unread, for the consumer to reject.
+    An event is identified by its source and id, whichever message carries it. An event that cannot be read is returned
+    with a `rejection`. A resubmitted message gets its original identity back. A message larger than `max_body_bytes` is
+    returned unparsed, for the consumer to reject.
     """
     carrier = as_first_sent(carrier)
     if max_body_bytes is not None and len(carrier.body) > max_body_bytes:
@@ -35,13 +37,14 @@ def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple
     declared = media_type.startswith(STRUCTURED)
     elements: Sequence[Element] = ()
     problem = None
-    if declared or b"specversion" in carrier.body:  # spares the others a parse
+    if declared or b"specversion" in carrier.body:  # avoids parsing ordinary messages
         try:
             elements = elements_in(carrier.body)
         except Malformed as error:
             problem = error
     legacy = LegacyReadings(carrier, attributes, elements)
-    # Complete attributes make the body data, even if it looks like an event: a forwarded event has a new identity.
+    # If the properties hold all required attributes, the body is data even if it looks like an event. An event that is
+    # forwarded inside another has the identity of the outer one.
     by_shape = not attributes.keys() >= REQUIRED and any("specversion" in each.values for each in elements)
     try:
         if declared or by_shape:
@@ -73,40 +76,41 @@ def elements_in(body: bytes) -> Sequence[Element]:
 def split_batch(
     carrier: Delivery, elements: Sequence[Element], read: Callable[[Element], CloudEvent], batch_type: str | None
 ) -> Iterator[tuple[Delivery, Sequence[int]]]:
-    """Each delivery with the positions of its elements. Raises `TooLarge`, and `Malformed` if no element is an event.
+    """Yield each delivery of a batch, with the positions of the array elements that it came from.
 
-    Unreadable elements stop none of their neighbours. Together they make one rejected delivery with the content type
-    `batch_type`, in the place of the first, so that junk is logged and parked once.
+    Unreadable elements do not stop the others. They are combined into one rejected delivery with the content type
+    `batch_type`, at the position of the first, so that they are logged and parked only once. Raises `TooLarge` for more
+    than `MAX_EVENTS` elements, and `Malformed` if no element is an event.
     """
     if len(elements) > MAX_EVENTS:
         raise TooLarge(f"The batch has more than {MAX_EVENTS} events. Send smaller batches.")
     events: dict[int, CloudEvent] = {}
-    junk: list[int] = []
+    unreadable: list[int] = []
     cause = ""
     for position, element in enumerate(elements):
         try:
             events[position] = read(element)
         except Malformed as error:
-            junk.append(position)
+            unreadable.append(position)
             cause = cause or error.description
-    if junk and len(elements) > 1:
-        cause = f"{len(junk)} of {len(elements)} elements cannot be read. Element {junk[0] + 1}: {cause}"
-    if junk and not events:
+    if unreadable and len(elements) > 1:
+        cause = f"{len(unreadable)} of {len(elements)} elements cannot be read. Element {unreadable[0] + 1}: {cause}"
+    if unreadable and not events:
         raise Malformed(cause)
     for position in range(len(elements)):
         if position in events:
             yield events[position].delivery(carrier), (position,)
-        elif position == junk[0]:
-            text = ",".join(elements[each].text for each in junk)
-            body = (text if len(junk) == 1 else f"[{text}]").encode()
+        elif position == unreadable[0]:
+            text = ",".join(elements[each].text for each in unreadable)
+            body = (text if len(unreadable) == 1 else f"[{text}]").encode()
             yield (
                 replace(carrier, message_id=None, body=body, content_type=batch_type, rejection=Malformed(cause)),
-                junk,
+                unreadable,
             )
 
 
 def in_binary(event: Delivery) -> Delivery:
-    """An event of `deliveries_in` as a message of its own again: its data, and its attributes as properties."""
+    """Convert an event from `deliveries_in` to a binary-mode message: data as the body, attributes as properties."""
     kind, subject = event.meaning
     attributes = {
         "specversion": "1.0",
@@ -116,12 +120,12 @@ def in_binary(event: Delivery) -> Delivery:
         "subject": subject,
     }
     others = {name: value for name, value in event.properties.items() if not str(name).casefold().startswith(PREFIXES)}
-    told = {PREFIXES[0] + name: value or "" for name, value in attributes.items()}
-    return replace(event, properties=MappingProxyType({**others, **told}), meaning=(), legacy=())
+    prefixed = {PREFIXES[0] + name: value or "" for name, value in attributes.items()}
+    return replace(event, properties=MappingProxyType({**others, **prefixed}), meaning=(), legacy=())
 
 
 def events_in(body: bytes, properties: Mapping[Any, Any], content_type: str | None) -> tuple[CloudEvent, ...] | None:
-    """The events in a message; None if it has none that can be read. Unreadable elements have no attributes."""
+    """Return the events in a message, or None if it has no readable one. Unreadable elements have no attributes."""
     carrier = Delivery(source="", message_id=None, body=body, properties=properties, content_type=content_type)
     deliveries = deliveries_in(carrier)
     if deliveries and not any(each.meaning for each in deliveries):

@@ -1,4 +1,4 @@
-"""What transports ask of a consumer, whatever keeps its results right: markers, or the newest state."""
+"""The interface that transports need from a consumer."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -7,23 +7,23 @@ from ..idempotency import Delivery, Hook, Outcome
 
 
 class Consumes(Protocol):
-    """Processes deliveries: `IdempotentConsumer` and `LatestStateConsumer` do."""
+    """Implemented by `IdempotentConsumer` and `LatestStateConsumer`."""
 
     @property
     def name(self) -> str:
-        """For people, and for telemetry."""
+        """The consumer's name in logs and telemetry."""
         ...
 
     @property
     def max_body_bytes(self) -> int:
-        """Larger bodies are not looked into."""
+        """Larger bodies are rejected without parsing."""
         ...
 
     @property
     def hook(self) -> Hook:
-        """Told what happens."""
+        """Receives telemetry events."""
         ...
 
     async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float) -> list[Outcome]:
-        """Process deliveries; the outcomes are in their order. Raises what makes them come again."""
+        """Return the outcomes in the order of the deliveries. An exception means that they must be redelivered."""
         ...

@@ -1,9 +1,8 @@
-"""A batch of events as the Functions host hands it over, told apart event by event.
+"""Converts an Event Hubs batch from the Functions host to deliveries.
 
-The bodies come as a list; everything else comes in arrays that all events of the invocation share. The host leaves
-empty entries out of arrays of texts (Functions host, `ToRpcStringArray`), so that `PartitionKeyArray` is shorter than
-the batch as soon as one event has no key. Hence no value is paired with an event by its place in the list: what is said
-of an event is found under its sequence number.
+The host passes the bodies as a list, and all other values in arrays that the events of an invocation share. It omits
+empty entries from string arrays (Functions host, `ToRpcStringArray`), so `PartitionKeyArray` is shorter than the batch
+if an event has no key. For that reason an event's metadata is looked up by sequence number, never by list index.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,22 +19,20 @@ from .parking import Position
 
 
 class MetadataMismatch(Exception):
-    """The host's arrays do not tell which values belong to which event. Nothing of the batch may be processed."""
+    """The host's metadata arrays cannot be matched to the events. No event of the batch may be processed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """A delivery and where it came from."""
+    """A delivery and its position in the event hub."""
 
     position: Position
-    """The event's place in its stream."""
     delivery: Delivery
-    """What goes to the consumer."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Said:
-    """What the host says of one event beside its body."""
+class _EventMetadata:
+    """The metadata that the host sends for one event."""
 
     system: Mapping[str, Any]
     """`SystemProperties`: the AMQP properties under their AMQP names, and the broker's annotations."""
@@ -46,33 +43,33 @@ class _Said:
 def arrivals_in(
     events: Sequence[func.EventHubEvent], *, hub: str, attempt: int, keyless: bool, max_body_bytes: int | None = None
 ) -> tuple[Arrival, ...]:
-    """What a batch brings, in its order: each event, or the CloudEvents in it.
+    """Return the deliveries of a batch in order: one for each event, or for each CloudEvent in it.
 
-    They are identified as `arrivals_of` says. Raises `MetadataMismatch`.
+    See `arrivals_of` for how they are identified. Raises `MetadataMismatch`.
     """
     if not events:
         return ()
     metadata = events[0].metadata or {}
     partition = _partition_in(metadata)
-    said = _said_in(metadata)
+    event_metadata = _metadata_by_sequence_number(metadata)
     arrivals: list[Arrival] = []
     for event in events:
         number = event.sequence_number
-        if number is None or number not in said:
+        if number is None or number not in event_metadata:
             raise MetadataMismatch(f"The host sent no metadata for the event with sequence number {number}.")
-        carrier = _delivery(event, said[number], hub=hub, attempt=attempt)
+        carrier = _delivery(event, event_metadata[number], hub=hub, attempt=attempt)
         position = Position(hub=hub, partition=partition, sequence_number=number)
         arrivals += arrivals_of(carrier, position, keyless=keyless, max_body_bytes=max_body_bytes)
     return tuple(arrivals)
 
 
 def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_body_bytes: int | None) -> list[Arrival]:
-    """What one event brings, given as a plain message: the same, whether it comes from the stream or from a file.
+    """Return the deliveries in one event. Used both for live events and for events replayed from a Capture file.
 
-    An event is identified by the source and id of its CloudEvent, else by the hub and the producer's message id, else,
-    when `keyless` allows, by the hub, the partition and the sequence number: never by the offset, which changes its
-    form when a namespace fails over. No application property counts as an id: none is agreed upon, and a consumer that
-    knows one declares it as its identity. An event larger than `max_body_bytes` is not looked into.
+    An event is identified by the source and id of its CloudEvent, or else by the hub and the producer's message id. If
+    it has neither and `keyless` is set, it is identified by hub, partition and sequence number. The offset is never
+    used, because its format changes when a namespace fails over. There is no standard application property for an id,
+    so a consumer that needs one declares it as its `identity`. An event larger than `max_body_bytes` is not parsed.
     """
     if keyless and not carrier.message_id:
         place, number = f"{position.hub}/{position.partition}", str(position.sequence_number)
@@ -83,23 +80,23 @@ def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_bod
     ]
 
 
-def _delivery(event: func.EventHubEvent, said: _Said, *, hub: str, attempt: int) -> Delivery:
-    """The event as a plain message."""
-    system = said.system
+def _delivery(event: func.EventHubEvent, event_metadata: _EventMetadata, *, hub: str, attempt: int) -> Delivery:
+    """Convert an event to a delivery, without looking for CloudEvents in it."""
+    system = event_metadata.system
     enqueued_at = event.enqueued_time
     return Delivery(
         source=hub,
-        # .NET SDK, `AmqpSystemProperties`: always text, whatever its AMQP type; absent when the producer gave none.
+        # The host sends the id as a string whatever its AMQP type, or omits it (.NET SDK, `AmqpSystemProperties`).
         message_id=_text(system.get("message-id")),
         body=event.get_body(),
         attempt=attempt,
-        properties=MappingProxyType(dict(said.properties)),
+        properties=MappingProxyType(dict(event_metadata.properties)),
         system_properties=MappingProxyType(system),
         content_type=_text(system.get("content-type")),
         subject=_text(system.get("subject")),
         partition_key=event.partition_key,
         correlation_id=_text(system.get("correlation-id")),
-        # The host's *Utc values carry no zone.
+        # The host sends UTC times without a time zone.
         enqueued_at=enqueued_at.replace(tzinfo=UTC) if enqueued_at and not enqueued_at.tzinfo else enqueued_at,
     )
 
@@ -111,19 +108,19 @@ def _partition_in(metadata: Mapping[str, Any]) -> str:
     raise MetadataMismatch("The host sent no partition id for the batch.")
 
 
-def _said_in(metadata: Mapping[str, Any]) -> Mapping[int, _Said]:
-    """What the host says of each event, by sequence number."""
+def _metadata_by_sequence_number(metadata: Mapping[str, Any]) -> Mapping[int, _EventMetadata]:
+    """Return each event's metadata by sequence number."""
     system, properties = metadata.get("SystemPropertiesArray"), metadata.get("PropertiesArray")
     if not isinstance(system, list) or not isinstance(properties, list) or len(system) != len(properties):
         raise MetadataMismatch("The host's SystemPropertiesArray and PropertiesArray differ in length.")
-    said = {
-        one["SequenceNumber"]: _Said(one, its or {})
-        for one, its in zip(system, properties, strict=True)
-        if isinstance(one.get("SequenceNumber"), int)
+    event_metadata = {
+        system_entry["SequenceNumber"]: _EventMetadata(system_entry, own_properties or {})
+        for system_entry, own_properties in zip(system, properties, strict=True)
+        if isinstance(system_entry.get("SequenceNumber"), int)
     }
-    if len(said) != len(system):
+    if len(event_metadata) != len(system):
         raise MetadataMismatch("Sequence numbers are missing from the host's system properties, or repeated in them.")
-    return said
+    return event_metadata
 
 
 def _text(value: object) -> str | None:

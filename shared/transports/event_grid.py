@@ -24,7 +24,7 @@ def validation_code(body: bytes) -> str:
 
 
 def deliveries_in(carrier: Delivery) -> tuple[Delivery, ...]:
-    """One delivery for each event, identified by topic and id; the carrier itself if it is not in this schema."""
+    """Return one delivery per event, identified by topic and id. A body in another schema is returned unchanged."""
     try:
         elements = elements_in(carrier.body)
         if not any(each.values.keys() >= _REQUIRED for each in elements):

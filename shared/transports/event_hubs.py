@@ -1,8 +1,8 @@
-"""Event Hubs on both ends of the flow: a batch becomes deliveries, and what can never succeed is parked.
+"""The Event Hubs transport: processes a batch and parks the events that are rejected.
 
-Event Hubs settles nothing event by event: the trigger moves its checkpoint past the whole batch, even when the function
-raised and its retries are used up. So the function returns only when every event is done or durably parked. Otherwise
-it raises, and the trigger's retry policy, which never gives up, runs the same batch again while the partition waits.
+Event Hubs cannot settle single events. The trigger moves its checkpoint past the whole batch, even if the function
+raised and has no retries left. So the function returns only when every event is processed or durably parked. Otherwise
+it raises, and the trigger's unlimited retry policy runs the same batch again while the partition waits.
 """
 
 from collections.abc import Sequence
@@ -28,16 +28,16 @@ from .parking import ParkedEvent, ParkingLot
 from .resubmission import is_for
 
 PATIENCE = 30.0
-"""Seconds for which something transient is waited out inside an invocation: throttling passes by then. An outage is
-left to the retry policy, which waits between invocations, where no function time-out (5 minutes by default on a
-Consumption plan) ends the wait."""
-_WITHOUT_END = -1
-"""`max_retry_count` of a policy that never gives up. A trigger without a policy is told 0, one with a policy its own
-number from the first run on (WebJobs SDK, `FunctionExecutorExtensions`; Functions host, `SetRetryContext`)."""
+"""Seconds for which transient failures are retried within one invocation, which is enough for throttling. A longer
+outage is left to the trigger's retry policy. That waits between invocations, so the function timeout (5 minutes by
+default on a Consumption plan) does not apply."""
+_UNLIMITED_RETRIES = -1
+"""`max_retry_count` of an unlimited retry policy. The host reports the policy's value from the first run on, and 0 if
+there is no policy (WebJobs SDK, `FunctionExecutorExtensions`; Functions host, `SetRetryContext`)."""
 
 
 class EventsAreLost(Exception):
-    """The trigger gives up on batches: whatever fails, in an outage or for a bug, is passed by the checkpoint."""
+    """The trigger has no unlimited retry policy, so the checkpoint would move past a batch that fails."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,29 +47,29 @@ class StreamConsumer[C: Consumes]:
     hub: str
     """The hub's name as the trigger declares it. Ids are unique within the hub, so it is part of every key."""
     consumer: C
-    """What happens to the events."""
     parking: ParkingLot
-    """Where those go that can never succeed."""
+    """Stores rejected events."""
     keyless: bool = False
-    """Whether events without a producer's id are processed, each by its position, so that only re-reading is found out
-    and not sending twice. Otherwise they are parked."""
+    """Whether events without a producer's id are identified by their position instead of being parked. This detects an
+    event that is read twice, but not one that was sent twice."""
     observe: Observe = unobserved
-    """Sees every invocation."""
+    """Wraps each invocation, for example in a tracing span."""
 
 
 async def consume[C: Consumes](
     subscribed: StreamConsumer[C], events: Sequence[func.EventHubEvent], context: func.Context
 ) -> None:
-    """Process a batch; on return nothing of it is needed any more.
+    """Process a batch. On return, it is safe to move the checkpoint past it.
 
-    Raises what `IdempotentConsumer.consume_all` and `ParkingLot.park` raise, and `MetadataMismatch`: then the batch
-    must come again, and what is done by then is a duplicate. Nothing is parked before every outcome is known.
+    Raises `MetadataMismatch` and the exceptions of `IdempotentConsumer.consume_all` and `ParkingLot.park`. The batch
+    must then be retried, and the events that were already processed are duplicates. Nothing is parked until every
+    outcome is known.
 
-    Raises `EventsAreLost` for every batch of a trigger that gives up, once the batch is done: refused undone, it would
-    be lost.
+    Raises `EventsAreLost` for every batch if the trigger has no unlimited retry policy. The batch is processed first,
+    because it will not be retried.
     """
     await _consume(subscribed, events, context)
-    if context.retry_context.max_retry_count != _WITHOUT_END:
+    if context.retry_context.max_retry_count != _UNLIMITED_RETRIES:
         raise EventsAreLost(
             f"The trigger of {subscribed.consumer.name} has no unlimited retry policy, so a failed batch would be "
             'lost. This batch was processed. Put @app.retry(strategy="exponential_backoff", max_retry_count="-1",'
@@ -80,31 +80,31 @@ async def consume[C: Consumes](
 async def _consume[C: Consumes](
     subscribed: StreamConsumer[C], events: Sequence[func.EventHubEvent], context: func.Context
 ) -> None:
-    # A batch that runs again finds markers of its first run, so they are read before anything is tried.
+    # A retried batch probably has markers already. An attempt above 1 makes the consumer read them first.
     attempt = context.retry_context.retry_count + 1
     consumer = subscribed.consumer
-    brought = arrivals_in(
+    received = arrivals_in(
         events,
         hub=subscribed.hub,
         attempt=attempt,
         keyless=subscribed.keyless,
         max_body_bytes=consumer.max_body_bytes,
     )
-    arrivals = [arrival for arrival in brought if is_for(consumer.name, arrival.delivery)]
+    arrivals = [arrival for arrival in received if is_for(consumer.name, arrival.delivery)]
     deliveries = [arrival.delivery for arrival in arrivals]
     with subscribed.observe(consumer.name, subscribed.hub, deliveries):
         outcomes = await consumer.consume_all(deliveries, patience=PATIENCE)
         for arrival, outcome in zip(arrivals, outcomes, strict=True):
             parked = parked_event(consumer.name, arrival, outcome)
-            # What is read again is not told again: a replay of a stream would wake people for what they know.
+            # Report only newly parked events, so that re-reading a stream does not repeat their alerts.
             if parked and await subscribed.parking.park(parked):
                 consumer.hook(Parked(consumer=consumer.name, delivery=parked.delivery, reason=parked.reason))
 
 
 def parked_event(consumer: str, arrival: Arrival, outcome: Outcome) -> ParkedEvent | None:
-    """What is parked of a delivery that ended so; None when it is done.
+    """Return the record to park for a rejected delivery, or None if the delivery is finished.
 
-    Raises `TransientFailure` for one that another worker is at: its batch has to come again.
+    Raises `TransientFailure` if another worker is processing the delivery, so that the batch is retried.
     """
     match outcome:
         case Processed() | Duplicate() | Stale():

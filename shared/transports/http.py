@@ -1,7 +1,7 @@
-"""HTTP on both ends of the flow: a request becomes a delivery, and its outcome becomes the answer.
+"""The HTTP transport: converts a request to a delivery, and its outcome to a response.
 
-A client that got no answer sends its request again under the same `Idempotency-Key` and gets the answer that it would
-have got (IETF draft "The Idempotency-Key HTTP Header Field", 07).
+A client that got no response retries with the same `Idempotency-Key` and gets the original response (IETF draft "The
+Idempotency-Key HTTP Header Field", 07).
 """
 
 import hashlib
@@ -22,28 +22,28 @@ from .http_requests import body_of, declared_headers, headers_of, properties_of,
 from .observation import Observe, unobserved
 
 PATIENCE = 5.0
-"""Seconds for which something transient is waited out: throttling passes by then, and a client is still there."""
+"""Seconds for which transient failures are retried: long enough for throttling, and shorter than a client's timeout."""
 LONGEST_KEY = 255
-"""Characters, as of others that take such keys (Stripe, "Idempotent requests")."""
+"""The maximum key length in characters. Stripe has the same limit (Stripe, "Idempotent requests")."""
 _KEY = re.compile(r'"(?P<quoted>(?:[!#-\[\]-~]|\\["\\])+)"|(?P<bare>[!#-+\--~]+)')
-"""A string of a structured field (RFC 9651, section 3.3.3) of visible characters, or the same without quotes, as most
-clients send it; there without commas, which is how a proxy joins two headers."""
+"""Matches visible characters, either as a quoted structured-field string (RFC 9651, section 3.3.3) or unquoted, as most
+clients send them. An unquoted key cannot contain a comma, because proxies join repeated headers with commas."""
 
 
 @dataclass(frozen=True, slots=True)
 class HttpConsumer[M]:
-    """A consumer and the route on which its requests come."""
+    """A consumer and the HTTP route that it serves."""
 
     route: str
-    """As the trigger declares it."""
+    """The route template of the trigger."""
     consumer: IdempotentConsumer[M]
-    """What happens to the requests."""
     respond: Respond
     """Builds the response from the handler's result."""
     observe: Observe = unobserved
-    """Sees every request."""
+    """Wraps each request, for example in a tracing span."""
     caller: Callable[[func.HttpRequest], str | Awaitable[str | None] | None] | None = None
-    """Names the client, within which keys are unique; no name gives 401. Only a digest is stored. See `caller_of`."""
+    """Returns the client's name; keys are unique per client. No name gives 401. Only a digest of the name is stored.
+    The default is `caller_of`."""
     headers: Collection[str] = ()
     """The headers to pass on in `Delivery.headers`."""
     credential_parameters: Collection[str] = ()
@@ -60,19 +60,19 @@ async def consume[M](exposed: HttpConsumer[M], request: func.HttpRequest) -> fun
 
 async def _consume[M](exposed: HttpConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
     body_of(request)
-    came = delivery(
+    received = delivery(
         request,
         exposed.route,
         caller=await _declared_caller(exposed.caller(request)) if exposed.caller else None,
         headers=exposed.headers,
         credential_parameters=exposed.credential_parameters,
     )
-    with exposed.observe(exposed.consumer.name, exposed.route, (came,)):
-        return response_to(await exposed.consumer.consume(came, patience=PATIENCE), exposed.respond)
+    with exposed.observe(exposed.consumer.name, exposed.route, (received,)):
+        return response_to(await exposed.consumer.consume(received, patience=PATIENCE), exposed.respond)
 
 
 def response_to(outcome: Outcome, respond: Respond) -> func.HttpResponse:
-    """What a client is told of a request that ended so."""
+    """Return the HTTP response for an outcome."""
     match outcome:
         case Processed(result=result):
             return granted(respond(result))
@@ -96,11 +96,12 @@ def delivery(
     headers: Collection[str] = (),
     credential_parameters: Collection[str] = (),
 ) -> Delivery:
-    """A request as a delivery: its key is unique among the requests of one caller to one route.
+    """Convert a request to a delivery. The idempotency key is unique per caller and route.
 
-    Method, path and query count in its fingerprint. Its properties are the route's parameters and the client's trace.
+    The method, path and query string count in the fingerprint. The delivery's properties are the route parameters and
+    the client's trace context.
     """
-    came = Delivery(
+    received = Delivery(
         source=f"http/{route}/{caller or caller_of(request)}",
         message_id=key_in(request.headers.get("idempotency-key")),
         body=request.get_body(),
@@ -111,14 +112,14 @@ def delivery(
         headers=headers_of(request, headers),
         query=query_of(request, credential_parameters),
     )
-    if not came.query:
-        return came
-    return replace(came, meaning=(*came.meaning, json.dumps(came.query)), legacy=((came,),))  # 69464a0 ignored it
+    if not received.query:
+        return received
+    # Release 69464a0 did not fingerprint the query string, so its markers are compared without it.
+    return replace(received, meaning=(*received.meaning, json.dumps(received.query)), legacy=((received,),))
 
 
 def key_in(header: str | None) -> str | None:
-    """The key that an `Idempotency-Key` header gives, with or without its quotes; None for none, several, or one that
-    cannot be used."""
+    """Return the unquoted key of an `Idempotency-Key` header, or None if it is missing, repeated or invalid."""
     match = _KEY.fullmatch((header or "").strip())
     if match is None:
         return None
@@ -127,11 +128,12 @@ def key_in(header: str | None) -> str | None:
 
 
 def caller_of(request: func.HttpRequest) -> str:
-    """Who sends it: two callers with one key never meet.
+    """Identify the caller, so that two callers can use the same idempotency key without a collision.
 
-    The principal that App Service authentication has found out, else the function key, as a digest. Microsoft's worker
-    does not tell the key's name, so a client that is given a new key is a new caller. Where that authentication is off,
-    a client that makes up a principal meets those who make up the same, and nobody else.
+    The caller is the App Service authentication principal, or else a digest of the function key. The Python worker does
+    not expose the function key's name, so a client whose key is rotated becomes a new caller. If App Service
+    authentication is off, a client can forge the principal header; it then shares keys only with clients that send the
+    same value.
     """
     if principal := request.headers.get("x-ms-client-principal-id"):
         return f"principal:{principal}"

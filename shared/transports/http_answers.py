@@ -1,7 +1,7 @@
-"""What an HTTP client is told: each way a request can end, and its answer, in one table.
+"""The HTTP responses, with one table of all problem types.
 
-The classes of statuses are promises. 4xx: this request has changed nothing. 503: send it again, under the same key.
-500: nobody can say what became of it. Problems are told as RFC 9457 has it ("Problem Details for HTTP APIs").
+A 4xx status guarantees that the request changed nothing. After 503, the client should retry with the same key. After
+500, the outcome is unknown. Error bodies follow RFC 9457 ("Problem Details for HTTP APIs").
 """
 
 import asyncio
@@ -18,15 +18,15 @@ import azure.functions as func
 from ..idempotency import Json, Reason, Rejection, TransientFailure
 
 ANSWER_SECONDS = 25.0
-"""Within so long every request is answered. Event Grid waits 30 seconds (Microsoft Learn, "Event Grid message delivery
-and retry"), and so do many clients; what was begun by then is found by the next request."""
+"""The deadline for every response. Event Grid waits 30 seconds (Microsoft Learn, "Event Grid message delivery and
+retry"), as do many clients. If the request was committed before the deadline, a retry finds its marker."""
 PROBLEM_TYPE = "urn:problem-type:idempotency:"
-"""What problem types begin with. They are names to compare, and lead nowhere."""
+"""The prefix of every problem `type`. The types are identifiers, not links."""
 _logger = logging.getLogger(__name__)
 
 
 class Problem(Enum):
-    """Why a request was not granted: name, status, title, and seconds until another try may help."""
+    """Why a request failed. Each value has a type name, a status, a title and the seconds for `Retry-After`."""
 
     KEY_UNUSABLE = "key-unusable", 400, "The request needs one Idempotency-Key of 1 to 255 visible characters.", None
     MALFORMED = "malformed", 400, "The request body is invalid.", None
@@ -85,7 +85,7 @@ class Answer:
     """The response to a successful request."""
 
     status: int
-    """2xx."""
+    """A status from 200 to 299."""
     body: Json
     """Sent as JSON with sorted fields. Use strings for amounts, because the database may reformat numbers."""
     headers: Mapping[str, str] = field(default_factory=dict)
@@ -110,23 +110,26 @@ def created(location: str) -> Respond:
 
 
 def granted(answer: Answer, **more: str) -> func.HttpResponse:
-    """The response to a request that was granted; `more`: headers, with underscores for hyphens."""
+    """Build a success response. `more` adds headers; underscores in their names become hyphens."""
     headers = {**answer.headers, **{name.replace("_", "-"): value for name, value in more.items()}}
     body = json.dumps(answer.body, sort_keys=True)
     return func.HttpResponse(body, status_code=answer.status, headers=headers, mimetype="application/json")
 
 
 def refused(problem: Problem, detail: str | None = None, *, retry_after: float | None = None) -> func.HttpResponse:
-    """The response to one that was not. `detail`: for a person; never told of what went wrong on our side.
-    `retry_after`: seconds, where somebody said more than the table."""
-    told = {"type": problem.type, "title": problem.title, "status": problem.status}
+    """Build a problem response.
+
+    `detail` is a readable explanation. It is omitted from 5xx responses, so that internal errors are not exposed.
+    `retry_after` is in seconds, and applies if it is longer than the problem's default.
+    """
+    details = {"type": problem.type, "title": problem.title, "status": problem.status}
     if detail and problem.status < 500:
-        told["detail"] = detail
+        details["detail"] = detail
     headers = {}
     if problem.retry_after:
         headers["Retry-After"] = str(max(problem.retry_after, ceil(retry_after or 0)))
     return func.HttpResponse(
-        json.dumps(told), status_code=problem.status, headers=headers, mimetype="application/problem+json"
+        json.dumps(details), status_code=problem.status, headers=headers, mimetype="application/problem+json"
     )
 
 
@@ -138,7 +141,7 @@ def rejected(reason: Reason, description: str) -> func.HttpResponse:
 
 
 async def answered(answering: Coroutine[Any, Any, func.HttpResponse]) -> func.HttpResponse:
-    """A response in any case, and in time. What is raised becomes the problem that it is."""
+    """Await a response for up to `ANSWER_SECONDS`. A timeout or an exception becomes a problem response."""
     deadline = asyncio.timeout(ANSWER_SECONDS)
     try:
         async with deadline:
@@ -152,5 +155,5 @@ async def answered(answering: Coroutine[Any, Any, func.HttpResponse]) -> func.Ht
     except Exception:
         if deadline.expired():
             return refused(Problem.UNAVAILABLE)
-        _logger.exception("A request ended in a programming error.")  # in full, as the host logs what is raised
+        _logger.exception("A request ended in a programming error.")  # with the traceback, as the host would
         return refused(Problem.FAILED)

@@ -1,4 +1,4 @@
-"""What routes and webhooks take from a request: its body, its declared headers and its query string."""
+"""Reads the body, the declared headers and the query string of a request, for routes and webhooks."""
 
 from collections.abc import Collection
 from urllib.parse import parse_qsl, urlsplit
@@ -41,7 +41,6 @@ def declared_headers[M](names: Collection[str], consumer: IdempotentConsumer[M])
 
 
 def headers_of(request: func.HttpRequest, names: Collection[str]) -> dict[str, str]:
-    """Those of the named headers that the request has."""
     return {name: request.headers[name] for name in sorted(names) if name in request.headers}
 
 

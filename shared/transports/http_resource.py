@@ -1,8 +1,8 @@
-"""Things that clients read and write whole: `PUT` says what is to be there, so saying it twice changes nothing.
+"""GET and PUT for whole documents.
 
-No key and no marker is needed for that. What two clients need is to notice each other: a version that was read is
-named when it is replaced (RFC 9110, section 13, "Conditional Requests"). A marker that a message has left in the
-document stays there. A replacement publishes nothing: use an `HttpConsumer` for that.
+PUT is idempotent by itself, so it needs no key and no marker. To prevent lost updates, a client sends the ETag that it
+read (RFC 9110, section 13, "Conditional Requests"). A marker that a message stored in the document is preserved.
+Replacing a document publishes no messages; use an `HttpConsumer` for that.
 """
 
 import json
@@ -38,35 +38,35 @@ from .service_bus import Subscribed
 
 @dataclass(frozen=True, slots=True)
 class HttpResource:
-    """Documents that are named by the last part of the address, each in the partition of its own name."""
+    """Documents served at a route. The route's `{id}` is both the document id and the partition key value."""
 
     route: str
-    """As the triggers declare it, with the parameter `id`."""
+    """The route template of the triggers, with the parameter `id`."""
     store: Store
-    """Where they are."""
     is_name: Callable[[str], object]
-    """Whether there can be one of that name."""
+    """Returns whether an id is valid. A request for any other id gets 404."""
     show: Callable[[Body], Json]
-    """What clients see of a document."""
+    """Returns the fields of a document that clients may see."""
     read: Callable[[str, bytes], Body] | None = None
-    """The members that a client may write, by name and body, all of them. Raises a `Rejection`. None where clients only
-    look."""
+    """Parses a PUT, given the id and the body, and returns all fields that a client may write. Raises a `Rejection` for
+    an invalid body. None makes the resource read-only."""
     max_body_bytes: int = 64 * 1024
-    """Larger bodies are refused unread."""
+    """Larger bodies get 413 without being parsed."""
     created_by: Subscribed[IdempotentConsumer[Any]] | None = None
     """The consumer whose messages create these documents, with the document's id as their message id. A PUT then
     creates through it, so both ways publish the same events and the message is a duplicate when it arrives."""
 
 
 async def get(resource: HttpResource, request: func.HttpRequest) -> func.HttpResponse:
-    """Answer with the document and its version, or 404."""
+    """Respond with the document and its ETag, or with 404."""
     return await answered(_get(resource, request.route_params["id"]))
 
 
 async def put(resource: HttpResource, request: func.HttpRequest) -> func.HttpResponse:
-    """Make the document what the body says: 201 where there was none, 200 where there was, or where it says so already.
+    """Store the request's document. Respond with 201 if it is new, and with 200 if it is replaced or unchanged.
 
-    412 when it is not as `If-Match` or `If-None-Match` has it, 428 when other content would be replaced unseen.
+    Respond with 412 if `If-Match` or `If-None-Match` fails, and with 428 if a request without either header would
+    overwrite different content.
     """
     return await answered(_put(resource, request))
 
@@ -93,11 +93,11 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
     members = resource.read(name, body)
     shown = resource.show(members)
     bookmark: str | None = None
-    while True:  # each turn but the first means that somebody else has written; the time for an answer ends it
+    while True:  # repeats after a write conflict or to confirm a read; the response deadline ends the loop
         stored = await resource.store.read(name, name, bookmark=bookmark)
-        there = existing(stored)
-        if response := _without_writing(resource, request, there, shown):
-            # No etag checks this decision, so it must not rest on a lagging replica.
+        current = existing(stored)
+        if response := _response_without_write(resource, request, current, shown):
+            # No conditional write verifies this response, so read again in case the replica was out of date.
             if bookmark is None and (bookmark := await latest_bookmark(resource.store, name)):
                 continue
             return response
@@ -108,25 +108,27 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
         except CommitConflict as conflict:
             bookmark = conflict.bookmark
             continue
-        answer = Answer(200 if there else 201, shown)
+        answer = Answer(200 if current else 201, shown)
         return granted(answer, ETag=_etag(etags[0])) if etags else granted(answer)
 
 
 async def _create(
     resource: HttpResource, creator: Subscribed[IdempotentConsumer[Any]], request: func.HttpRequest, shown: Json
 ) -> func.HttpResponse:
-    """The message is the request's body, with the id in the field of the partition key."""
+    """Create the document through its consumer. The message is the body, with the id added as the partition key."""
     name, body, field = request.route_params["id"], request.get_body(), resource.store.partition_property
     if field not in (fields := json_of(body)):  # inserted as text, so that numbers keep their digits
         body = body.replace(b"{", json.dumps({field: name})[:-1].encode() + (b"," if fields else b""), 1)
     delivery = Delivery(source=creator.source, message_id=name, body=body, properties=properties_of(request))
     outcome = await creator.consumer.consume(delivery, patience=PATIENCE)
-    there = existing(await resource.store.read(name, name, bookmark=await latest_bookmark(resource.store, name)))
-    if there is None:
+    current = existing(await resource.store.read(name, name, bookmark=await latest_bookmark(resource.store, name)))
+    if current is None:
         return response_to(outcome, lambda _: Answer(200, shown))
     if isinstance(outcome, Processed):
-        return granted(Answer(201, resource.show(there.body)), ETag=_etag(there.etag))
-    return _without_writing(resource, request, there, shown) or refused(Problem.CHANGED)  # another request was first
+        return granted(Answer(201, resource.show(current.body)), ETag=_etag(current.etag))
+    return _response_without_write(resource, request, current, shown) or refused(
+        Problem.CHANGED
+    )  # another request was first
 
 
 def _is_name(resource: HttpResource, name: str) -> bool:
@@ -139,13 +141,13 @@ def _is_name(resource: HttpResource, name: str) -> bool:
     return fits and bool(resource.is_name(name))
 
 
-def _without_writing(
-    resource: HttpResource, request: func.HttpRequest, there: Document | None, shown: Json
+def _response_without_write(
+    resource: HttpResource, request: func.HttpRequest, current: Document | None, shown: Json
 ) -> func.HttpResponse | None:
-    if there and resource.show(there.body) == shown:
-        # Whatever the condition: it may be this request itself that has made it so (RFC 9110, section 13.1.1).
-        return granted(Answer(200, shown), ETag=_etag(there.etag))
-    return refused(problem) if (problem := _unmet(request, there)) else None
+    if current and resource.show(current.body) == shown:
+        # Ignore the preconditions: this may be a retry of the request that stored it (RFC 9110, section 13.1.1).
+        return granted(Answer(200, shown), ETag=_etag(current.etag))
+    return refused(problem) if (problem := _failed_precondition(request, current)) else None
 
 
 def _write(name: str, stored: Document | None, members: Body) -> Operation:
@@ -153,26 +155,26 @@ def _write(name: str, stored: Document | None, members: Body) -> Operation:
         return Create(name, members)
     if existing(stored) is None:
         return recreate(stored, members)
-    # The other fields are not the client's: the marker, the time to live, and the fields of other handlers.
+    # Keep the fields that the client does not own: the marker, the time to live, and those of other handlers.
     return Replace(name, {**stored.whole, **members}, stored.etag)
 
 
-def _unmet(request: func.HttpRequest, there: Document | None) -> Problem | None:
-    """What the request's conditions say to what is there."""
+def _failed_precondition(request: func.HttpRequest, current: Document | None) -> Problem | None:
+    """Check the request's preconditions against the stored document. Return None if the write may proceed."""
     wanted, unwanted = request.headers.get("if-match"), request.headers.get("if-none-match")
-    if wanted is not None and not _names(wanted, there):
+    if wanted is not None and not _matches(wanted, current):
         return Problem.CHANGED
-    if unwanted is not None and _names(unwanted, there):
+    if unwanted is not None and _matches(unwanted, current):
         return Problem.CHANGED
-    return Problem.CONDITION_MISSING if there and wanted is None and unwanted is None else None
+    return Problem.CONDITION_MISSING if current and wanted is None and unwanted is None else None
 
 
-def _names(condition: str, there: Document | None) -> bool:
-    """Whether a list of versions, or `*` for any, has the one that is there."""
+def _matches(condition: str, current: Document | None) -> bool:
+    """Whether a list of ETags, or `*`, matches the stored document."""
     versions = [version.strip() for version in condition.split(",")]
-    return there is not None and ("*" in versions or _etag(there.etag) in versions)
+    return current is not None and ("*" in versions or _etag(current.etag) in versions)
 
 
 def _etag(etag: str) -> str:
-    """A store's etag in quotes, which Cosmos DB's own has already."""
+    """Put an ETag in quotes. Those of Cosmos DB already have them."""
     return etag if etag.startswith('"') else f'"{etag}"'

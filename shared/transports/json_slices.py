@@ -1,7 +1,7 @@
-"""JSON objects taken apart without losing how their values were written.
+"""Splits JSON into elements and fields while keeping the original text of each value.
 
-Parsing and writing anew would change numbers (19.990 to 19.99, long decimals through floats) and spacing; a slice of
-the original text changes nothing.
+Parsing and serializing again would change spacing and numbers: 19.990 would become 19.99, and long decimals would be
+rounded to floats. A slice of the original text is exact.
 """
 
 import json
@@ -10,35 +10,34 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 _SPACE = re.compile(r"[ \t\n\r]*")
-"""White space as JSON knows it (RFC 8259, section 2)."""
+"""JSON white space (RFC 8259, section 2)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Element:
-    """A JSON value, taken apart if it is an object."""
+    """A JSON value and, if it is an object, its fields."""
 
     text: str
-    """As it was written."""
+    """The original text."""
     values: Mapping[str, object]
-    """An object's members; empty for any other value. Numbers are floats, for nothing is to be read from them."""
+    """The parsed fields; empty unless the value is an object. All numbers are floats, so use `texts` for exact ones."""
     texts: Mapping[str, str]
-    """The exact text of each member's value."""
+    """The original text of each field's value."""
     repeated: bool = False
-    """Whether a name stands there twice, so that readers differ in what it says."""
+    """Whether a field name occurs twice. JSON parsers disagree about which value then applies."""
 
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """A JSON text taken apart."""
+    """The result of `taken_apart`."""
 
     elements: tuple[Element, ...]
-    """Those of an array, or the one value that it is."""
+    """The elements of an array, or the single top-level value of any other JSON text."""
     is_array: bool
-    """Which of the two."""
 
 
 def taken_apart(text: str, limit: int | None = None) -> Taken:
-    """A JSON text as its elements. Stops after `limit`. `ValueError` or `RecursionError` for what is no JSON."""
+    """Split JSON into at most `limit` elements. Raises `ValueError` or `RecursionError` for invalid JSON."""
     scan = _Scan(text)
     is_array = scan.take("[")
     elements: list[Element] = []
@@ -56,12 +55,12 @@ def taken_apart(text: str, limit: int | None = None) -> Taken:
 
 
 class _Scan:
-    """A cursor over a JSON text. Values are skipped by the standard decoder; what stays is where they begin and end."""
+    """A cursor over a JSON text. The standard decoder parses each value, and the cursor tracks its start and end."""
 
     def __init__(self, text: str) -> None:
         self._text = text
         self._at = 0
-        self._decoder = json.JSONDecoder(parse_int=float)  # an int of more than 4,300 digits would be refused
+        self._decoder = json.JSONDecoder(parse_int=float)  # int() refuses more than 4,300 digits
 
     def element(self) -> Element:
         self._skip_space()

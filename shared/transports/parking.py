@@ -1,4 +1,4 @@
-"""Parking, as a port: Event Hubs has no dead-letter queue, so what can never succeed is put where people find it."""
+"""The interfaces for parking: storing rejected events for an operator, since Event Hubs has no dead-letter queue."""
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -10,85 +10,79 @@ from ..idempotency import Delivery, Reason
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Position:
-    """Where in the streams a delivery comes from: the same whenever it is read again."""
+    """A delivery's position in an event hub. It is the same each time the event is read."""
 
     hub: str
-    """The event hub's name."""
     partition: str
-    """The partition's id within the hub."""
     sequence_number: int
-    """The event's number within the partition, given by the broker once and for good."""
+    """Assigned by the broker within the partition, and never changed."""
     part: int = 0
-    """Which of the CloudEvents in the event, from 0; 0 for an event that carries none."""
+    """The index of the CloudEvent within the event, from 0. It is also 0 for an event without CloudEvents."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParkedEvent:
-    """A delivery that can never succeed, with all that is needed to understand it, mend it and send it again."""
+    """A rejected delivery, with everything that an operator needs to diagnose, fix and resubmit it."""
 
     consumer: str
-    """Who rejected it."""
+    """The name of the consumer that rejected the event."""
     position: Position
-    """Where it came from."""
     delivery: Delivery
-    """What came, body and properties included."""
+    """The complete delivery, including body and properties."""
     reason: Reason
-    """Why it was rejected, from the library's closed list."""
     description: str
-    """What a person needs to act."""
+    """Explains the rejection to an operator."""
     discriminator: str = ""
-    """Tells events apart that have the same position, id and body: a webhook's URL parameters and headers."""
+    """Distinguishes events with the same position, id and body. A webhook sets it from URL parameters and headers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kept:
-    """What is known of a parked event without its content."""
+    """The summary of a parked event, without its body and properties."""
 
     place: tuple[str, str]
-    """Where it is kept."""
+    """The partition key and row key of its table row."""
     version: str
-    """Changes with every write."""
+    """The row's ETag."""
     consumer: str
-    """Who rejected it."""
+    """The name of the consumer that rejected the event."""
     reason: str
-    """Why, from the library's closed list."""
+    """The value of a `Reason`."""
     description: str
-    """What a person needs to act."""
+    """Explains the rejection to an operator."""
     position: Position
-    """Where it came from."""
     message_id: str | None
-    """The producer's id, as people read it."""
+    """The producer's id, in a form for display."""
     body_bytes: int
-    """Size of the body."""
     changed_at: datetime
-    """When it was parked, or dealt with."""
+    """When the event was parked, or when its state last changed."""
     state: str | None
-    """What was done about it; None while it waits for a person."""
+    """What an operator did with the event, such as resubmitting it. None while it is unresolved."""
 
 
 class ParkingLot(Protocol):
     """Durable storage for parked events."""
 
     async def park(self, event: ParkedEvent) -> bool:
-        """Keep an event; it is durable on return. Parking the same event again changes nothing.
+        """Store an event durably. Parking the same event again changes nothing.
 
-        Answers whether it was new: false when it was there already, even if only because an answer was lost.
-        Raises `TransientFailure` while that is not possible.
+        Returns False if the event was already stored, which includes a write whose response was lost. Raises
+        `TransientFailure` if the storage is unavailable.
         """
         ...
 
 
 class KeptEvents(Protocol):
-    """Parked events for whoever looks after them."""
+    """Access to parked events for the operator commands."""
 
     def all(self) -> AsyncIterator[Kept]:
-        """All of them, by consumer and in the order of their streams, also those that were dealt with."""
+        """Yield every parked event, including resolved ones, ordered by consumer and position."""
         ...
 
     async def opened(self, kept: Kept) -> Delivery:
-        """What came, as the consumer got it."""
+        """Load the delivery as the consumer received it."""
         ...
 
     async def mark(self, kept: Kept, state: str) -> bool:
-        """Write down what was done about an event; false when somebody else has written since it was read."""
+        """Record what was done with an event. Returns False if its row has changed since it was read."""
         ...

@@ -1,8 +1,8 @@
 """The application properties of a resubmitted message: its original identity, and the consumer that it is for.
 
 Within its duplicate detection window the broker drops a message whose id it has seen, and reports success. So a
-resubmitted message gets a new id, and its identity travels in properties. A topic or a hub delivers it to all of its
-readers; the others skip it.
+resubmitted message gets a new id, and its original identity is sent in properties. A topic or an event hub delivers it
+to every consumer, and all but the named one skip it.
 """
 
 import json
@@ -13,13 +13,13 @@ from dataclasses import replace
 from ..idempotency import Delivery, Property
 
 MESSAGE_ID = "idempotency.originalMessageId"
-"""The producer's id."""
+"""The property with the original message id."""
 SOURCE = "idempotency.originalSource"
-"""Where that id is unique, if that is not the entity that the message comes from."""
+"""The property with the original source. It is set only if that differs from the entity that delivers the message."""
 CONSUMER = "idempotency.resubmittedTo"
-"""The name of the one consumer that should process it; without it all do."""
+"""The property that names the only consumer that should process the message. Without it, all consumers do."""
 SYSTEM_PROPERTIES = "idempotency.systemProperties"
-"""The system properties that IoT Hub added, as JSON: a sender cannot set them."""
+"""The property with the system properties that IoT Hub added, as JSON. A sender cannot set those directly."""
 
 LEGACY = {MESSAGE_ID: "originalMessageId", SOURCE: "originalSource", CONSUMER: "resubmittedTo"}
 """The names that release 69464a0 reads and writes. Producers use the first two for purposes of their own, so they count
@@ -28,7 +28,7 @@ _IOT_HUB = ("iothub-", "dt-")
 
 
 def as_first_sent(carrier: Delivery) -> Delivery:
-    """The message under the identity that its producer gave it."""
+    """Restore the original source and message id of a resubmitted message."""
     if system := _carried(carrier.properties.get(SYSTEM_PROPERTIES)):
         # The broker's own values win, so that a device cannot pose as another.
         carrier = replace(carrier, system_properties={**system, **carrier.system_properties})
@@ -38,7 +38,7 @@ def as_first_sent(carrier: Delivery) -> Delivery:
 
 
 def identified_by(carrier: Delivery, id_property: str, source_property: str) -> Delivery:
-    """The message under the identity in two of its properties; unchanged if it has none there."""
+    """Take the message id and source from two properties. Without the id property, the message is unchanged."""
     message_id, source = carrier.properties.get(id_property), carrier.properties.get(source_property)
     if not isinstance(message_id, str):
         return carrier
@@ -55,7 +55,7 @@ def with_resend_of(delivery: Delivery) -> Delivery:
 
 
 def is_for(consumer: str, delivery: Delivery) -> bool:
-    """Whether a consumer should process it."""
+    """Return False if the delivery was resubmitted for another consumer."""
     return delivery.properties.get(CONSUMER, delivery.properties.get(LEGACY[CONSUMER], consumer)) == consumer
 
 

@@ -1,4 +1,4 @@
-"""Service Bus on both ends of the flow: a message becomes deliveries, their outcomes become one settlement."""
+"""The Service Bus transport: converts a message to deliveries, and their outcomes to one settlement."""
 
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
@@ -31,10 +31,10 @@ from .settling import SettlementError, Settles
 LOCK_RENEWAL = 300.0
 """Seconds for which the host keeps a message locked: `maxAutoLockRenewalDuration` in host.json, and its default."""
 _MARGIN = 90.0
-"""Seconds of those kept back for a last try that began just in time: opening the store takes at most 45, a commit 10,
-the settlement 10."""
+"""Seconds of the lock time reserved for a last attempt. Opening the store takes at most 45, the commit 10 and the
+settlement 10."""
 PATIENCE = LOCK_RENEWAL - _MARGIN
-"""Seconds for which a message may be held while something transient passes, or while code that fails is tried again."""
+"""Seconds for which transient failures and unexpected exceptions are retried while the message stays locked."""
 _SYSTEM_PROPERTIES = {
     "to": "to",
     "reply-to": "reply_to",
@@ -42,9 +42,9 @@ _SYSTEM_PROPERTIES = {
     "x-opt-sequence-number": "sequence_number",
 }
 """AMQP names of the message's attributes that have no field of their own in a `Delivery`."""
-_LONGEST_TEXT = 4096
-"""What Service Bus takes as dead-letter description, in UTF-16 units (.NET SDK, `MaxDeadLetterReasonLength`). Applied
-to UTF-8 bytes, of which there are never fewer."""
+_MAX_DESCRIPTION_LENGTH = 4096
+"""The maximum length of a dead-letter description, in UTF-16 code units (.NET SDK, `MaxDeadLetterReasonLength`). It is
+applied to the UTF-8 bytes, which are never fewer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,15 +54,14 @@ class QueueConsumer[C: Consumes]:
     queue: str
     """The queue's name as the trigger declares it. Ids are unique within the queue, so it is part of every key."""
     consumer: C
-    """What happens to the messages."""
     observe: Observe = unobserved
-    """Sees every invocation."""
+    """Wraps each invocation, for example in a tracing span."""
     session_lock: timedelta | None = None
-    """For how long a session is locked; None where the messages have none."""
+    """The entity's lock duration if it uses sessions; otherwise None."""
 
     @property
     def source(self) -> str:
-        """Where ids are unique."""
+        """The entity within which message ids are unique."""
         return self.queue
 
 
@@ -71,20 +70,19 @@ class SubscriptionConsumer[C: Consumes]:
     """A consumer and the subscription of a topic that it reads."""
 
     topic: str
-    """The topic's name as the trigger declares it. Ids are unique within the topic, so it is part of every key; what
-    tells two consumers of one topic apart is their names."""
+    """The topic's name as the trigger declares it. Ids are unique within the topic, so it is part of every key. The
+    subscription is not: two consumers of one topic are distinguished by their names."""
     subscription: str
     """The subscription's name as the trigger declares it."""
     consumer: C
-    """What happens to the messages."""
     observe: Observe = unobserved
-    """Sees every invocation."""
+    """Wraps each invocation, for example in a tracing span."""
     session_lock: timedelta | None = None
-    """For how long a session is locked; None where the messages have none."""
+    """The entity's lock duration if it uses sessions; otherwise None."""
 
     @property
     def source(self) -> str:
-        """Where ids are unique."""
+        """The entity within which message ids are unique."""
         return self.topic
 
 
@@ -93,56 +91,57 @@ type Subscribed[C: Consumes] = QueueConsumer[C] | SubscriptionConsumer[C]
 
 @dataclass(frozen=True, slots=True)
 class DeadLetter:
-    """The settlement of a message that can never succeed."""
+    """The decision to dead-letter a rejected message."""
 
     reason: str
-    """From the library's closed list."""
+    """The value of a `Reason`."""
     description: str
-    """What a person needs to act; within the length that Service Bus takes."""
+    """Explains the rejection to an operator. Truncated to the length that Service Bus accepts."""
 
 
 @dataclass(frozen=True, slots=True)
 class GiveBack:
-    """The settlement of a message that another worker is at: it comes again."""
+    """The decision to abandon a message that another worker is processing, so that it is redelivered."""
 
     description: str
-    """Who waits for what."""
+    """Why the message cannot be processed yet."""
 
 
 type Settled = DeadLetter | GiveBack | None
-"""None: complete."""
+"""How to settle a message. None means to complete it."""
 
 
 class MessageRejected(Exception):
-    """The message can never succeed, and nobody was there to dead-letter it at once.
+    """The message was rejected, but the function has no settlement client with which to dead-letter it.
 
-    The host gives it back, and it is rejected again at each delivery, until the broker dead-letters it for their number
-    (`MaxDeliveryCountExceeded`). Reason and description stand in the log only.
+    The host abandons the message, and every redelivery is rejected again until the broker dead-letters it with
+    `MaxDeliveryCountExceeded`. The real reason and description appear only in the log.
     """
 
 
 async def consume[C: Consumes](
     subscribed: Subscribed[C], message: func.ServiceBusMessage, settlement: Settles | None = None
 ) -> None:
-    """Process a message. Return means that nothing of it is needed any more; what a host that completes then needs.
+    """Process a message, and settle it if a `settlement` is given.
 
-    With a settlement the message is completed, dead-lettered with its reason, or given back while another worker is at
-    it; the host may complete what returns (`auto_complete_messages`) or not. Without one, which takes a host that does,
-    completing is left to the host, and the others are raised: a rejection as `MessageRejected`, never acknowledged.
+    With a settlement, the message is completed, dead-lettered with its reason, or abandoned if another worker is
+    processing it. This works with or without `auto_complete_messages`. Without a settlement, the host must
+    auto-complete, and a warning is logged if it does not. A rejection then raises `MessageRejected`, and a message that
+    another worker is processing raises `TransientFailure`.
 
-    Raises what `IdempotentConsumer.consume_all` raises: the host then gives the message back. A completion
-    that fails is told to the consumer's hook and not raised: the outcome stands, the message comes again when its lock
-    has expired, and the marker answers it. Dead-lettering that fails is told and raised, as `SettlementError`.
+    Exceptions of `IdempotentConsumer.consume_all` propagate, and the host abandons the message. A failed completion is
+    reported to the consumer's hook but not raised: the message is redelivered when its lock expires, and is then a
+    duplicate. A failure to dead-letter or abandon is reported and raised as `SettlementError`.
     """
-    brought = deliveries(message, subscribed.source, subscribed.consumer.max_body_bytes)
-    came = [delivery for delivery in brought if is_for(subscribed.consumer.name, delivery)]
-    held: AbstractAsyncContextManager[None] = nullcontext()
+    received = deliveries(message, subscribed.source, subscribed.consumer.max_body_bytes)
+    addressed = [delivery for delivery in received if is_for(subscribed.consumer.name, delivery)]
+    lock_renewal: AbstractAsyncContextManager[None] = nullcontext()
     if settlement and subscribed.session_lock and message.session_id:
-        held = kept_locked(settlement, message.session_id, subscribed.session_lock)
-    with subscribed.observe(subscribed.consumer.name, subscribed.source, came):
-        async with held:
-            # What one event of a message lacks stops none of its neighbours; they share the lock's time.
-            outcomes = await subscribed.consumer.consume_all(came, patience=PATIENCE)
+        lock_renewal = kept_locked(settlement, message.session_id, subscribed.session_lock)
+    with subscribed.observe(subscribed.consumer.name, subscribed.source, addressed):
+        async with lock_renewal:
+            # A failing event does not stop the others in the message. They all share one retry budget.
+            outcomes = await subscribed.consumer.consume_all(addressed, patience=PATIENCE)
             settled = settlement_of(outcomes)
             if settlement:
                 await _settle(subscribed, message, settlement, settled)
@@ -161,17 +160,17 @@ async def _settle[C: Consumes](
     settlement: Settles,
     settled: Settled,
 ) -> None:
-    lock_token = message.lock_token or ""  # the host refuses a token that it does not know, and this one too
-    told = "complete"
+    lock_token = message.lock_token or ""  # the host refuses an empty token like any unknown one
+    action = "complete"
     try:
         match settled:
             case None:
                 await settlement.complete(lock_token)
             case GiveBack():
-                told = "abandon"
+                action = "abandon"
                 await settlement.abandon(lock_token)
             case DeadLetter(reason=reason, description=description):
-                told = "dead_letter"
+                action = "dead_letter"
                 await settlement.dead_letter(lock_token, reason, description)
     except SettlementError as error:
         subscribed.consumer.hook(
@@ -179,19 +178,19 @@ async def _settle[C: Consumes](
                 consumer=subscribed.consumer.name,
                 source=subscribed.source,
                 message_id=message.message_id,
-                settlement=told,
+                settlement=action,
                 error=error,
             )
         )
-        if settled:  # a host that completes what returns would remove it
+        if settled:  # after a normal return, a host with auto-complete would remove the message
             raise
 
 
 def settlement_of(outcomes: Sequence[Outcome]) -> Settled:
-    """What the broker is told of a message whose deliveries ended so.
+    """Decide how to settle a message from the outcomes of its deliveries.
 
-    A batch of which another worker is at one event comes again, whatever became of the others. One with a rejected
-    event is dead-lettered whole: nothing is lost, and on resubmission the events that are done are duplicates.
+    If another worker is processing any event of a batch, the message is abandoned. Otherwise, if any event is rejected,
+    the whole message is dead-lettered. Nothing is lost, and after a resubmission the processed events are duplicates.
     """
     rejections: list[tuple[int, Rejected]] = []
     for position, outcome in enumerate(outcomes, 1):
@@ -216,10 +215,10 @@ def settlement_of(outcomes: Sequence[Outcome]) -> Settled:
 def deliveries(
     message: func.ServiceBusMessage, source: str = "", max_body_bytes: int | None = None, *, queue: str = ""
 ) -> tuple[Delivery, ...]:
-    """What a message brings: itself, or the CloudEvents in it, one delivery each; nothing where it is an empty batch.
+    """Return the message as one delivery, or one delivery for each CloudEvent in it. An empty batch has none.
 
-    A plain message is identified by the queue or topic and the message id, an event by its source and id. One larger
-    than `max_body_bytes` is not looked into. `queue` is the former name of `source`.
+    A plain message is identified by its queue or topic and its message id, and a CloudEvent by its source and id. A
+    message larger than `max_body_bytes` is not parsed. `queue` is the former name of `source`.
     """
     enqueued_at = message.enqueued_time_utc
     plain = Delivery(
@@ -231,20 +230,20 @@ def deliveries(
         properties=MappingProxyType(message.application_properties or {}),
         system_properties={
             name: value
-            for name, held in _SYSTEM_PROPERTIES.items()
-            if (value := getattr(message, held, None)) is not None
+            for name, attribute in _SYSTEM_PROPERTIES.items()
+            if (value := getattr(message, attribute, None)) is not None
         },
         content_type=message.content_type,
         subject=message.subject,
         partition_key=message.partition_key,
         session_id=message.session_id,
         correlation_id=message.correlation_id,
-        # The host's *Utc values carry no zone.
+        # The host sends UTC times without a time zone.
         enqueued_at=enqueued_at.replace(tzinfo=UTC) if enqueued_at and not enqueued_at.tzinfo else enqueued_at,
     )
     return deliveries_in(plain, max_body_bytes)
 
 
 def _bounded(text: str) -> str:
-    """Text that fits and that can be sent: what a producer wrote may hold half a surrogate pair."""
-    return text.encode(errors="backslashreplace")[:_LONGEST_TEXT].decode(errors="ignore")
+    """Truncate a description and make it valid UTF-8. Text from a producer may contain a lone surrogate."""
+    return text.encode(errors="backslashreplace")[:_MAX_DESCRIPTION_LENGTH].decode(errors="ignore")

@@ -1,7 +1,7 @@
-"""A session's lock while one of its messages is worked on.
+"""Renews a session's lock while one of its messages is processed.
 
-The host renews it from the moment it took the session, and no longer than `maxAutoLockRenewalDuration`, however many
-messages the session has; what comes late in a busy one may find it about to end (.NET, `SessionReceiverManager`).
+The host renews the lock for at most `maxAutoLockRenewalDuration` after it accepts the session, however many messages
+the session has. A late message of a busy session could therefore lose the lock (.NET, `SessionReceiverManager`).
 """
 
 import asyncio
@@ -12,14 +12,14 @@ from datetime import timedelta
 from .settling import SettlementError, Settles
 
 _RENEWALS = 3
-"""In the time of a lock: one may fail, and another comes in time."""
+"""Renewals per lock duration. If one fails, the next is still in time."""
 
 
 @asynccontextmanager
 async def kept_locked(settlement: Settles, session_id: str, lock: timedelta) -> AsyncIterator[None]:
-    """Renew the lock now and again until the block ends. `lock`: for how long the entity locks a session.
+    """Renew the session's lock periodically until the block ends. `lock` is the entity's lock duration.
 
-    A renewal that fails is told by nobody: whoever has lost the lock learns of it when settling.
+    A failed renewal is not reported. If the lock is lost, settling the message fails, and that is reported.
     """
 
     async def renew() -> None:

@@ -1,8 +1,8 @@
-"""Our client for the settlement service of the Functions host: complete, dead-letter or give back a message.
+"""A client for the settlement service of the Functions host, which completes, dead-letters and abandons messages.
 
-The host keeps every message that it has handed to an invocation, by lock token, and serves a gRPC service named
-`Settlement` on the address that it gives the worker on its command line. The worker injects a `Settlement` into the
-function parameter that is annotated so. docs/decisions/0002-own-settlement-client.md says why this is not Microsoft's.
+The host tracks each message that it passes to an invocation by its lock token. It serves a gRPC service named
+`Settlement` at the address on the worker's command line. The worker injects this client into a function parameter
+annotated with `Settlement`. docs/decisions/0002-own-settlement-client.md explains why Microsoft's client is not used.
 """
 
 import argparse
@@ -19,8 +19,8 @@ from .settlement_messages import dead_letter_request, token_request
 from .settling import SettlementError
 
 DEADLINE = 10.0
-"""Seconds for one settlement: the host passes it on to Service Bus, which answers in well under a second; a message
-whose settlement hangs is better delivered again, to its marker."""
+"""The timeout of one settlement, in seconds. Service Bus normally responds in well under a second. After a timeout the
+message is redelivered, and its marker makes it a duplicate."""
 
 
 class Settlement(GrpcClientType):  # type: ignore[misc]
@@ -42,15 +42,15 @@ class Settlement(GrpcClientType):  # type: ignore[misc]
         await self._call("Deadletter", dead_letter_request(lock_token, reason, description))
 
     async def abandon(self, lock_token: str) -> None:
-        """Give the message back: it is delivered again. Raises `SettlementError`."""
+        """Release the message's lock, so that it is redelivered. Raises `SettlementError`."""
         await self._call("Abandon", token_request(lock_token))
 
     async def renew_session(self, session_id: str) -> None:
-        """Keep the session locked for another lock's time. Raises `SettlementError`."""
+        """Renew the session's lock. Raises `SettlementError`."""
         await self._call("RenewSessionLock", token_request(session_id))
 
     async def close(self) -> None:
-        """Give the connection back. A worker keeps it for life; a test does not."""
+        """Close the connection. Tests call this; a worker keeps the connection until it exits."""
         if self._channel is not None:
             await self._channel.close()
             self._channel = None
@@ -63,21 +63,21 @@ class Settlement(GrpcClientType):  # type: ignore[misc]
 
     def _method(self, name: str) -> Callable[..., Any]:
         if self._channel is None:
-            # Requests and answers stay under 10 KB: the length limit that the host announces never matters here.
+            # Requests and responses stay under 10 KB, so the host's gRPC message size limit need not be configured.
             self._channel = grpc.aio.insecure_channel(self._address)
         call: Callable[..., Any] = self._channel.unary_unary(f"/Settlement/{name}")  # bytes in, bytes out
         return call
 
 
 class SettlementConverter(InConverter, binding="serviceBusClient"):  # type: ignore[misc, call-arg]
-    """Where the worker asks for the settlement client: the converter registered under this binding name.
+    """Supplies the settlement client to the worker, which looks up the converter by this binding name.
 
-    Importing Microsoft's extension beside it fails at once, because a name can be registered only once.
+    A binding name can be registered only once, so importing Microsoft's Service Bus extension in the same app fails.
     """
 
     @classmethod
     def get_client(cls) -> Settlement:
-        """The worker's one client, made on first use, when the worker's command line is complete."""
+        """Return the worker's shared client. It is created on first use, when `sys.argv` has the host's address."""
         return _client_of_this_worker()
 
 
@@ -93,7 +93,7 @@ def address_in(arguments: list[str]) -> str:
     parser.add_argument("--host")
     parser.add_argument("--port", type=int)
     known, _ = parser.parse_known_args(arguments)
-    if address := urlsplit(str(known.functions_uri)).netloc:  # the host may stop passing the other two
+    if address := urlsplit(str(known.functions_uri)).netloc:  # preferred: the host may drop --host and --port
         return address
     if not known.host or not known.port:
         raise SettlementError("Cannot settle: the worker was started without --functions-uri, or --host and --port.")

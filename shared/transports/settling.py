@@ -1,10 +1,10 @@
-"""Settling, as a port: how a message is told from one that is to be delivered again."""
+"""The interface for completing, abandoning and dead-lettering a Service Bus message."""
 
 from typing import Protocol
 
 
 class SettlementError(Exception):
-    """The host could not be told, or did not agree. The message comes again once its lock has expired."""
+    """The host was unreachable or refused the settlement. The message is redelivered when its lock expires."""
 
 
 class Settles(Protocol):
@@ -19,9 +19,9 @@ class Settles(Protocol):
         ...
 
     async def renew_session(self, session_id: str) -> None:
-        """Keep the session locked for another lock's time. Raises `SettlementError`."""
+        """Renew the session's lock. Raises `SettlementError`."""
         ...
 
     async def abandon(self, lock_token: str) -> None:
-        """Give the message back: it is delivered again. Raises `SettlementError`."""
+        """Release the message's lock, so that it is redelivered. Raises `SettlementError`."""
         ...

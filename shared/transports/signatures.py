@@ -16,7 +16,7 @@ import azure.functions as func
 from ..idempotency import Clock, SystemClock, TransientFailure
 
 SIGNATURE_CLOCK: ContextVar[Clock] = ContextVar("signature_clock")
-"""Set by the test kit. It also reaches a check that the app calls from its own `verify=` function."""
+"""The test kit sets this clock. As a context variable, it also applies to a check inside an app's own `verify=`."""
 _logger = logging.getLogger(__name__)
 
 
@@ -44,7 +44,7 @@ class StripeSignature:
 
     secret: Secret | str = field(repr=False)
     tolerance: timedelta = timedelta(minutes=5)
-    """The default of Stripe's libraries. Each retry is signed anew."""
+    """The allowed age of a signature; the default is that of Stripe's libraries. Stripe signs each retry again."""
     clock: Clock | None = None
     """By default the system clock, or virtual time in the test kit."""
 
@@ -72,7 +72,7 @@ class StripeSignature:
 
 def _signature(secret: Secret | str, payload: bytes) -> str:
     key = secret if isinstance(secret, str) else secret.value
-    # A Key Vault reference that cannot be resolved stays in the setting as it is, and is easy to guess.
+    # Azure leaves an unresolved Key Vault reference in the setting as text, which an attacker could guess.
     if not key or key.startswith("@Microsoft.KeyVault("):
         raise TransientFailure("The signing secret is empty or an unresolved Key Vault reference. Check the setting.")
     return hmac.digest(key.encode(), payload, "sha256").hex()

@@ -1,8 +1,8 @@
-"""Timers: a run of a schedule becomes a message whose identity is the time that was due.
+"""The timer transport: a run becomes a message that is identified by its scheduled time (an occurrence).
 
-The host runs a timer twice where an instance dies or loses its lock, runs it once for all that was missed in a
-downtime, and never repeats a run that failed. So either a run is one message (`consume`), or the timer only wakes a
-consumer that knows by itself what is due and not done (`catch_up`).
+The host can run a timer twice if an instance dies or loses its lock. After downtime it runs once for all missed times,
+and it never retries a failed run. Use `consume` to process one occurrence per run, or `catch_up` for a consumer that
+lists its own outstanding occurrences.
 """
 
 from collections.abc import AsyncGenerator, Callable
@@ -26,12 +26,13 @@ from ..idempotency import (
 )
 
 PATIENCE = 60.0
-"""Seconds for which something transient is waited out inside a run: nobody delivers again what a timer has given up."""
+"""Seconds for which transient failures are retried within a run. The host does not retry a failed run."""
 _EARLY = timedelta(seconds=5)
-"""The host may fire a second early, and clocks differ. Schedules are minutes apart."""
-_MOST = 1000
-"""Done in one run: some minutes of work, and a function has half an hour at most by default (Microsoft Learn, "Azure
-Functions scale and hosting")."""
+"""How early a run may start and still count for its scheduled time. The host can fire a second early, and clocks
+differ. Scheduled times are assumed to be minutes apart."""
+_MAX_OCCURRENCES = 1000
+"""The most occurrences in one run. They take a few minutes, within the default function timeout of at most 30 minutes
+(Microsoft Learn, "Azure Functions scale and hosting")."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -48,7 +49,6 @@ class Every:
     """A fixed-interval schedule. Supplies the scheduled time when the host does not."""
 
     period: timedelta
-    """The interval."""
     offset: timedelta = timedelta()
     """The offset from midnight UTC; for weekly intervals, from the start of Thursday."""
 
@@ -59,15 +59,15 @@ class Every:
 
 @dataclass(frozen=True, slots=True)
 class TimerConsumer[M]:
-    """A consumer and the schedule that it runs by: each time that is due is one message."""
+    """A consumer and its schedule. Each scheduled time is one message."""
 
     schedule: str
     """The schedule's name; part of every key."""
     consumer: IdempotentConsumer[M]
-    """What happens at each time. `Occurrence.of` tells which it is."""
+    """Processes each occurrence. Parse the delivery with `Occurrence.of`."""
     every: Every | None = None
-    """What a run by hand, at the start of the host, or without a monitor is taken for: the last time that was due, done
-    if it was not. None refuses such runs."""
+    """Maps a run without a scheduled time (manual, at start-up, or without a schedule monitor) to the latest scheduled
+    time, which is processed unless it already was. If None, such a run raises `NoOccurrence`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,42 +75,42 @@ class CatchUpConsumer[M]:
     """A consumer that processes all outstanding occurrences whenever its timer fires."""
 
     consumer: IdempotentConsumer[M]
-    """What happens with each thing that is due."""
     due: Callable[[datetime], AsyncGenerator[Occurrence]]
-    """What is due by a moment and not done, oldest first. It begins behind the last that was recorded as done."""
+    """Yields the unprocessed occurrences up to the given time, oldest first, starting after the last processed one."""
 
 
 async def consume[M](subscribed: TimerConsumer[M], timer: func.TimerRequest) -> None:
-    """Process the time that is due. Raises `NoOccurrence`, `OccurrenceRejected`, and what the consumer raises."""
+    """Process the run's occurrence. Raises `NoOccurrence`, `OccurrenceRejected` and the consumer's exceptions."""
     consumer = subscribed.consumer
     due = due_in(timer, consumer.clock.now(), subscribed.every)
-    # Past due after a crash as well: then it may have been done.
+    # A run is also past due after a crash, so it may have a marker already. Attempt 2 reads the marker first.
     occurrence = Occurrence(subscribed.schedule, due).delivery(attempt=2 if timer.past_due else 1)
-    _check(await consumer.consume(occurrence, patience=PATIENCE))
+    _raise_unless_finished(await consumer.consume(occurrence, patience=PATIENCE))
 
 
 async def catch_up[M](subscribed: CatchUpConsumer[M]) -> int:
-    """Process the outstanding occurrences in order, one commit each. Returns their number.
+    """Process the outstanding occurrences in order, one commit each, and return their number.
 
-    The first that fails ends the run, and is raised as by `consume`: the next run goes on with it.
+    The first failure ends the run and raises the same exceptions as `consume`. The next run starts with that
+    occurrence.
     """
     consumer, done = subscribed.consumer, 0
     async with aclosing(subscribed.due(consumer.clock.now())) as occurrences:
         async for occurrence in occurrences:
-            _check(await consumer.consume(occurrence.delivery(), patience=PATIENCE))
+            _raise_unless_finished(await consumer.consume(occurrence.delivery(), patience=PATIENCE))
             done += 1
-            if done == _MOST:
+            if done == _MAX_OCCURRENCES:
                 break
     return done
 
 
 def due_in(timer: func.TimerRequest, now: datetime, every: Every | None) -> datetime:
-    """The time that a run is for. Raises `NoOccurrence` for none.
+    """Return the scheduled time of a run. Raises `NoOccurrence` if it has none and `every` is None.
 
-    The host hands over the status that was stored before the run, so its `Next` is the time that is due now (WebJobs
-    extensions, `TimerListener.cs`). It lies ahead for runs that no schedule caused; without a monitor there is none.
+    The host passes the status that it stored before the run, so `Next` is the time that is due now (WebJobs extensions,
+    `TimerListener.cs`). For an unscheduled run, `Next` is in the future. Without a schedule monitor there is no status.
     """
-    match getattr(timer, "schedule_status", None):  # not declared by the abstract class that triggers are typed with
+    match getattr(timer, "schedule_status", None):  # `func.TimerRequest` does not declare this attribute
         case {"Next": str(text)} if (due := _in_utc(text)) <= now + _EARLY:
             return due
     if every is None:
@@ -119,13 +119,13 @@ def due_in(timer: func.TimerRequest, now: datetime, every: Every | None) -> date
 
 
 def _in_utc(text: str) -> datetime:
-    """A host that keeps another zone writes its offset; one without is UTC."""
+    """Parse a time. A host in another time zone includes its offset; a time without an offset is UTC."""
     moment = datetime.fromisoformat(text)
     return moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 
-def _check(outcome: Outcome) -> None:
-    """Return where it is done."""
+def _raise_unless_finished(outcome: Outcome) -> None:
+    """Raise an exception unless the occurrence is finished."""
     match outcome:
         case Processed() | Duplicate() | Stale():
             return

@@ -1,9 +1,11 @@
 """Events pushed over HTTP: CloudEvents, Event Grid's own schema, or any body with a declared identity.
 
+Event Grid drops an event after a 400, 401, 403 or 413 instead of retrying it. So a rejected event is parked and
+acknowledged, and a transient failure gets 503. The sender retries the whole batch, and the events that were already
+processed are then duplicates.
+
 Sources: CloudEvents 1.0.2, "HTTP Protocol Binding" (binary, structured, batched) and "HTTP 1.1 Web Hooks" (the
-handshake); Microsoft Learn, "Event Grid message delivery and retry". Event Grid never repeats what is answered with
-400, 401, 403 or 413, and drops it. So a refused event is parked here and answered as taken, and what time may heal is
-answered with 503. A batch is repeated whole: what of it was done is a duplicate then.
+handshake); Microsoft Learn, "Event Grid message delivery and retry".
 """
 
 import asyncio
@@ -42,11 +44,11 @@ from .observation import Observe, unobserved
 from .parking import ParkedEvent, ParkingLot, Position
 
 PATIENCE = 10.0
-"""Seconds for which something transient is waited out, of the 30 for which Event Grid waits."""
+"""Seconds for which transient failures are retried. Event Grid waits 30 seconds for the response."""
 _ATTRIBUTE = "ce-"
-"""What headers begin with that are attributes of a binary event."""
+"""The prefix of the headers that carry the attributes of a binary-mode event."""
 MAX_REQUEST_BYTES = 2 * 1024 * 1024
-"""Twice the largest batch of Event Grid. A larger `max_body_bytes` of the consumer raises it."""
+"""Twice the size of Event Grid's largest batch. The consumer's `max_body_bytes` applies instead if it is larger."""
 _PARKED_AT_ONCE = 32
 """Concurrent writes, so that a full batch of rejected events is parked before the sender times out."""
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
@@ -57,18 +59,17 @@ type Verify = Callable[[func.HttpRequest], bool | Awaitable[bool]]
 
 @dataclass(frozen=True, slots=True)
 class WebhookConsumer[M]:
-    """A consumer and the route to which others send its events."""
+    """A consumer and the webhook route that receives its events."""
 
     route: str
-    """As the trigger declares it, for `POST` and `OPTIONS`."""
+    """The route template of the trigger, which must allow `POST` and `OPTIONS`."""
     consumer: IdempotentConsumer[M]
-    """What happens to the events."""
     parking: ParkingLot
-    """Where those go that can never succeed."""
+    """Stores rejected events."""
     allowed_origins: Collection[str]
-    """Who may send, by the name that it gives in the handshake; Event Grid's is `eventgrid.azure.net`."""
+    """The origins that are accepted in the handshake. Event Grid's is `eventgrid.azure.net`."""
     observe: Observe = unobserved
-    """Sees every request."""
+    """Wraps each request, for example in a tracing span."""
     verify: Verify | None = None
     """Checks the signature. Unless it returns True, the response is 401 and nothing is stored."""
     headers: Collection[str] = ()
@@ -88,17 +89,17 @@ async def consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> 
 
 
 def _handshake(allowed_origins: Collection[str], headers: Mapping[str, str]) -> func.HttpResponse:
-    """Who is not allowed learns it from what is not said. Nobody is told to send more slowly."""
+    """Respond to the CloudEvents handshake. Omitting `WebHook-Allowed-Origin` denies it. No rate limit is set."""
     origin = headers.get("webhook-request-origin")
     if origin is None or origin.casefold() not in {allowed.casefold() for allowed in allowed_origins}:
         return func.HttpResponse(status_code=200, headers={"Allow": "POST"})
-    said = {"Allow": "POST", "WebHook-Allowed-Origin": origin, "WebHook-Allowed-Rate": "*"}
-    return func.HttpResponse(status_code=200, headers=said)
+    consent = {"Allow": "POST", "WebHook-Allowed-Origin": origin, "WebHook-Allowed-Rate": "*"}
+    return func.HttpResponse(status_code=200, headers=consent)
 
 
 def parked_deliveries[M](exposed: WebhookConsumer[M], parked: Delivery) -> tuple[Delivery, ...]:
-    """What to give the consumer to process a parked event again. Its signature was checked before it was parked."""
-    return (parked,) if parked.meaning else _events(exposed, parked)  # only an unwrapped event has a meaning
+    """Return the deliveries with which to process a parked event again. Its signature was checked before parking."""
+    return (parked,) if parked.meaning else _events(exposed, parked)  # `meaning` is set only on a parsed event
 
 
 async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
@@ -107,17 +108,19 @@ async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) ->
         body = await _verified_body(exposed, request)
         if request.headers.get("aeg-event-type") == "SubscriptionValidation":
             return _validation(exposed.allowed_origins, body)
-        came = await asyncio.to_thread(_read, exposed, request) if len(body) > INLINE_BYTES else _read(exposed, request)
-    except (ProblemError, TransientFailure) as error:  # the consumer's hook never hears of these
+        received = (
+            await asyncio.to_thread(_read, exposed, request) if len(body) > INLINE_BYTES else _read(exposed, request)
+        )
+    except (ProblemError, TransientFailure) as error:  # logged here, because they never reach the consumer's hook
         _logger.warning("Webhook %s refused a request: %s", consumer.name, error)
         raise
-    context = [dict(request.route_params), came[0].query, came[0].headers] if came else []
-    if came and came[0].message_id is None:  # binary events without a usable id differ only in their attributes
+    context = [dict(request.route_params), received[0].query, received[0].headers] if received else []
+    if received and received[0].message_id is None:  # binary events without a usable id differ only in their attributes
         context.append(_attributes(request))
     discriminator = json.dumps(context, sort_keys=True) if any(context) else ""
-    with exposed.observe(consumer.name, exposed.route, came):
-        outcomes = await consumer.consume_all(came, patience=PATIENCE)
-        parked = [_parked(exposed, *ended, discriminator) for ended in zip(came, outcomes, strict=True)]
+    with exposed.observe(consumer.name, exposed.route, received):
+        outcomes = await consumer.consume_all(received, patience=PATIENCE)
+        parked = [_parked(exposed, *ended, discriminator) for ended in zip(received, outcomes, strict=True)]
         await _park(exposed, [event for event in parked if event])
     return func.HttpResponse(status_code=204)
 
@@ -133,14 +136,14 @@ async def _verified_body[M](exposed: WebhookConsumer[M], request: func.HttpReque
 
 
 def _validation(allowed_origins: Collection[str], body: bytes) -> func.HttpResponse:
-    """The handshake of Event Grid's own schema names no origin, so that of any Azure cloud allows it."""
+    """Respond to Event Grid's validation event. It names no origin, so any allowed `eventgrid.*` origin permits it."""
     if not any(origin.casefold().startswith("eventgrid.") for origin in allowed_origins):
         raise ProblemError(Problem.ORIGIN_NOT_ALLOWED)
     return granted(Answer(200, {"validationResponse": event_grid.validation_code(body)}))
 
 
 def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[Delivery, ...]:
-    """The request's events. The request itself has no id: its consumer must declare one if it carries no events."""
+    """Return the request's events. A request without events has no id, so its consumer must declare `identity`."""
     attributes = _attributes(request)
     undecoded = Delivery(
         source=f"http/{exposed.route}",
@@ -156,12 +159,13 @@ def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[De
         )
         for decode in (_decoded, unquote)
     )
-    came = _events(exposed, carrier)
-    if came and isinstance(came[0].rejection, TooLarge):
-        raise ProblemError(Problem.TOO_LARGE, came[0].rejection.description)
-    if len(came) == 1 and carrier.properties != legacy.properties:  # 69464a0 kept quotes and replaced invalid UTF-8
-        return (replace(came[0], legacy=(deliveries_in(legacy),)),)
-    return came
+    received = _events(exposed, carrier)
+    if received and isinstance(received[0].rejection, TooLarge):
+        raise ProblemError(Problem.TOO_LARGE, received[0].rejection.description)
+    # Release 69464a0 decoded the attributes differently: it kept quotes and replaced invalid UTF-8.
+    if len(received) == 1 and carrier.properties != legacy.properties:
+        return (replace(received[0], legacy=(deliveries_in(legacy),)),)
+    return received
 
 
 def _attributes(request: func.HttpRequest) -> dict[str, str]:
@@ -169,7 +173,7 @@ def _attributes(request: func.HttpRequest) -> dict[str, str]:
 
 
 def _decoded(header: str) -> Property:
-    """HTTP Protocol Binding, section 3.1.3.2. Invalid UTF-8 stays bytes, which is no usable attribute."""
+    """Decode an attribute header (HTTP Protocol Binding, 3.1.3.2). Invalid UTF-8 stays bytes and is unusable."""
     if quoted := _QUOTED.fullmatch(header):
         header = re.sub(r"\\(.)", r"\1", quoted[1])
     try:
@@ -179,12 +183,12 @@ def _decoded(header: str) -> Property:
 
 
 def _events[M](exposed: WebhookConsumer[M], carrier: Delivery) -> tuple[Delivery, ...]:
-    came = deliveries_in(carrier)
-    is_plain = came == (carrier,) and not came[0].rejection
+    received = deliveries_in(carrier)
+    is_plain = received == (carrier,) and not received[0].rejection
     # A consumer with its own identity gets the body as it is.
     if is_plain and b'"eventTime"' in carrier.body and getattr(exposed.consumer, "identity", None) is message_id:
         return event_grid.deliveries_in(carrier)
-    return came
+    return received
 
 
 async def _park[M](exposed: WebhookConsumer[M], events: Sequence[ParkedEvent]) -> None:
@@ -201,15 +205,17 @@ async def _park[M](exposed: WebhookConsumer[M], events: Sequence[ParkedEvent]) -
 def _parked[M](
     exposed: WebhookConsumer[M], delivery: Delivery, outcome: Outcome, discriminator: str
 ) -> ParkedEvent | None:
-    """What is parked of an event that ended so; None when it is done. Raises `TransientFailure` for one that another
-    worker is at."""
+    """Return the record to park for a rejected event, or None if the event is finished.
+
+    Raises `TransientFailure` if another worker is processing the event.
+    """
     match outcome:
         case Processed() | Duplicate() | Stale():
             return None
         case Busy(description=description):
             raise TransientFailure(description)
         case Rejected(reason=reason, description=description):
-            # No place in a stream: identity and body tell parked events apart, so a copy is the same.
+            # A webhook has no stream position. With a fixed one, all copies of an event are parked in the same row.
             position = Position(hub=f"http/{exposed.route}", partition="webhook", sequence_number=0)
             return ParkedEvent(
                 consumer=exposed.consumer.name,

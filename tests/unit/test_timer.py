@@ -1,4 +1,4 @@
-"""Timers as messages: which time a run is for, and what becomes of runs that are for none."""
+"""The timer transport: finding a run's scheduled time, unscheduled runs, and catching up."""
 
 import json
 from collections.abc import AsyncGenerator
@@ -34,7 +34,7 @@ HOUR = timedelta(hours=1)
 
 
 def run(following: datetime | str | None, *, past_due: bool = False) -> func.TimerRequest:
-    """A run as Microsoft's converter reads it; `following`: the stored status' `Next`, None without a monitor."""
+    """A timer request, decoded by the Functions SDK. `following` is the status's `Next`, or None for no monitor."""
     never = "0001-01-01T00:00:00+00:00"
     text = following.isoformat() if isinstance(following, datetime) else following
     status = {"Last": never, "Next": text, "LastUpdated": never} if text else None
@@ -44,7 +44,7 @@ def run(following: datetime | str | None, *, past_due: bool = False) -> func.Tim
 
 
 class Runs:
-    """A consumer that leaves a document for each time that it has done, on a clock that stands at noon."""
+    """Builds consumers that write one document per processed occurrence. The clock starts at noon."""
 
     def __init__(self) -> None:
         self.clock = ManualClock()
@@ -69,7 +69,7 @@ class Runs:
         work.create({"id": uuid4().hex, "type": "report", "due": occurrence.due.isoformat()})
 
     async def done(self) -> list[datetime]:
-        """What was due and is done: as often as it was."""
+        """The scheduled times that were processed, including any repeats."""
         return sorted([datetime.fromisoformat(each.body["due"]) async for each in self.store.having("type", "report")])
 
 
@@ -78,8 +78,7 @@ def runs() -> Runs:
     return Runs()
 
 
-def test_an_occurrence_is_the_same_in_every_zone_and_fraction() -> None:
-    """It is what was due, however a host writes it."""
+def test_occurrences_are_equal_across_time_zones_and_fractions_of_a_second() -> None:
     elsewhere = datetime.fromisoformat("2026-01-31T14:00:00.25+02:00")
     assert Occurrence("hourly", elsewhere) == Occurrence("hourly", NOON) != Occurrence("daily", NOON)
     for occurrence in (Occurrence("hourly", NOON), Occurrence("hourly", NOON, "a/b")):
@@ -87,21 +86,19 @@ def test_an_occurrence_is_the_same_in_every_zone_and_fraction() -> None:
 
 
 @pytest.mark.parametrize("parts", [("", NOON), ("hourly", NOON.replace(tzinfo=None))])
-def test_what_does_not_say_when_or_of_what_is_no_occurrence(parts: tuple[str, datetime]) -> None:
-    """A program's mistake, found where it is made."""
+def test_an_occurrence_needs_a_schedule_name_and_a_time_zone(parts: tuple[str, datetime]) -> None:
     with pytest.raises(ValueError, match=r"A schedule needs a name|needs a time zone"):
         Occurrence(*parts)
 
 
 @pytest.mark.parametrize("id", [None, "", "1001/placed", "2026-01-31T12:00:00"])
-def test_another_message_is_no_occurrence(id: str | None) -> None:
-    """It is refused, and not taken for one."""
+def test_a_message_id_that_is_not_an_occurrence_is_rejected(id: str | None) -> None:
     with pytest.raises(NoStableKey):
         Occurrence.of(Delivery(source="hourly", message_id=id, body=b""))
 
 
-async def test_a_time_that_is_due_is_done_once(runs: Runs) -> None:
-    """Whoever runs it again, late and past due, or on another instance: it has the same `Next`."""
+async def test_a_scheduled_time_is_processed_once(runs: Runs) -> None:
+    """A repeated run has the same `Next`, even if it is past due or on another instance."""
     hourly = TimerConsumer("hourly", runs.consumer())
     await timer.consume(hourly, run(NOON))
     runs.clock.advance(600)
@@ -112,15 +109,17 @@ async def test_a_time_that_is_due_is_done_once(runs: Runs) -> None:
     assert await runs.done() == [NOON, NOON + HOUR]
 
 
-async def test_a_host_that_fires_a_little_early_is_believed(runs: Runs) -> None:
-    """It corrects itself, and would fire again for a time that was refused by then."""
+async def test_a_slightly_early_run_is_accepted(runs: Runs) -> None:
+    """The host can fire about a second before the scheduled time."""
     await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON + timedelta(seconds=1)))
     assert await runs.done() == [NOON + timedelta(seconds=1)]
 
 
 @pytest.mark.parametrize("following", [NOON + HOUR, None])
-async def test_a_run_for_no_time_is_refused_or_is_the_last_time(runs: Runs, following: datetime | None) -> None:
-    """By hand, or with the start of the host, `Next` lies ahead: it must not be taken for done when its time comes."""
+async def test_an_unscheduled_run_raises_unless_every_maps_it_to_the_latest_time(
+    runs: Runs, following: datetime | None
+) -> None:
+    """In a manual or start-up run, `Next` is in the future and must not be marked as processed."""
     with pytest.raises(NoOccurrence):
         await timer.consume(TimerConsumer("hourly", runs.consumer()), run(following))
     assert await runs.done() == []
@@ -130,15 +129,14 @@ async def test_a_run_for_no_time_is_refused_or_is_the_last_time(runs: Runs, foll
     assert await runs.done() == [NOON - timedelta(minutes=45)]
 
 
-async def test_what_was_refused_is_raised(runs: Runs) -> None:
-    """Nothing else would tell of it: a timer has no dead-letter queue."""
+async def test_a_rejected_occurrence_is_raised(runs: Runs) -> None:
+    """A timer has no dead-letter queue, so the failed run is the only signal."""
     runs.failures = [Refused("closed on Saturdays")]
     with pytest.raises(OccurrenceRejected, match="Refused: closed on Saturdays"):
         await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON))
 
 
-async def test_catching_up_goes_on_with_what_failed(runs: Runs) -> None:
-    """One thing after the other, each with its own commit: what is done stays done, and nothing passes a failure."""
+async def test_catch_up_stops_at_a_failure_and_resumes_there(runs: Runs) -> None:
     missed = [NOON - 3 * HOUR, NOON - 2 * HOUR, NOON - HOUR]
 
     async def due(now: datetime) -> AsyncGenerator[Occurrence]:
@@ -149,7 +147,7 @@ async def test_catching_up_goes_on_with_what_failed(runs: Runs) -> None:
 
     store = FaultyStore(runs.store)
     behind = CatchUpConsumer(runs.consumer(store=store), due)
-    store.on_commit = [_as_ever, *[TransientFailure("503")] * 99]
+    store.on_commit = [_no_fault, *[TransientFailure("503")] * 99]
     with pytest.raises(TransientFailure):
         await timer.catch_up(behind)
     assert await runs.done() == missed[:1]
@@ -158,13 +156,14 @@ async def test_catching_up_goes_on_with_what_failed(runs: Runs) -> None:
     assert await runs.done() == missed
 
 
-async def _as_ever() -> None:
-    """A call that goes through."""
+async def _no_fault() -> None:
+    """Let one store call succeed."""
 
 
-async def test_a_run_is_bounded(runs: Runs, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The oldest are done; the next run goes on."""
-    monkeypatch.setattr(timer, "_MOST", 2)
+async def test_catch_up_processes_a_limited_number_of_the_oldest_occurrences(
+    runs: Runs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(timer, "_MAX_OCCURRENCES", 2)
 
     async def due(now: datetime) -> AsyncGenerator[Occurrence]:
         for hours in range(9, 0, -1):
@@ -174,14 +173,14 @@ async def test_a_run_is_bounded(runs: Runs, monkeypatch: pytest.MonkeyPatch) -> 
     assert await runs.done() == [NOON - 9 * HOUR, NOON - 8 * HOUR]
 
 
-async def test_a_run_that_fires_early_without_a_monitor_does_its_own_occurrence(runs: Runs) -> None:
+async def test_an_early_run_without_a_monitor_processes_its_own_occurrence(runs: Runs) -> None:
     for seconds in (0.02, 3599.87, 7200.02):
         runs.clock.moment = NOON + timedelta(seconds=seconds)
         await timer.consume(TimerConsumer("hourly", runs.consumer(), Every(HOUR)), run(None))
     assert await runs.done() == [NOON, NOON + HOUR, NOON + 2 * HOUR]
 
 
-async def test_an_occurrence_that_another_worker_has_claimed_is_not_done(runs: Runs) -> None:
+async def test_an_occurrence_claimed_by_another_worker_raises(runs: Runs) -> None:
     runs.failures = [Contended("claimed")] * 1000
     with pytest.raises(TransientFailure, match="claimed"):
         await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON))
