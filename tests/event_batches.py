@@ -1,4 +1,4 @@
-"""Batches of events as the worker hands them to a trigger: the host's arrays, decoded by Microsoft's own converter."""
+"""Event Hubs batches as a function receives them: the host's arrays, decoded by the Functions SDK's converter."""
 
 import json
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ class Sent:
 
 
 def movement_members(movement_id: str = "m-1", sku: str = "sku-1", **changes: Any) -> dict[str, Any]:
-    """Three and a half of an article leave warehouse w1."""
+    """The fields of a stock movement that removes 3.5 units from warehouse w1."""
     members = {
         "movementId": movement_id,
         "sku": sku,
@@ -47,20 +47,20 @@ def movement_body(movement_id: str = "m-1", sku: str = "sku-1", **changes: Any) 
 
 
 def movement(movement_id: str = "m-1", sku: str = "sku-1", **changes: Any) -> Sent:
-    """A movement as its producer sends it: its id is the message id, its article the partition key."""
+    """A movement event. The movement id is its message id, and the SKU is its partition key."""
     return Sent(body=movement_body(movement_id, sku, **changes), message_id=movement_id, key=sku)
 
 
 def metadata(sent: Sequence[Sent], *, first: int = FIRST, partition: str = PARTITION) -> dict[str, Datum]:
-    """What the Functions host says of a batch (.NET SDK, `EventHubTriggerBindingStrategy`)."""
+    """The trigger metadata that the host sends with a batch (.NET SDK, `EventHubTriggerBindingStrategy`)."""
     numbers = list(range(first, first + len(sent)))
     times = ["2026-01-31T12:00:00.1234567"] * len(sent)
     system: list[dict[str, Any]] = []
     for number, time, event in zip(numbers, times, sent, strict=True):
-        said = {"message-id": event.message_id} if event.message_id is not None else {}
+        entries = {"message-id": event.message_id} if event.message_id is not None else {}
         system.append(
             {
-                **said,
+                **entries,
                 **event.system,
                 "SequenceNumber": number,
                 "Offset": number * 1000,
@@ -69,7 +69,7 @@ def metadata(sent: Sequence[Sent], *, first: int = FIRST, partition: str = PARTI
                 "EnqueuedTimeUtc": time,
             }
         )
-    # The host leaves empty texts out of arrays of texts; its other arrays keep their length.
+    # The host omits empty entries from string arrays. Its other arrays have one entry per event.
     keys = SimpleNamespace(string=[event.key for event in sent if event.key])
     return {
         "PartitionContext": _json({"EventHubName": HUB, "ConsumerGroup": "$Default", "PartitionId": partition}),
@@ -82,15 +82,15 @@ def metadata(sent: Sequence[Sent], *, first: int = FIRST, partition: str = PARTI
 
 
 def batch(*sent: Sent, first: int = FIRST, partition: str = PARTITION, **arrays: object) -> list[func.EventHubEvent]:
-    """The events as a trigger gets them; `arrays` replace what the host says."""
-    said = metadata(sent, first=first, partition=partition)
-    said |= {name: _json(value) for name, value in arrays.items()}
+    """The events as a function receives them. `arrays` overrides entries of the trigger metadata."""
+    entries = metadata(sent, first=first, partition=partition)
+    entries |= {name: _json(value) for name, value in arrays.items()}
     bodies = Datum(SimpleNamespace(bytes=[event.body for event in sent]), "collection_bytes")
-    return list(EventHubTriggerConverter.decode(bodies, trigger_metadata=said))
+    return list(EventHubTriggerConverter.decode(bodies, trigger_metadata=entries))
 
 
 def context(retry_count: int = 0, *, most: int = -1) -> Any:
-    """The invocation's context in a given retry, under a policy that never gives up or gives up after so many."""
+    """An invocation context. `most` is the retry policy's `max_retry_count`; -1 means unlimited."""
     return Context("record_movement", ".", "1", None, None, RetryContext(retry_count, most, None))
 
 

@@ -1,4 +1,4 @@
-"""Named examples: what tests send and what they expect of it, valid unless a test says otherwise."""
+"""Example messages and settings for tests. They are valid unless a test changes them."""
 
 import json
 from datetime import UTC, datetime
@@ -12,7 +12,7 @@ ORDER_ID = "1001"
 CUSTOMER_ID = "customer-7"
 _BROKER = "Endpoint=sb://127.0.0.1:1/;SharedAccessKeyName=app;SharedAccessKey=a2V5"
 SERVICES = {"ServiceBusConnection": _BROKER, "EventHubConnection": _BROKER, "PaymentsUrl": "http://127.0.0.1:1"}
-"""Settings that are right, of brokers and a payment provider where nothing listens."""
+"""Valid settings for the brokers and the payment provider. Nothing listens at their addresses."""
 ORDER_EVENTS = Destination("order-events", DestinationKind.TOPIC)
 """Where `place_order` publishes to."""
 CUSTOMER_EVENTS = Destination("customer-events", DestinationKind.EVENT_HUB)
@@ -21,7 +21,8 @@ LOCK_TOKEN = "6b6b3f5e-0000-4000-8000-1f2e3d4c5b6a"
 
 
 def place_order_members(order_id: str = ORDER_ID, *, lines: int | list[Any] = 2, **changes: Any) -> dict[str, Any]:
-    """An order of so many lines, 1 × 19.99, 2 × 19.99 and so on, or of the lines given."""
+    """The fields of an order. `lines` is a list, or the number of lines to generate: 1 × 19.99, 2 × 19.99, and so
+    on."""
     if isinstance(lines, int):
         lines = [{"sku": f"sku-{n}", "quantity": n, "unitPrice": "19.99"} for n in range(1, lines + 1)]
     members: dict[str, Any] = {
@@ -57,7 +58,7 @@ def delivery(body: bytes | None = None, *, message_id: str | None = f"{ORDER_ID}
 
 
 def order_placed(order_id: str = ORDER_ID) -> Delivery:
-    """The first delivery of what is told of a placed order over 12.30 EUR."""
+    """The first delivery of the event that is published for an order of 12.30 EUR."""
     members = {
         "orderId": order_id,
         "customerId": CUSTOMER_ID,
@@ -87,5 +88,5 @@ def service_bus_message(
 
 
 def cloud_event_text(data: str = '{"n": 1}', *, id: str = f"{ORDER_ID}/placed", source: str = "/shop") -> str:
-    """A structured CloudEvent around the JSON text `data`, which stays as it is written."""
+    """A structured CloudEvent that contains the JSON text `data` unchanged."""
     return f'{{"specversion": "1.0", "type": "order.placed", "source": "{source}", "id": "{id}", "data": {data}}}'

@@ -1,4 +1,4 @@
-"""Requests as Microsoft's worker hands them to a trigger, and what is in the responses."""
+"""Builds HTTP requests as the Python worker passes them to a function, and reads problem responses."""
 
 import json
 from typing import Any
@@ -24,7 +24,7 @@ def request(
     headers: dict[str, str] | None = None,
     **route_params: str,
 ) -> func.HttpRequest:
-    """An order under a key, unless headers say otherwise."""
+    """By default, a POST of an order with an idempotency key."""
     return func.HttpRequest(
         method,
         f"https://shop.example{path}",
@@ -35,8 +35,8 @@ def request(
 
 
 def problem_in(response: func.HttpResponse) -> tuple[int, str]:
-    """Status and type of a refusal."""
+    """The status and the short type name of a problem response."""
     assert response.mimetype == "application/problem+json"
-    told = json.loads(response.get_body())
-    assert told["status"] == response.status_code
-    return response.status_code, told["type"].rpartition(":")[2]
+    problem = json.loads(response.get_body())
+    assert problem["status"] == response.status_code
+    return response.status_code, problem["type"].rpartition(":")[2]

@@ -1,4 +1,4 @@
-"""The app of `tests.handlers` over stores in memory, with time and faults in a test's hands."""
+"""The app of `tests.handlers` on in-memory stores, with a manual clock and injectable faults."""
 
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -19,7 +19,7 @@ from tests.handlers import app
 
 @dataclass
 class Shop:
-    """What answers requests."""
+    """Sends requests to the app's routes, and acts as its parking lot."""
 
     clock: ManualClock = field(default_factory=ManualClock)
     events: list[Event] = field(default_factory=list)
@@ -38,11 +38,10 @@ class Shop:
         self.orders, self.customers = self.stores["orders"], self.stores["customers"]
 
     def consumer(self, name: str) -> Any:
-        """A consumer by its name."""
         return self._consumers[name].consumer
 
     def ends(self) -> list[str]:
-        """How all deliveries have ended so far."""
+        """The outcome names of all deliveries so far."""
         return [type(event.outcome).__name__ for event in self.events if isinstance(event, DeliveryEnded)]
 
     async def park(self, event: ParkedEvent) -> bool:
@@ -52,13 +51,13 @@ class Shop:
         return True
 
     async def post(self, request: func.HttpRequest, **changes: Any) -> func.HttpResponse:
-        """Place an order. `changes`: of the consumer."""
+        """Place an order. `changes` overrides fields of the consumer."""
         exposed = self._consumers["accept_order"]
         assert isinstance(exposed, HttpConsumer)
         return await http.consume(replace(exposed, consumer=replace(exposed.consumer, **changes)), request)
 
     async def tell(self, request: func.HttpRequest) -> func.HttpResponse:
-        """Send what a carrier sends."""
+        """Send a request to the shipment webhook."""
         exposed = self._consumers["note_shipment"]
         assert isinstance(exposed, WebhookConsumer)
         return await webhooks.consume(exposed, request)

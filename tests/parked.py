@@ -1,4 +1,4 @@
-"""A parked event, as tests want it."""
+"""Builds parked events for tests."""
 
 from typing import Any
 
@@ -7,7 +7,7 @@ from shared.transports.parking import ParkedEvent, Position
 
 
 def event(**changes: Any) -> ParkedEvent:
-    """Movement m-1 that nobody can read; changes go to whichever part has the name."""
+    """The malformed movement m-1. `changes` overrides fields of the event, its position or its delivery."""
     position: dict[str, Any] = {"hub": "stock-movements", "partition": "2", "sequence_number": 41}
     delivery: dict[str, Any] = {"source": "stock-movements", "message_id": "m-1", "body": b"{}"}
     whole: dict[str, Any] = {

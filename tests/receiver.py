@@ -54,7 +54,7 @@ class Receiver:
         return [e.delivery for e in self.events if isinstance(e, DeliveryEnded) and isinstance(e.outcome, Processed)]
 
     async def send(self, body, message_id="m", **more):
-        """The outcomes of a broker's message, or the reasons of rejections."""
+        """Deliver a broker message. Returns the outcome names, or the reasons of rejections, joined by spaces."""
         carrier = Delivery(source="q", message_id=message_id, body=encoded(body), **more)
         outcomes = await self.consumer.consume_all(deliveries_in(carrier))
         return " ".join(str(getattr(each, "reason", type(each).__name__)) for each in outcomes)

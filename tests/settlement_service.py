@@ -1,6 +1,6 @@
-"""The host's settlement service over real gRPC, as far as a consumer needs it.
+"""A fake of the host's settlement service over real gRPC, with the calls that a consumer uses.
 
-Requests are decoded from the wire by hand, so that a wrong field number in the client cannot hide in a shared schema.
+Requests are decoded without a shared schema, so that a wrong field number in the client fails the test.
 """
 
 import asyncio
@@ -20,16 +20,16 @@ type Fields = dict[int, bytes]
 
 @dataclass
 class SettlementService:
-    """Knows one message; remembers what it was told; can be told to hang."""
+    """Holds one locked message and records each settlement. Set `hangs` to make settlements time out."""
 
     address: str = ""
     locked: set[str] = field(default_factory=lambda: {LOCK_TOKEN})
     settled: list[tuple[str, ...]] = field(default_factory=list)
     renewed: list[str] = field(default_factory=list)
-    """Sessions, as often as their locks were renewed."""
+    """The session id of each lock renewal."""
     hangs: bool = False
     hangs_on_renewal: int = 0
-    """How many renewals get no answer."""
+    """How many of the first renewals get no response."""
 
     async def complete(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         fields = _fields(request)
@@ -46,7 +46,7 @@ class SettlementService:
         self.renewed.append(_fields(request)[1].decode())
         if len(self.renewed) <= self.hangs_on_renewal:
             await asyncio.Event().wait()
-        return b"\n\x00"  # a moment, which nobody reads
+        return b"\n\x00"  # an empty timestamp, which the client ignores
 
     async def dead_letter(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         fields = _fields(request)
@@ -86,7 +86,7 @@ async def serving() -> AsyncIterator[SettlementService]:
 
 @asynccontextmanager
 async def client_of(service: SettlementService, **changes: Any) -> AsyncIterator[Settlement]:
-    """Our client, closed at the end."""
+    """The library's settlement client, closed on exit."""
     settlement = Settlement(service.address, **changes)
     try:
         yield settlement

@@ -15,8 +15,8 @@ from tests import examples
 BINARY = {"specversion": "1.0", "id": "1001/placed", "source": "/shop", "type": "order.placed"}
 
 
-LARGEST = 10_000
-"""Bytes that the reader of the queue takes."""
+MAX_BODY_BYTES = 10_000
+"""The consumer's `max_body_bytes`."""
 
 
 def only(body: bytes, properties: dict[Any, Any] | None = None, content_type: str = "application/json") -> Any:
@@ -28,12 +28,12 @@ def only(body: bytes, properties: dict[Any, Any] | None = None, content_type: st
 
 
 def deliveries(message: Any) -> tuple[Delivery, ...]:
-    """What a message of queue `orders` brings."""
-    return service_bus.deliveries(message, "orders", LARGEST)
+    """The deliveries of a message from the queue `orders`."""
+    return service_bus.deliveries(message, "orders", MAX_BODY_BYTES)
 
 
 def keys_of(*messages: Any) -> list[str]:
-    """The keys of all that they bring."""
+    """The deduplication keys of all deliveries in the messages."""
     return [
         DeduplicationKey.of("place_order", delivery.source, delivery.message_id).digest
         for message in messages
@@ -43,7 +43,7 @@ def keys_of(*messages: Any) -> list[str]:
 
 @pytest.mark.parametrize("content_type", ["application/json", "application/cloudevents+json", "text/plain", None])
 def test_a_structured_event_is_recognised_whatever_the_content_type(content_type: str | None) -> None:
-    """Producers forget the content type; the members say what it is."""
+    """Producers often omit the content type, so the body's fields decide."""
     message = examples.service_bus_message(examples.cloud_event_text().encode(), content_type=content_type)
     [delivery] = deliveries(message)
     assert (delivery.source, delivery.message_id, delivery.subject) == ("/shop", "1001/placed", "order.placed")
@@ -61,8 +61,8 @@ def test_a_structured_event_is_recognised_whatever_the_content_type(content_type
         '{"id": "inner", "data": {"id": "deeper"}, "é": "ü"}',
     ],
 )
-def test_data_keeps_the_text_it_was_written_with(data: str) -> None:
-    """Decimals, spacing and escapes survive: the data is cut out of the body, not written anew."""
+def test_data_keeps_its_original_text(data: str) -> None:
+    """Decimals, spacing and escapes are preserved, because the data is sliced from the body."""
     attributes = json.dumps(BINARY)[1:-1]
     assert only(f' {{"data" : {data} , {attributes} }} '.encode()).data == data.encode()
 
@@ -75,14 +75,12 @@ json_values = st.recursive(
 
 
 @given(json_values, st.booleans(), st.sampled_from([None, 0, 3]))
-def test_any_json_data_is_cut_out_exactly(value: object, ascii_only: bool, indent: int | None) -> None:
-    """Whatever the value and however it is laid out, the data's bytes are the producer's."""
+def test_any_json_data_is_preserved_exactly(value: object, ascii_only: bool, indent: int | None) -> None:
     data = json.dumps(value, ensure_ascii=ascii_only, indent=indent).encode()
     assert only(examples.cloud_event_text(data.decode()).encode()).data == data
 
 
 def test_base64_data_is_decoded() -> None:
-    """Binary data of a structured event arrives as bytes."""
     text = examples.cloud_event_text('"H4sIAP/+"').replace('"data"', '"data_base64"')
     assert only(text.encode()).data == b"\x1f\x8b\x08\x00\xff\xfe"
 
@@ -92,8 +90,7 @@ def test_an_event_without_data_has_an_empty_body() -> None:
     assert only(json.dumps(BINARY).encode()).data == b""
 
 
-def test_a_batch_is_split() -> None:
-    """An array of events is several deliveries, each with its own identity and data."""
+def test_a_batch_is_split_into_one_delivery_per_event() -> None:
     first, second, third = (examples.cloud_event_text(f'{{"n": {n}.0}}', id=f"e{n}") for n in (1, 2, 3))
     found = deliveries(examples.service_bus_message(f"[{first},\n{second} , {third}]".encode()))
     assert [delivery.message_id for delivery in found] == ["e1", "e2", "e3"]
@@ -102,15 +99,14 @@ def test_a_batch_is_split() -> None:
 
 @pytest.mark.parametrize("prefix", ["cloudEvents:", "cloudEvents_", "ce-", "ce_", "CE-", "Ce-", "CLOUDEVENTS:"])
 def test_a_binary_event_is_recognised_under_every_prefix(prefix: str) -> None:
-    """The AMQP binding's prefixes and those that bridges carry over, in any case; the body is the data."""
+    """The prefixes come from the AMQP binding and from HTTP and Kafka headers. Case is ignored."""
     properties = {f"{prefix}{name.title()}": value for name, value in BINARY.items()}
     event = only(b"\x1f\x8b", properties)
     assert (event.source, event.id, event.data) == ("/shop", "1001/placed", b"\x1f\x8b")
     assert event.data_content_type == "application/json"
 
 
-def test_an_event_is_the_same_message_in_every_form() -> None:
-    """Structured, batched or binary, in any queue message: source and id make the key, data makes the print."""
+def test_an_event_has_the_same_key_and_fingerprint_in_every_mode() -> None:
     data = '{"n": 1.50}'
     structured = examples.cloud_event_text(data).encode()
     messages = [
@@ -122,13 +118,13 @@ def test_an_event_is_the_same_message_in_every_form() -> None:
     ]
     found = [delivery for message in messages for delivery in deliveries(message)]
     keys = {DeduplicationKey.of("place_order", delivery.source, delivery.message_id) for delivery in found}
-    prints = {Fingerprint.of(delivery.body) for delivery in found}
+    fingerprints = {Fingerprint.of(delivery.body) for delivery in found}
     assert len(found) == 3
-    assert len(keys) == len(prints) == 1
+    assert len(keys) == len(fingerprints) == 1
 
 
-def test_type_and_subject_are_told_as_meaning_in_every_form() -> None:
-    """Placed and cancelled under one id are two things said; a subject is another part of it."""
+def test_type_and_subject_become_the_meaning_in_every_mode() -> None:
+    """They count in the fingerprint, so "placed" and "cancelled" under one id are not copies."""
     structured = json.dumps(BINARY | {"subject": "s-1", "data": 1}).encode()
     binary = {f"ce-{name}": value for name, value in (BINARY | {"subject": "s-1"}).items()}
     for message in (
@@ -143,8 +139,8 @@ def test_type_and_subject_are_told_as_meaning_in_every_form() -> None:
     assert without.meaning == ("order.placed", "")
 
 
-def test_a_byte_order_mark_hides_no_event() -> None:
-    """It is no part of the text (RFC 8259, section 8.1), and data is cut out without it."""
+def test_an_event_with_a_byte_order_mark_is_recognised() -> None:
+    """A byte order mark is not part of the JSON text (RFC 8259, section 8.1)."""
     event = only(b"\xef\xbb\xbf" + examples.cloud_event_text('{"n": 1}').encode())
     assert (event.id, event.data) == ("1001/placed", b'{"n": 1}')
 
@@ -158,29 +154,27 @@ def test_a_byte_order_mark_hides_no_event() -> None:
         {f"ce_{name}": value for name, value in BINARY.items()} | {"cloudEvents:id": b"1001/placed"},
     ],
 )
-def test_headers_that_are_bytes_are_text(properties: dict[Any, Any]) -> None:
-    """A bridge carries headers over as bytes: the event is the one that came over AMQP, under the same key."""
+def test_attributes_given_as_bytes_are_decoded(properties: dict[Any, Any]) -> None:
+    """A Kafka bridge sends headers as bytes. The event has the same key as over AMQP."""
     plain = {f"cloudEvents:{name}": value for name, value in BINARY.items()}
     messages = [examples.service_bus_message(b"1", application_properties=one) for one in (properties, plain)]
     assert len(set(keys_of(*messages))) == 1
     assert len(keys_of(*messages)) == 2
 
 
-def test_headers_that_are_no_text_identify_nothing() -> None:
-    """Bytes that are not UTF-8 are no id, and a name that is none is somebody else's."""
+def test_attributes_that_are_not_utf8_are_ignored() -> None:
     properties: dict[Any, Any] = {f"ce_{name}": value for name, value in BINARY.items()}
     assert only(b"", properties | {"ce_id": b"\xff"}).id is None
     assert only(b"", properties | {b"\xff": b"\xff", 7: "x"}).id == "1001/placed"
 
 
-def test_a_number_of_any_length_in_the_data_does_not_hide_the_event() -> None:
-    """What it says is the consumer's to read."""
+def test_an_event_with_a_very_long_number_in_its_data_is_recognised() -> None:
     number = "9" * 5000
     assert only(examples.cloud_event_text(number).encode()).data == number.encode()
 
 
 class Unread(bytes):
-    """A body that nobody may look into."""
+    """A body that fails the test if it is decoded or searched."""
 
     def decode(self, *_: Any, **__: Any) -> str:
         raise AssertionError("the body was decoded")
@@ -190,22 +184,21 @@ class Unread(bytes):
 
 
 @pytest.mark.parametrize("content_type", [None, "application/cloudevents-batch+json"])
-def test_what_is_too_large_is_handed_on_whole_and_unread(content_type: str | None) -> None:
-    """Taking it apart would cost seconds, only for it to be refused."""
+def test_an_oversized_message_is_passed_on_unparsed(content_type: str | None) -> None:
+    """Parsing it could take seconds, and the consumer rejects it anyway."""
     event = examples.cloud_event_text().encode()
-    largest = Unread(b"[" + event + b" " * (LARGEST + 1 - len(event) - 2) + b"]")
-    assert len(largest) == LARGEST + 1
+    largest = Unread(b"[" + event + b" " * (MAX_BODY_BYTES + 1 - len(event) - 2) + b"]")
+    assert len(largest) == MAX_BODY_BYTES + 1
     message = examples.service_bus_message(b"", content_type=content_type)
     message.get_body = lambda: largest  # type: ignore[method-assign]
     [delivery] = deliveries(message)
     assert (delivery.source, delivery.message_id, delivery.body) == ("orders", "1001/placed", largest)
 
 
-def test_what_is_as_large_as_allowed_is_taken_apart() -> None:
-    """The limit itself is within it."""
+def test_a_message_of_exactly_the_size_limit_is_parsed() -> None:
     event = examples.cloud_event_text().encode()
-    body = b"[" + event + b" " * (LARGEST - len(event) - 2) + b"]"
-    assert len(body) == LARGEST
+    body = b"[" + event + b" " * (MAX_BODY_BYTES - len(event) - 2) + b"]"
+    assert len(body) == MAX_BODY_BYTES
     [delivery] = deliveries(examples.service_bus_message(body))
     assert delivery.body == b'{"n": 1}'
 
@@ -213,7 +206,7 @@ def test_what_is_as_large_as_allowed_is_taken_apart() -> None:
 @pytest.mark.parametrize("attribute", ["id", "source"])
 @pytest.mark.parametrize("value", ["", None, 7])
 def test_an_event_without_a_usable_identity_has_no_stable_key(attribute: str, value: object) -> None:
-    """The broker's message id does not stand in for an event's: a producer gives a copy of the event another one."""
+    """The broker's message id is no substitute, because a copy of the event can have another one."""
     structured = json.dumps(BINARY | {attribute: value}).encode()
     binary = {f"ce-{name}": part for name, part in (BINARY | {attribute: value}).items()}
     for body, properties in ((structured, {}), (b"{}", binary)):
@@ -222,8 +215,7 @@ def test_an_event_without_a_usable_identity_has_no_stable_key(attribute: str, va
             DeduplicationKey.of("place_order", delivery.source, delivery.message_id)
 
 
-def test_an_attribute_under_two_spellings_with_two_values_is_no_identity() -> None:
-    """Which of the two ids would another reader take?"""
+def test_conflicting_ids_under_two_prefixes_give_no_id() -> None:
     properties = {f"ce-{name}": value for name, value in BINARY.items()} | {"cloudEvents:id": "another"}
     assert only(b"{}", properties).id is None
 
@@ -248,13 +240,11 @@ def test_an_attribute_under_two_spellings_with_two_values_is_no_identity() -> No
         b'{"specversion": "1.0", "data": ' + b"[" * 100_000,
     ],
 )
-def test_what_lacks_the_shape_is_passed_on_whole(body: bytes) -> None:
-    """Whatever it is, it is delivered as it came, to be parsed or rejected."""
+def test_a_body_that_is_not_a_valid_event_is_passed_on_unchanged(body: bytes) -> None:
     [delivery] = deliveries(examples.service_bus_message(body))
     assert (delivery.source, delivery.message_id, delivery.body) == ("orders", "1001/placed", body)
 
 
-def test_binary_attributes_that_are_incomplete_make_no_event() -> None:
-    """Three of the four required attributes are not enough."""
+def test_incomplete_binary_attributes_are_not_an_event() -> None:
     properties = {f"ce-{name}": value for name, value in BINARY.items() if name != "type"}
     assert events_in(b"{}", properties, None) is None

@@ -1,4 +1,4 @@
-"""Which form of a CloudEvent a message is: what its content type says, and what decides where it says nothing."""
+"""How the content type, the properties and the body decide the mode of a CloudEvent."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ def only(body: bytes, properties: dict[str, Any], content_type: str) -> CloudEve
 
 
 def deliveries(message: Any) -> tuple[Delivery, ...]:
-    """What a message of queue `orders` brings."""
+    """The deliveries of a message from the queue `orders`."""
     return service_bus.deliveries(message, "orders", 10_000)
 
 
@@ -37,8 +37,8 @@ STRUCTURED = [
 
 
 @pytest.mark.parametrize("content_type", STRUCTURED)
-def test_attributes_that_are_repeated_as_properties_do_not_hide_a_declared_event(content_type: str) -> None:
-    """A producer of structured events may repeat the attributes as properties: the content type says which it is."""
+def test_a_structured_content_type_takes_precedence_over_attribute_properties(content_type: str) -> None:
+    """A producer of structured events may repeat the attributes as properties."""
     properties = {f"cloudEvents:{name}": value for name, value in (BINARY | {"id": "another"}).items()}
     event = only(examples.cloud_event_text('{"n": 1}').encode(), properties, content_type)
     assert (event.id, event.data) == ("1001/placed", b'{"n": 1}')
@@ -47,8 +47,7 @@ def test_attributes_that_are_repeated_as_properties_do_not_hide_a_declared_event
 @pytest.mark.parametrize(
     "content_type", ["application/json", "application/json; charset=utf-8", "text/plain", "", None]
 )
-def test_an_event_in_an_event_is_the_outer_ones_data(content_type: str | None) -> None:
-    """Whoever forwards an event in one of his own has another identity than the next who does."""
+def test_a_forwarded_event_is_the_data_of_the_outer_event(content_type: str | None) -> None:
     inner = examples.cloud_event_text(id="inner").encode()
     forwarded = [
         examples.service_bus_message(
@@ -62,15 +61,13 @@ def test_an_event_in_an_event_is_the_outer_ones_data(content_type: str | None) -
     assert [(delivery.message_id, delivery.body) for delivery in found] == [("first", inner), ("second", inner)]
 
 
-def test_incomplete_properties_do_not_hide_an_event_that_nothing_declares() -> None:
-    """Three attributes say nothing: the shape of the body decides, as where there are none."""
+def test_the_body_decides_if_the_attribute_properties_are_incomplete() -> None:
     properties = {f"ce_{name}": value for name, value in (BINARY | {"id": "another"}).items() if name != "type"}
     assert only(examples.cloud_event_text().encode(), properties, "text/plain").id == "1001/placed"
 
 
 @pytest.mark.parametrize("content_type", STRUCTURED)
-def test_a_body_in_another_form_than_declared_is_no_event(content_type: str) -> None:
-    """It is neither the event that the content type promises nor the data of one."""
+def test_a_body_that_contradicts_a_structured_content_type_is_not_an_event(content_type: str) -> None:
     properties = {f"ce_{name}": value for name, value in BINARY.items()}
     for body in (b"<event/>", b'{"specversion": "1.0"}', b""):
         assert events_in(body, properties, content_type) is None
@@ -80,19 +77,17 @@ def test_a_body_in_another_form_than_declared_is_no_event(content_type: str) -> 
     "content_type", ["application/cloudevents-batch+json", "Application/CloudEvents-Batch+JSON; charset=utf-8"]
 )
 @pytest.mark.parametrize("body", [b"[]", b" [ ] \n", b"\xef\xbb\xbf[]"])
-def test_a_declared_batch_of_nothing_brings_nothing(content_type: str, body: bytes) -> None:
-    """There is nothing to do, and nothing to refuse."""
+def test_an_empty_declared_batch_has_no_deliveries(content_type: str, body: bytes) -> None:
     assert deliveries(examples.service_bus_message(body, content_type=content_type)) == ()
 
 
 @pytest.mark.parametrize("content_type", [None, "application/json", "application/cloudevents+json"])
-def test_an_empty_array_that_nobody_calls_a_batch_is_a_plain_message(content_type: str | None) -> None:
-    """It may be anything."""
+def test_an_empty_array_without_the_batch_content_type_is_one_delivery(content_type: str | None) -> None:
     [delivery] = deliveries(examples.service_bus_message(b"[]", content_type=content_type))
     assert (delivery.source, delivery.body) == ("orders", b"[]")
 
 
-SHAPELESS = [
+INVALID_ELEMENTS = [
     '{"specversion": "1.0", "id": "e2", "type": "t", "data": 1}',
     '{"specversion": "1.0", "id": "e2", "id": "e3", "source": "/s", "type": "t"}',
     '{"specversion": "1.0", "id": "e2", "source": "/s", "type": "t", "data": 1, "data_base64": ""}',
@@ -107,20 +102,20 @@ SHAPELESS = [
 
 
 @pytest.mark.parametrize("content_type", [None, "application/json", "application/cloudevents-batch+json"])
-@pytest.mark.parametrize("shapeless", SHAPELESS)
-def test_what_is_no_event_in_a_batch_goes_without_an_id_and_alone(shapeless: str, content_type: str | None) -> None:
-    """The events around it are delivered; it can only be refused, and keeps its text."""
+@pytest.mark.parametrize("invalid", INVALID_ELEMENTS)
+def test_an_invalid_batch_element_is_delivered_separately_without_an_id(invalid: str, content_type: str | None) -> None:
     first, third = (examples.cloud_event_text(id=id) for id in ("e1", "e3"))
-    body = f"[{first}, {shapeless} ,{third}]".encode()
+    body = f"[{first}, {invalid} ,{third}]".encode()
     found = deliveries(examples.service_bus_message(body, content_type=content_type))
     assert [delivery.message_id for delivery in found] == ["e1", None, "e3"]
-    assert found[1].body == shapeless.encode()
+    assert found[1].body == invalid.encode()
 
 
-@given(st.permutations([True, False, None]), st.sampled_from(SHAPELESS))
-def test_where_it_stands_in_the_batch_makes_no_difference(order: list[bool | None], shapeless: str) -> None:
-    """First, in the middle or last; the unreadable elements come out as one, where the first stood."""
-    texts = [examples.cloud_event_text() if one else shapeless for one in order]
+@given(st.permutations([True, False, None]), st.sampled_from(INVALID_ELEMENTS))
+def test_invalid_batch_elements_are_combined_at_the_position_of_the_first(
+    order: list[bool | None], invalid: str
+) -> None:
+    texts = [examples.cloud_event_text() if one else invalid for one in order]
     found = deliveries(examples.service_bus_message(f"[{','.join(texts)}]".encode()))
     assert [delivery.message_id is not None for delivery in found] == [bool(order[0]), not order[0]]
-    assert [each.body.decode() for each in found if each.rejection] == [f"[{shapeless},{shapeless}]"]
+    assert [each.body.decode() for each in found if each.rejection] == [f"[{invalid},{invalid}]"]

@@ -1,4 +1,4 @@
-"""From what the host says of a batch to deliveries: who is who, byte for byte, and nothing paired by chance."""
+"""Converting the host's Event Hubs batch to deliveries: identities, bodies and metadata."""
 
 import json
 from collections.abc import Sequence
@@ -14,13 +14,12 @@ from shared.transports.parking import Position
 from tests import examples
 from tests.event_batches import FIRST, HUB, PARTITION, Sent, batch, movement
 
-LARGEST = 100_000
-"""Bytes that the reader of the stream takes."""
+MAX_BODY_BYTES = 100_000
+"""The consumer's `max_body_bytes`."""
 
 
 def read(events: Sequence[EventHubEvent], *, hub: str, attempt: int, keyless: bool) -> tuple[Arrival, ...]:
-    """What a batch brings to a reader that has one limit throughout."""
-    return arrivals_in(events, hub=hub, attempt=attempt, keyless=keyless, max_body_bytes=LARGEST)
+    return arrivals_in(events, hub=hub, attempt=attempt, keyless=keyless, max_body_bytes=MAX_BODY_BYTES)
 
 
 def arrivals(*sent: Sent, keyless: bool = False, attempt: int = 1, first: int = FIRST) -> tuple[Arrival, ...]:
@@ -32,8 +31,7 @@ def identity(sent: Sent, *, keyless: bool = False) -> tuple[str, str | None]:
     return arrival.delivery.source, arrival.delivery.message_id
 
 
-def test_a_movement_arrives_whole() -> None:
-    """All that the producer and the broker said of it, in the library's words."""
+def test_an_event_becomes_a_delivery_with_all_its_metadata() -> None:
     sent = movement()
     sent.properties = {"tenant": "a", "n": 1}
     sent.system = {"content-type": "application/json", "subject": "moved", "correlation-id": "c-1"}
@@ -48,39 +46,35 @@ def test_a_movement_arrives_whole() -> None:
 
 
 @pytest.mark.parametrize("body", [b"\x1f\x8b\x08\x00\xff\xfe", b"", b"null", "é".encode("utf-16")])
-def test_bodies_are_bytes_end_to_end(body: bytes) -> None:
-    """Compressed, empty, or in whatever encoding: nothing is decoded on the way."""
+def test_bodies_are_passed_on_without_decoding(body: bytes) -> None:
     [arrival] = arrivals(Sent(body=body, message_id="1"))
     assert arrival.delivery.body == body
 
 
-def test_a_producers_id_is_unique_within_the_hub() -> None:
-    """In whatever partition and at whatever place a copy of it comes."""
+def test_a_producer_id_is_the_identity_in_every_partition() -> None:
     assert identity(movement()) == (HUB, "m-1")
     [copy] = read(batch(movement(), first=7, partition="0"), hub=HUB, attempt=1, keyless=False)
     assert (copy.delivery.source, copy.delivery.message_id) == (HUB, "m-1")
 
 
 @pytest.mark.parametrize("missing", [None, ""])
-def test_without_a_producers_id_there_is_none(missing: str | None) -> None:
-    """Where keys are demanded nothing stands in for them."""
+def test_an_event_without_a_producer_id_has_no_id_by_default(missing: str | None) -> None:
     assert identity(Sent(message_id=missing)) == (HUB, None)
 
 
 @pytest.mark.parametrize("missing", [None, ""])
-def test_keyless_events_are_their_position(missing: str | None) -> None:
-    """Hub, partition and sequence number: the same on every reading, and never anybody else's."""
+def test_keyless_events_are_identified_by_their_position(missing: str | None) -> None:
     assert identity(Sent(message_id=missing), keyless=True) == (f"{HUB}/{PARTITION}", str(FIRST))
 
 
 @pytest.mark.parametrize("placeholder", ["None", "null", "00000000-0000-0000-0000-000000000000"])
-def test_a_placeholder_is_passed_on_for_the_library_to_refuse(placeholder: str) -> None:
-    """A producer that means to send ids and does not must be seen, not worked around."""
+def test_a_placeholder_id_is_not_replaced_by_the_position(placeholder: str) -> None:
+    """The consumer rejects it, so that a producer that fails to set its ids is noticed."""
     assert identity(Sent(message_id=placeholder), keyless=True) == (HUB, placeholder)
 
 
-def test_the_offset_is_no_identity() -> None:
-    """After a fail-over the same event has another offset, even one that is no number."""
+def test_the_offset_is_not_part_of_the_identity() -> None:
+    """After a failover the same event has another offset, which may not be a number."""
     identities = []
     for offset in (1000, -1):
         events = batch(Sent())
@@ -93,13 +87,13 @@ def test_the_offset_is_no_identity() -> None:
 
 
 @pytest.mark.parametrize("name", ["messageId", "message-id", "MessageId"])
-def test_no_application_property_is_an_id(name: str) -> None:
-    """No name is agreed upon; a consumer that knows one declares it."""
+def test_application_properties_are_not_used_as_the_id(name: str) -> None:
+    """There is no standard name, so a consumer must declare one as its `identity`."""
     assert identity(Sent(properties={name: "x"})) == (HUB, None)
 
 
-def test_events_of_one_batch_may_differ_in_what_they_have() -> None:
-    """Keys and ids of some only: each has its own, whatever the host leaves out of its arrays."""
+def test_metadata_is_matched_when_only_some_events_have_keys_or_ids() -> None:
+    """The host omits empty entries from its string arrays."""
     sent = [Sent(key="a"), Sent(), Sent(key="c", message_id="3"), Sent(properties={"n": 4})]
     found = [arrival.delivery for arrival in arrivals(*sent)]
     assert [delivery.partition_key for delivery in found] == ["a", None, "c", None]
@@ -108,8 +102,7 @@ def test_events_of_one_batch_may_differ_in_what_they_have() -> None:
 
 
 @given(st.lists(st.tuples(st.booleans(), st.booleans()), min_size=1, max_size=20), st.randoms())
-def test_every_event_finds_its_own_whatever_the_order(kinds, random) -> None:
-    """Events in another order than the arrays, or fewer of them: paired by sequence number all the same."""
+def test_metadata_is_matched_by_sequence_number_in_any_order(kinds, random) -> None:
     sent = [
         Sent(
             body=str(n).encode(),
@@ -130,14 +123,12 @@ def test_every_event_finds_its_own_whatever_the_order(kinds, random) -> None:
 
 
 @pytest.mark.parametrize("properties", [[], [{}], [{}, {}, {}], None, {}])
-def test_arrays_of_other_lengths_are_not_paired(properties: object) -> None:
-    """Whose properties are missing nobody knows: nothing is processed, and so nothing is lost."""
+def test_metadata_arrays_of_different_lengths_raise(properties: object) -> None:
     with pytest.raises(MetadataMismatch, match="length"):
         read(batch(movement("1"), movement("2"), PropertiesArray=properties), hub=HUB, attempt=1, keyless=True)
 
 
-def test_events_that_the_host_does_not_describe_are_not_guessed_at() -> None:
-    """A sequence number that is in no array, missing, or there twice."""
+def test_a_missing_or_repeated_sequence_number_raises() -> None:
     events = batch(movement("1"), movement("2"))
     system = events[0].metadata["SystemPropertiesArray"]
     for broken in ([system[0], system[0]], [system[0], system[1] | {"SequenceNumber": None}]):
@@ -148,20 +139,19 @@ def test_events_that_the_host_does_not_describe_are_not_guessed_at() -> None:
         read([*events, *other], hub=HUB, attempt=1, keyless=True)
 
 
-@pytest.mark.parametrize("said", [None, {}, {"PartitionId": None}, {"PartitionId": ""}, "partition 2"])
-def test_an_unknown_partition_is_not_guessed_at(said: object) -> None:
-    """Positions without a partition would be those of other events."""
+@pytest.mark.parametrize("partition_context", [None, {}, {"PartitionId": None}, {"PartitionId": ""}, "partition 2"])
+def test_a_missing_partition_id_raises(partition_context: object) -> None:
+    """Without the partition, the positions of different events would collide."""
     with pytest.raises(MetadataMismatch, match="partition"):
-        read(batch(movement(), PartitionContext=said), hub=HUB, attempt=1, keyless=True)
+        read(batch(movement(), PartitionContext=partition_context), hub=HUB, attempt=1, keyless=True)
 
 
-def test_an_empty_batch_brings_nothing() -> None:
-    """As of a trigger that is invoked after a receive time-out."""
+def test_an_empty_batch_has_no_deliveries() -> None:
+    """The trigger can be invoked with no events after a receive timeout."""
     assert read([], hub=HUB, attempt=1, keyless=False) == ()
 
 
-def test_a_structured_cloud_event_is_its_source_and_id() -> None:
-    """Whatever the message id and the position say."""
+def test_a_structured_cloud_event_is_identified_by_source_and_id() -> None:
     text = examples.cloud_event_text(id="e-1", source="/shop")
     [arrival] = arrivals(Sent(body=text.encode(), message_id="m-9", key="k"), keyless=True)
     delivery = arrival.delivery
@@ -170,15 +160,14 @@ def test_a_structured_cloud_event_is_its_source_and_id() -> None:
 
 
 @pytest.mark.parametrize("prefix", ["cloudEvents:", "cloudEvents_", "Ce-"])
-def test_a_binary_cloud_event_is_its_source_and_id(prefix: str) -> None:
-    """Attributes are application properties, the body is the data."""
+def test_a_binary_cloud_event_is_identified_by_source_and_id(prefix: str) -> None:
     attributes = {"specversion": "1.0", "id": "e-1", "source": "/shop", "type": "moved"}
     sent = Sent(body=b"\x00", message_id="m-9", properties={prefix + name: value for name, value in attributes.items()})
     assert identity(sent) == ("/shop", "e-1")
 
 
-def test_the_events_of_an_array_are_told_apart_by_their_part() -> None:
-    """They share a position in the stream; each has its own identity, and its own place when it is parked."""
+def test_cloud_events_in_one_array_get_different_part_numbers() -> None:
+    """They share a sequence number, so the part gives each its own row when it is parked."""
     text = "[" + ", ".join(examples.cloud_event_text(id=f"e-{n}") for n in range(3)) + "]"
     found = arrivals(Sent(body=text.encode()), movement())
     assert [arrival.delivery.message_id for arrival in found] == ["e-0", "e-1", "e-2", "m-1"]
@@ -186,14 +175,12 @@ def test_the_events_of_an_array_are_told_apart_by_their_part() -> None:
     assert [arrival.position.sequence_number - FIRST for arrival in found] == [0, 0, 0, 1]
 
 
-def test_a_cloud_event_without_an_id_has_none_even_where_keyless_events_are_welcome() -> None:
-    """It claims to have one."""
+def test_a_cloud_event_with_an_empty_id_gets_no_keyless_id() -> None:
     text = json.dumps({"specversion": "1.0", "type": "t", "source": "/shop", "id": "", "data": 1})
     assert identity(Sent(body=text.encode()), keyless=True)[1] is None
 
 
-def test_a_declared_batch_of_nothing_brings_nothing_and_moves_nobody() -> None:
-    """The events beside it keep their places."""
+def test_an_empty_cloud_event_batch_does_not_shift_other_positions() -> None:
     empty = Sent(body=b"[]", message_id="m-9", system={"content-type": "application/cloudevents-batch+json"})
     [arrival] = arrivals(empty, movement())
     assert (arrival.delivery.message_id, arrival.position.sequence_number, arrival.position.part) == (
@@ -203,8 +190,7 @@ def test_a_declared_batch_of_nothing_brings_nothing_and_moves_nobody() -> None:
     )
 
 
-def test_what_is_no_event_in_an_array_has_its_own_part() -> None:
-    """It is parked alone, from its own place, and has no id even where keyless events are welcome."""
+def test_an_invalid_array_element_has_its_own_part_and_no_id() -> None:
     text = f'[{examples.cloud_event_text(id="e-0")}, {{"note": 1}}, {examples.cloud_event_text(id="e-2")}]'
     found = arrivals(Sent(body=text.encode()), keyless=True)
     assert [(arrival.delivery.message_id, arrival.position.part) for arrival in found] == [
@@ -214,9 +200,11 @@ def test_what_is_no_event_in_an_array_has_its_own_part() -> None:
     ]
 
 
-def test_an_event_that_is_too_large_is_not_taken_apart() -> None:
-    """It is handed on whole, for the consumer to refuse unread."""
+def test_an_oversized_event_is_not_split() -> None:
     text = f"[{examples.cloud_event_text()}]".encode()
-    for body, parts in ((text + b" " * (LARGEST - len(text)), ["1001/placed"]), (text + b" " * LARGEST, ["m-9"])):
+    for body, parts in (
+        (text + b" " * (MAX_BODY_BYTES - len(text)), ["1001/placed"]),
+        (text + b" " * MAX_BODY_BYTES, ["m-9"]),
+    ):
         found = arrivals(Sent(body=body, message_id="m-9"))
         assert [arrival.delivery.message_id for arrival in found] == parts

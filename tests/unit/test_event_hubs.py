@@ -1,4 +1,4 @@
-"""A batch is processed, its poison is parked, and nothing of it is lost when that cannot be done."""
+"""The Event Hubs transport processes a batch, parks rejected events, and raises if it cannot do either."""
 
 from asyncio import CancelledError
 from collections.abc import Callable
@@ -37,7 +37,7 @@ from tests.handlers import StockMovement, record_movement, sku_of
 
 @dataclass
 class Lot:
-    """A parking lot that can be full."""
+    """An in-memory parking lot with injectable failures."""
 
     parked: list[ParkedEvent] = field(default_factory=list)
     failures: list[Exception] = field(default_factory=list)
@@ -54,7 +54,7 @@ class Lot:
 
 @dataclass
 class Warehouse:
-    """The consumer of stock movements with its parts in a test's hands."""
+    """A stock movement consumer whose store, clock and parking lot the test controls."""
 
     lot: Lot = field(default_factory=Lot)
     clock: ManualClock = field(default_factory=ManualClock)
@@ -65,7 +65,7 @@ class Warehouse:
         self.store = FaultyStore(self.memory)
 
     async def receive(self, *sent: Sent, **changes: Any) -> None:
-        """One invocation."""
+        """Run one invocation of the function."""
         await self.receive_events(batch(*sent), **changes)
 
     async def receive_events(
@@ -101,19 +101,18 @@ def warehouse() -> Warehouse:
 
 
 def movements(count: int, sku: str = "sku-1") -> list[Sent]:
-    """As many movements of one article, 1 each."""
+    """`count` movements of one article, each with quantity 1."""
     return [movement(f"m-{n}", sku, quantity=1) for n in range(count)]
 
 
 async def test_a_batch_is_processed(warehouse: Warehouse) -> None:
-    """Every movement counts once, and the function returns."""
     await warehouse.receive(*movements(3), *movements(2, "sku-2"))
     assert (await warehouse.level(), await warehouse.level("sku-2")) == (("3", 3), ("2", 2))
     assert warehouse.lot.parked == []
 
 
 async def test_one_malformed_event_is_parked_and_the_others_are_processed(warehouse: Warehouse) -> None:
-    """Event 4 of 10: with the reason, where it stood, and all that came."""
+    """The parked record has the reason, the position and the complete delivery."""
     sent = movements(10)
     sent[3] = Sent(body=b"\xff", message_id="m-3", key="sku-1", properties={"tenant": "a"})
     await warehouse.receive(*sent)
@@ -140,10 +139,9 @@ async def test_one_malformed_event_is_parked_and_the_others_are_processed(wareho
         (Reason.TOO_LARGE, Sent(body=b" " * 1_000_000, message_id="p", key="sku-1")),
     ],
 )
-async def test_every_kind_of_poison_is_parked_for_its_reason(
+async def test_each_rejected_event_is_parked_with_its_reason(
     warehouse: Warehouse, reason: Reason, poison: Sent
 ) -> None:
-    """And the events around it are processed."""
     await warehouse.receive(movement("m-0", quantity=1), poison, movement("m-1", quantity=1))
     assert [parked.reason for parked in warehouse.lot.parked] == [reason]
     assert warehouse.lot.parked[0].delivery.body == poison.body
@@ -151,40 +149,36 @@ async def test_every_kind_of_poison_is_parked_for_its_reason(
 
 
 @pytest.mark.parametrize("refusal", [Refused("the warehouse is closed"), AlreadyExists("somebody was faster")])
-async def test_what_a_handler_refuses_is_parked(warehouse: Warehouse, refusal: Rejection) -> None:
-    """The business says no for good: the event waits for a person, and its neighbours are processed."""
+async def test_an_event_that_the_handler_rejects_is_parked(warehouse: Warehouse, refusal: Rejection) -> None:
 
-    async def choosy(message: StockMovement, work: UnitOfWork) -> Any:
+    async def reject_second(message: StockMovement, work: UnitOfWork) -> Any:
         if message.movement_id == "m-1":
             raise refusal
         return await record_movement(message, work)
 
-    await warehouse.receive(*movements(3), handler=choosy)
+    await warehouse.receive(*movements(3), handler=reject_second)
     [parked] = warehouse.lot.parked
     assert (parked.reason, parked.description) == (refusal.reason, refusal.description)
     assert parked.delivery.message_id == "m-1"
     assert await warehouse.level() == ("2", 2)
 
 
-async def test_a_stale_event_is_done_and_not_parked(warehouse: Warehouse) -> None:
-    """Overtaken by a later one: nothing is written, and nobody has to look at it."""
+async def test_a_stale_event_is_not_parked(warehouse: Warehouse) -> None:
 
-    async def overtaken(message: StockMovement, work: UnitOfWork) -> Any:
+    async def supersede(message: StockMovement, work: UnitOfWork) -> Any:
         raise Superseded("a later count is there")
 
-    await warehouse.receive(*movements(2), handler=overtaken)
+    await warehouse.receive(*movements(2), handler=supersede)
     assert warehouse.outcomes == ["Stale", "Stale"]
     assert warehouse.lot.parked == []
 
 
-async def test_events_without_ids_are_never_taken_for_each_other(warehouse: Warehouse) -> None:
-    """Both are parked, each in its own place."""
+async def test_events_without_ids_are_parked_separately(warehouse: Warehouse) -> None:
     await warehouse.receive(Sent(body=movement_body("a"), key="sku-1"), Sent(body=movement_body("b"), key="sku-1"))
     assert [parked.position.sequence_number for parked in warehouse.lot.parked] == [FIRST, FIRST + 1]
 
 
-async def test_where_keyless_events_are_declared_each_is_processed_once(warehouse: Warehouse) -> None:
-    """By their position: read again they are duplicates."""
+async def test_keyless_events_are_duplicates_when_read_again(warehouse: Warehouse) -> None:
 
     async def count(delivery: Any, work: Any) -> None:
         level = await work.get("level") or {"id": "level", "type": "level", "sku": "sku-1", "count": 0, "sum": ""}
@@ -198,40 +192,37 @@ async def test_where_keyless_events_are_declared_each_is_processed_once(warehous
     assert await warehouse.level() == ("", 2)
 
 
-async def test_an_id_repeated_within_the_batch_has_one_effect(warehouse: Warehouse) -> None:
-    """a, b, a."""
+async def test_an_id_repeated_within_a_batch_is_processed_once(warehouse: Warehouse) -> None:
     a, b = movements(2)
     await warehouse.receive(a, b, a)
     assert warehouse.outcomes == ["Processed", "Processed", "Duplicate"]
     assert await warehouse.level() == ("2", 2)
 
 
-async def test_a_batch_that_is_read_again_is_one_of_duplicates(warehouse: Warehouse) -> None:
-    """From an old checkpoint the trigger does not know that it was here before; the markers do."""
+async def test_a_batch_that_is_read_again_gives_only_duplicates(warehouse: Warehouse) -> None:
+    """After a restart from an old checkpoint the retry count is 0, so only the markers show the repeat."""
     for _ in range(2):
         await warehouse.receive(*movements(5))
     assert warehouse.outcomes == ["Processed"] * 5 + ["Duplicate"] * 5
     assert await warehouse.level() == ("5", 5)
 
 
-async def test_a_retried_batch_reads_before_it_tries(warehouse: Warehouse) -> None:
-    """The retry count says that markers are likely: they are read, and no commit is wasted on them."""
+async def test_a_retried_batch_reads_markers_before_committing(warehouse: Warehouse) -> None:
+    """A retry probably has markers, so no commit is wasted on it."""
     await warehouse.receive(*movements(3))
     warehouse.store.calls.clear()
     await warehouse.receive(*movements(3), retry=1)
     assert warehouse.store.calls == ["read_many"]
 
 
-async def test_nothing_is_parked_before_every_outcome_is_known(warehouse: Warehouse) -> None:
-    """A batch that will come again parks nothing: whether the poison stays poison is known at the end."""
+async def test_nothing_is_parked_if_the_batch_will_be_retried(warehouse: Warehouse) -> None:
     warehouse.store.on_commit = [TransientFailure("503")] * 1000
     with pytest.raises(TransientFailure):
         await warehouse.receive(Sent(body=b"", message_id="p", key="sku-2"), *movements(2))
     assert warehouse.lot.parked == []
 
 
-async def test_an_outage_is_left_to_the_retry_policy_after_a_while(warehouse: Warehouse) -> None:
-    """Waiting inside the invocation has an end, and nothing is lost by it."""
+async def test_an_outage_is_raised_when_the_retry_budget_runs_out(warehouse: Warehouse) -> None:
     warehouse.store.on_commit = [TransientFailure("503")] * 1000
     started = warehouse.clock.monotonic()
     with pytest.raises(TransientFailure):
@@ -242,8 +233,8 @@ async def test_an_outage_is_left_to_the_retry_policy_after_a_while(warehouse: Wa
     assert await warehouse.level() == ("2", 2)
 
 
-async def test_poison_that_cannot_be_parked_fails_the_batch(warehouse: Warehouse) -> None:
-    """Returning would move the checkpoint past it. The retry finds the others done and parks it."""
+async def test_a_parking_failure_fails_the_batch(warehouse: Warehouse) -> None:
+    """A normal return would move the checkpoint past the rejected event."""
     poison = Sent(body=b"", message_id="p", key="sku-1")
     warehouse.lot.failures = [TransientFailure("storage is down")]
     with pytest.raises(TransientFailure, match="storage is down"):
@@ -253,8 +244,8 @@ async def test_poison_that_cannot_be_parked_fails_the_batch(warehouse: Warehouse
     assert [parked.delivery.message_id for parked in warehouse.lot.parked] == ["p"]
 
 
-async def test_good_events_are_committed_before_poison_is_parked(warehouse: Warehouse) -> None:
-    """A worker that dies while it parks leaves work that is done."""
+async def test_valid_events_are_committed_before_rejected_ones_are_parked(warehouse: Warehouse) -> None:
+    """If the worker dies while parking, the valid events are already stored."""
     seen: list[int] = []
     warehouse.lot.before = lambda: seen.append(warehouse.store.calls.count("commit"))
     await warehouse.receive(Sent(body=b"", message_id="p", key="sku-1"), *movements(2))
@@ -262,7 +253,7 @@ async def test_good_events_are_committed_before_poison_is_parked(warehouse: Ware
 
 
 async def test_a_failing_handler_fails_the_batch_and_parks_nothing(warehouse: Warehouse) -> None:
-    """A bug is no poison: the partition waits for a version without it."""
+    """A bug is not the event's fault, so the partition waits for a fixed deployment."""
 
     async def broken(movement: StockMovement, work: Any) -> None:
         raise ZeroDivisionError
@@ -273,25 +264,23 @@ async def test_a_failing_handler_fails_the_batch_and_parks_nothing(warehouse: Wa
 
 
 @pytest.mark.parametrize("retries", [0, 5])
-async def test_a_trigger_that_gives_up_on_batches_is_refused_from_its_first_one(
+async def test_a_trigger_without_unlimited_retries_raises_after_processing_the_batch(
     warehouse: Warehouse, retries: int
 ) -> None:
-    """Without an endless policy a failure is a loss: said before anything has failed, with what to write; the batch
-    itself is done first, for the checkpoint passes it."""
+    """The error names the remedy before any batch is lost. The batch is processed first, because the checkpoint moves
+    past it."""
     with pytest.raises(EventsAreLost, match=r'record_movement .*@app\.retry\(.*max_retry_count="-1"'):
         await warehouse.receive(*movements(2), retries=retries)
     assert await warehouse.level() == ("2", 2)
 
 
-async def test_a_batch_that_the_host_describes_badly_is_not_touched(warehouse: Warehouse) -> None:
-    """Nothing is processed under somebody else's properties."""
+async def test_a_batch_with_mismatched_metadata_is_not_processed(warehouse: Warehouse) -> None:
     with pytest.raises(MetadataMismatch):
         await warehouse.receive_events(batch(*movements(2), PropertiesArray=[{}]))
     assert warehouse.store.calls == []
 
 
-async def test_of_an_event_that_carries_several_only_what_is_no_event_is_parked(warehouse: Warehouse) -> None:
-    """With its own text; an array of nothing parks nothing."""
+async def test_only_the_invalid_element_of_a_cloud_event_batch_is_parked(warehouse: Warehouse) -> None:
     text = examples.cloud_event_text(movement_body("m-0", quantity=1).decode(), id="m-0")
     array = {"content-type": "application/cloudevents-batch+json"}
     sent = [Sent(body=f'[{text}, {{"n": 1}}]'.encode(), key="sku-1", system=array), Sent(body=b"[]", system=array)]
@@ -302,8 +291,8 @@ async def test_of_an_event_that_carries_several_only_what_is_no_event_is_parked(
     ]
 
 
-def paying(perform: Any) -> dict[str, Any]:
-    """A consumer that has movements billed by somebody who can neither be asked nor honours keys."""
+def with_effect(perform: Any) -> dict[str, Any]:
+    """Consumer options for an effect whose provider supports neither look-ups nor idempotency keys."""
 
     async def bill(_: StockMovement, work: UnitOfWork) -> Any:
         return await work.effect("bill", perform)
@@ -311,35 +300,34 @@ def paying(perform: Any) -> dict[str, Any]:
     return {"handler": bill, "effects": (Effect(name="bill"),)}
 
 
-async def test_a_batch_comes_again_while_another_worker_is_at_one_event(warehouse: Warehouse) -> None:
-    """Returning would lose the event if that worker died; nothing of it is parked."""
+async def test_a_batch_is_retried_while_another_worker_has_claimed_one_event(warehouse: Warehouse) -> None:
+    """A normal return would lose the event if that worker died."""
 
     async def die(_: str) -> str:
         raise CancelledError
 
-    async def answer(key: str) -> str:
+    async def call_provider(key: str) -> str:
         return key
 
     sent = movements(3)
     with pytest.raises(CancelledError):
-        await warehouse.receive(sent[1], **paying(die), claims=Claims(lease=timedelta(seconds=2 * PATIENCE)))
+        await warehouse.receive(sent[1], **with_effect(die), claims=Claims(lease=timedelta(seconds=2 * PATIENCE)))
     with pytest.raises(TransientFailure, match="claimed by another worker"):
-        await warehouse.receive(*sent, **paying(answer))
+        await warehouse.receive(*sent, **with_effect(call_provider))
     assert warehouse.lot.parked == []
     assert warehouse.outcomes[1:] == ["Processed", "Busy", "Busy"]
 
 
-async def test_an_uncertain_event_is_parked(warehouse: Warehouse) -> None:
-    """The others are done, and it is billed by nobody a second time."""
+async def test_an_uncertain_event_is_parked_and_its_effect_is_not_repeated(warehouse: Warehouse) -> None:
     calls = []
 
-    async def answer(key: str) -> str:
+    async def call_provider(key: str) -> str:
         calls.append(key)
         if len(calls) == 2:
             raise TransientFailure("no answer")
         return key
 
-    await warehouse.receive(*movements(3), **paying(answer))
+    await warehouse.receive(*movements(3), **with_effect(call_provider))
     assert [(parked.reason, parked.delivery.message_id) for parked in warehouse.lot.parked] == [
         (Reason.UNCERTAIN, "m-1")
     ]

@@ -1,4 +1,4 @@
-"""Orders over HTTP: one order for each key, the same answer each time, and a status that promises something."""
+"""HTTP routes: each idempotency key creates one order, and a retry gets the same response."""
 
 import asyncio
 import json
@@ -31,8 +31,8 @@ from tests.http_requests import KEY, form, problem_in, request
 from tests.http_shop import Shop
 
 
-async def test_a_request_that_comes_again_gets_the_first_answer() -> None:
-    """Status, location and body are the same, whatever the spelling of body and key; only a header tells."""
+async def test_a_retry_gets_the_first_response() -> None:
+    """Field order and quotes around the key do not matter. Only `Idempotent-Replayed` differs."""
     shop = Shop()
     first = await shop.post(request())
     reordered = json.dumps(dict(reversed(json.loads(form()).items()))).encode()
@@ -41,13 +41,12 @@ async def test_a_request_that_comes_again_gets_the_first_answer() -> None:
     assert first.get_body() == again.get_body()
     order_id = json.loads(first.get_body())["orderId"]
     assert first.headers["Location"] == again.headers["Location"] == f"orders/{order_id}"
-    assert [answer.headers.get("Idempotent-Replayed") for answer in (first, again)] == [None, "true"]
+    assert [response.headers.get("Idempotent-Replayed") for response in (first, again)] == [None, "true"]
     stored = await shop.get("orders", request(method="GET", id=order_id))
     assert json.loads(stored.get_body())["total"] == json.loads(first.get_body())["total"] == "59.97"
 
 
-def test_an_answer_is_the_same_in_whatever_order_a_database_has_its_members() -> None:
-    """Byte for byte."""
+def test_the_response_body_does_not_depend_on_stored_field_order() -> None:
     members = {"total": "1", "orderId": "web-1"}
     first, again = (
         response_to(Processed(result), created("{orderId}")) for result in (members, dict(reversed(members.items())))
@@ -55,13 +54,12 @@ def test_an_answer_is_the_same_in_whatever_order_a_database_has_its_members() ->
     assert first.get_body() == again.get_body()
 
 
-async def test_two_requests_at_once_make_one_order() -> None:
-    """Whoever comes second gets the order of the first."""
+async def test_two_concurrent_requests_create_one_order() -> None:
     shop = Shop()
-    answers = await asyncio.gather(*(shop.post(request()) for _ in range(2)))
-    assert {answer.status_code for answer in answers} == {201}
-    assert len({answer.get_body() for answer in answers}) == 1
-    assert sorted(answer.headers.get("Idempotent-Replayed", "") for answer in answers) == ["", "true"]
+    responses = await asyncio.gather(*(shop.post(request()) for _ in range(2)))
+    assert {response.status_code for response in responses} == {201}
+    assert len({response.get_body() for response in responses}) == 1
+    assert sorted(response.headers.get("Idempotent-Replayed", "") for response in responses) == ["", "true"]
 
 
 @pytest.mark.parametrize(
@@ -73,8 +71,7 @@ async def test_two_requests_at_once_make_one_order() -> None:
     ],
     ids=["body", "path", "method"],
 )
-async def test_a_key_is_for_one_request(other: func.HttpRequest) -> None:
-    """Another body, path or method under a known key is refused, and not answered with what it did not ask for."""
+async def test_a_key_reused_for_another_request_gets_422(other: func.HttpRequest) -> None:
     shop = Shop()
     await shop.post(request())
     response = await shop.post(other)
@@ -84,8 +81,7 @@ async def test_a_key_is_for_one_request(other: func.HttpRequest) -> None:
     )
 
 
-async def test_two_callers_with_one_key_never_meet() -> None:
-    """Each gets an order, and neither the other's."""
+async def test_callers_with_the_same_key_get_separate_orders() -> None:
     shop = Shop()
     callers = [
         {},
@@ -93,12 +89,11 @@ async def test_two_callers_with_one_key_never_meet() -> None:
         {"x-functions-key": "two"},
         {"x-ms-client-principal-id": "one", "x-functions-key": "one"},
     ]
-    answers = [await shop.post(request(headers={"Idempotency-Key": KEY, **caller})) for caller in callers]
-    assert len({answer.get_body() for answer in answers}) == len(callers)
+    responses = [await shop.post(request(headers={"Idempotency-Key": KEY, **caller})) for caller in callers]
+    assert len({response.get_body() for response in responses}) == len(callers)
 
 
-def test_a_function_key_says_who_calls_wherever_it_stands_and_is_not_told() -> None:
-    """In the header as in the query; what is kept of it is a digest."""
+def test_a_function_key_in_header_or_query_gives_the_same_hashed_caller() -> None:
     in_query = func.HttpRequest("POST", "https://shop.example", params={"code": "hunter2"}, body=b"")
     assert caller_of(in_query) == caller_of(request(headers={"X-Functions-Key": "hunter2"}))
     assert "hunter2" not in caller_of(in_query)
@@ -124,64 +119,58 @@ def test_a_function_key_says_who_calls_wherever_it_stands_and_is_not_told() -> N
         ("a\x00", None),
     ],
 )
-def test_what_a_key_is(header: str | None, key: str | None) -> None:
-    """Visible characters, quoted or not, and one of them."""
+def test_idempotency_key_header_parsing(header: str | None, key: str | None) -> None:
     assert key_in(header) == key
 
 
 @pytest.mark.parametrize("header", [None, "null", "00000000-0000-0000-0000-000000000000", "a, b"])
-async def test_a_request_without_a_usable_key_makes_nothing(header: str | None) -> None:
-    """400 says so, and the store is not asked."""
+async def test_a_request_without_a_usable_key_gets_400_without_a_store_call(header: str | None) -> None:
     shop = Shop()
-    answer = await shop.post(request(headers={"Idempotency-Key": header} if header else {}))
-    assert problem_in(answer) == (400, "key-unusable")
+    response = await shop.post(request(headers={"Idempotency-Key": header} if header else {}))
+    assert problem_in(response) == (400, "key-unusable")
     assert shop.orders.calls == []
 
 
-async def test_a_refused_request_may_be_corrected_under_its_key() -> None:
-    """What is refused is not kept: nothing was done."""
+async def test_a_rejected_request_can_be_corrected_with_the_same_key() -> None:
     shop = Shop()
     assert problem_in(await shop.post(request(b'{"currency": 7}'))) == (400, "malformed")
     assert problem_in(await shop.post(request(b" " * 65_537))) == (413, "too-large")
     assert (await shop.post(request())).status_code == 201
 
 
-async def test_an_outage_is_told_with_when_to_come_again_and_leaves_no_half_truth() -> None:
-    """Also when the commit happened and only its answer was lost: the next request is answered with the order."""
+async def test_a_lost_commit_response_gives_503_and_the_retry_is_replayed() -> None:
     shop = Shop()
     shop.orders.on_commit = ["lose the answer"]
     shop.orders.on_read = [TransientFailure("down", retry_after=30)]
-    answer = await shop.post(request())
-    assert problem_in(answer) == (503, "unavailable")
-    assert answer.headers["Retry-After"] == "30"
+    response = await shop.post(request())
+    assert problem_in(response) == (503, "unavailable")
+    assert response.headers["Retry-After"] == "30"
     assert (await shop.post(request())).headers["Idempotent-Replayed"] == "true"
 
 
-async def test_who_waits_too_long_is_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A database that never answers does not keep a client."""
+async def test_a_store_that_hangs_gives_503_at_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_answers, "ANSWER_SECONDS", 0.01)
     shop = Shop()
     shop.orders.on_commit = [asyncio.Event().wait]  # type: ignore[list-item]
     assert problem_in(await shop.post(request())) == (503, "unavailable")
 
 
-async def test_a_programming_error_says_nothing_of_itself(caplog: pytest.LogCaptureFixture) -> None:
-    """500 without details, the whole of it in the log, and another try under the same key is a new one."""
+async def test_a_programming_error_gives_500_and_is_only_detailed_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
 
     async def broken(form: OrderForm, work: UnitOfWork) -> None:
         raise ZeroDivisionError("hunter2")
 
     shop = Shop()
-    answer = await shop.post(request(), handler=broken)
-    assert problem_in(answer) == (500, "failed")
-    assert b"hunter2" not in answer.get_body()
+    response = await shop.post(request(), handler=broken)
+    assert problem_in(response) == (500, "failed")
+    assert b"hunter2" not in response.get_body()
     assert "ZeroDivisionError" in caplog.text
     assert (await shop.post(request())).status_code == 201
 
 
 REFUSALS = [
-    (Rejected(each.reason, "why"), *told)
-    for each, *told in [
+    (Rejected(each.reason, "why"), *expected)
+    for each, *expected in [
         (AlreadyExists, 409, "already-exists"),
         (Blocked, 409, "blocked"),
         (Refused, 422, "refused"),
@@ -196,21 +185,20 @@ REFUSALS = [
 @pytest.mark.parametrize(
     ("outcome", "status", "type"), [*REFUSALS, (Busy("why"), 409, "busy"), (Stale("why"), 409, "superseded")]
 )
-def test_every_end_has_its_answer(outcome: Rejected | Busy | Stale, status: int, type: str) -> None:
-    """Details are told of what a client can mend, and not of what went wrong here."""
-    answer = response_to(outcome, created("/"))
-    assert problem_in(answer) == (status, type)
-    assert (json.loads(answer.get_body()).get("detail") == "why") == (status < 500)
-    assert ("Retry-After" in answer.headers) == (type == "busy")
+def test_each_outcome_has_a_status_and_only_4xx_has_details(
+    outcome: Rejected | Busy | Stale, status: int, type: str
+) -> None:
+    response = response_to(outcome, created("/"))
+    assert problem_in(response) == (status, type)
+    assert (json.loads(response.get_body()).get("detail") == "why") == (status < 500)
+    assert ("Retry-After" in response.headers) == (type == "busy")
 
 
-def test_no_reason_lacks_an_answer() -> None:
-    """A new reason needs a line in the table."""
+def test_every_rejection_reason_has_a_problem_type() -> None:
     assert set(http_answers.OF_REASON) == set(Reason)
 
 
-async def test_telemetry_hears_of_each_request() -> None:
-    """By the consumer's name, as of messages."""
+async def test_a_request_is_reported_to_the_hook_with_the_consumer_name() -> None:
     shop = Shop()
     await shop.post(request())
     assert [event.consumer for event in shop.events if isinstance(event, DeliveryEnded)] == ["accept_order"]

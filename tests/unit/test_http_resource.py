@@ -1,4 +1,4 @@
-"""Customers over HTTP: saying the same twice changes nothing, and nobody overwrites what he has not seen."""
+"""GET and conditional PUT of documents: a repeated PUT changes nothing, and ETags prevent lost updates."""
 
 import json
 from dataclasses import replace
@@ -16,12 +16,11 @@ ADA: dict[str, Any] = {"name": "Ada", "email": "ada@example.org", "registeredAt"
 
 
 def put(id: str = examples.CUSTOMER_ID, headers: dict[str, str] | None = None, **changes: Any) -> func.HttpRequest:
-    """Ada, or somebody else, under an id."""
+    """A PUT request for the customer `ADA`, with `changes` applied."""
     return request(json.dumps(ADA | changes).encode(), method="PUT", headers=headers or {}, id=id)
 
 
-async def test_what_is_put_twice_is_there_once() -> None:
-    """201, then 200 with the same version; and it can be read."""
+async def test_a_repeated_put_gives_200_with_the_same_etag() -> None:
     shop = Shop()
     first, again = [await shop.put("customers", put()) for _ in range(2)]
     assert (first.status_code, again.status_code) == (201, 200)
@@ -30,8 +29,7 @@ async def test_what_is_put_twice_is_there_once() -> None:
     assert json.loads(read.get_body()) == json.loads(first.get_body()) == ADA
 
 
-async def test_other_content_needs_the_version_that_it_replaces() -> None:
-    """428 without one, 412 with an old one, 200 with the right one, which is old from then on."""
+async def test_replacing_a_document_requires_its_current_etag() -> None:
     shop = Shop()
     version = (await shop.put("customers", put())).headers["ETag"]
     assert problem_in(await shop.put("customers", put(name="Eve"))) == (428, "condition-missing")
@@ -41,8 +39,7 @@ async def test_other_content_needs_the_version_that_it_replaces() -> None:
     assert problem_in(await shop.put("customers", put(headers={"If-Match": version}))) == (412, "changed")
 
 
-async def test_conditions_on_whether_it_is_there() -> None:
-    """`If-Match` of what is not there, and `If-None-Match: *` of what is, are not met."""
+async def test_wildcard_preconditions_check_whether_the_document_exists() -> None:
     shop = Shop()
     assert problem_in(await shop.put("customers", put(headers={"If-Match": "*"}))) == (412, "changed")
     assert (await shop.put("customers", put(headers={"If-None-Match": "*"}))).status_code == 201
@@ -51,33 +48,30 @@ async def test_conditions_on_whether_it_is_there() -> None:
 
 
 @pytest.mark.parametrize(("name", "status"), [("Ada", 200), ("Eve", 428)])
-async def test_somebody_else_was_faster(name: str, status: int) -> None:
-    """Between look and write: who says the same is content, and who says something else learns of it."""
+async def test_a_put_that_loses_a_race_succeeds_only_with_equal_content(name: str, status: int) -> None:
     shop = Shop()
 
-    async def faster() -> None:
+    async def competing_put() -> None:
         await shop.put("customers", put(name="Ada"))
 
-    shop.customers.on_commit = [faster]
+    shop.customers.on_commit = [competing_put]
     assert (await shop.put("customers", put(name=name))).status_code == status
     assert json.loads((await shop.get("customers", put())).get_body())["name"] == "Ada"
 
 
-async def test_a_customer_who_came_by_message_keeps_the_marker() -> None:
-    """The message is a duplicate for as long as the customer is there, whatever has been changed since."""
+async def test_put_keeps_the_marker_of_the_message_that_created_the_document() -> None:
     shop = Shop()
     registration = examples.delivery(
         examples.register_customer_body(), source="customers", message_id=examples.CUSTOMER_ID
     )
-    consumer = replace(shop.consumer("register_customer"), cache=None)  # what another worker remembers
+    consumer = replace(shop.consumer("register_customer"), cache=None)  # like another worker, with no cached marker
     await consumer.consume(registration)
     version = (await shop.get("customers", put())).headers["ETag"]
     assert (await shop.put("customers", put(name="Eve", headers={"If-Match": version}))).status_code == 200
     assert isinstance(await consumer.consume(registration), Duplicate)
 
 
-async def test_a_lost_answer_is_no_harm() -> None:
-    """503, although it is written; the same request again finds it so, its condition notwithstanding."""
+async def test_a_retry_after_a_lost_commit_response_succeeds_despite_its_precondition() -> None:
     shop = Shop()
     shop.customers.on_commit = ["lose the answer"]
     new = put(headers={"If-None-Match": "*"})
@@ -86,16 +80,15 @@ async def test_a_lost_answer_is_no_harm() -> None:
 
 
 @pytest.mark.parametrize("id", ["marker-1", "a b", "a#"])
-async def test_what_cannot_be_a_customer_is_not_found(id: str) -> None:
-    """Neither read nor written: the library's own documents least of all."""
+async def test_an_invalid_id_gets_404_without_a_store_call(id: str) -> None:
+    """This also keeps clients away from the library's own documents."""
     shop = Shop()
     assert problem_in(await shop.get("customers", put(id))) == (404, "not-found")
     assert problem_in(await shop.put("customers", put(id))) == (404, "not-found")
     assert shop.customers.calls == []
 
 
-async def test_refusals_and_outages() -> None:
-    """The same answers as those of requests with keys."""
+async def test_invalid_requests_and_outages_get_problem_responses() -> None:
     shop = Shop()
     assert problem_in(await shop.put("customers", put(email="none"))) == (400, "malformed")
     assert problem_in(await shop.put("customers", put(name="a" * 70_000))) == (413, "too-large")

@@ -1,4 +1,4 @@
-"""Which messages are copies of each other, and what it costs to find out."""
+"""Which messages count as copies of each other, and how many store round trips that check takes."""
 
 import asyncio
 from dataclasses import replace
@@ -50,7 +50,7 @@ async def test_a_batch_with_a_former_identity_costs_one_more_read(legacy_markers
     assert receiver.store_calls == calls
 
 
-async def test_nothing_overtakes_a_message_whose_old_marker_cannot_be_read(monkeypatch):
+async def test_later_messages_wait_while_a_legacy_marker_cannot_be_read(monkeypatch):
     async def outage(*_, **__):
         raise TransientFailure("down")
 
@@ -70,7 +70,7 @@ async def test_a_large_batch_lets_other_invocations_run():
     await batch
 
 
-async def test_a_producers_own_original_message_id_is_no_identity():
+async def test_original_message_id_is_ignored_by_default():
     receiver = Receiver()
     assert await receiver.send({}, "request") == "Processed"
     assert [await receiver.send({}, id, properties=REPLY) for id in "121"] == ["Processed", "Processed", "Duplicate"]
@@ -132,12 +132,12 @@ async def test_an_unreadable_event_is_never_a_plain_message(body, more):
         *("System.Func`1[System.Guid]", "\u200b", "\ufeff\x00 ", "\u3164", "\ufe0f"),
     ],
 )
-async def test_a_printed_placeholder_is_no_id(id):
+async def test_a_placeholder_id_is_rejected(id):
     assert await Receiver().send({}, id) == "NoStableKey"
 
 
 @pytest.mark.parametrize("id", ["0", "Nan", "<1@example.com>", "System.Order.7", "order@1234abcd", "\u200b1", "注文"])
-async def test_an_unusual_id_is_an_id(id):
+async def test_an_unusual_but_real_id_is_accepted(id):
     assert await Receiver().send({}, id) == "Processed"
 
 
@@ -172,7 +172,7 @@ async def test_a_multipart_boundary_does_not_count():
     assert outcomes == ["Processed", "Duplicate", "FingerprintMismatch"]
 
 
-def test_a_selector_names_what_is_wrong():
+def test_a_selector_error_names_the_field_or_position():
     delivery = Delivery(source="q", message_id="m", body=b'{"a/b": [7]}')
     assert BodyField("/a~1b/0")(delivery) == 7
     with pytest.raises(NoStableKey, match=r"no body field 'a\.id'"):

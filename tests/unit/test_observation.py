@@ -1,4 +1,4 @@
-"""An invocation can be seen whole: from before it is processed until it is settled or parked, or sent and marked."""
+"""`observe` wraps a whole invocation, including settlement, parking and the relay's sends."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -33,8 +33,8 @@ from tests.listening import unsent_members
 from tests.settlement_service import client_of, serving
 
 
-class Diary:
-    """What was seen, in its order."""
+class Recorder:
+    """Records observations and hook events in order."""
 
     def __init__(self) -> None:
         self.seen: list[Any] = []
@@ -59,23 +59,23 @@ class Diary:
 
 
 class Lot:
-    """A parking lot that knows the bodies it was given, or is closed."""
+    """A parking lot that recognises repeats by their body, or always raises `failure`."""
 
-    def __init__(self, diary: Diary, failure: Exception | None = None) -> None:
-        self._diary = diary
+    def __init__(self, recorder: Recorder, failure: Exception | None = None) -> None:
+        self._recorder = recorder
         self._failure = failure
         self._known: set[bytes] = set()
 
     async def park(self, event: ParkedEvent) -> bool:
         if self._failure:
             raise self._failure
-        self._diary.seen.append("parking")
+        self._recorder.seen.append("parking")
         new = event.delivery.body not in self._known
         self._known.add(event.delivery.body)
         return new
 
 
-def stream(diary: Diary, lot: Lot) -> event_hubs.StreamConsumer[Any]:
+def stream(recorder: Recorder, lot: Lot) -> event_hubs.StreamConsumer[Any]:
     consumer = IdempotentConsumer(
         name="record_movement",
         parse=StockMovement.from_delivery,
@@ -83,17 +83,16 @@ def stream(diary: Diary, lot: Lot) -> event_hubs.StreamConsumer[Any]:
         handler=record_movement,
         store=MemoryStore(partition_property="sku"),
         placement=InboxMarker(RetentionWindow(60)),
-        hook=diary.hook,
+        hook=recorder.hook,
     )
-    return event_hubs.StreamConsumer(HUB, consumer, lot, observe=diary.observe)
+    return event_hubs.StreamConsumer(HUB, consumer, lot, observe=recorder.observe)
 
 
-async def test_a_page_of_the_relay_is_observed_until_it_is_sent() -> None:
-    """Whatever is told of it, is told within."""
-    diary = Diary()
+async def test_relay_events_are_reported_inside_the_observation() -> None:
+    recorder = Recorder()
 
     def observe(container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:
-        return diary.observe("the relay", container, [examples.delivery(message_id=entry.id) for entry in entries])
+        return recorder.observe("the relay", container, [examples.delivery(message_id=entry.id) for entry in entries])
 
     relay = OutboxRelay(
         container="orders",
@@ -101,21 +100,20 @@ async def test_a_page_of_the_relay_is_observed_until_it_is_sent() -> None:
         store=MemoryStore(partition_property="orderId"),
         outlets={},
         clock=ManualClock(),
-        hook=diary.hook,
+        hook=recorder.hook,
         observe=observe,
     )
     message = unsent_members()
-    with pytest.raises(SendingRefused):  # no such destination, which a deployment may mend within minutes
+    with pytest.raises(SendingRefused):  # an unknown destination is retried, because a deployment may add it
         await feed.relay(relay, [func.Document.from_dict(message)], context())
-    began, *told, over = diary.seen
+    began, *reported, over = recorder.seen
     assert (began, over) == (f"the relay of orders: ['{message['id']}']", "over")
-    assert {type(event) for event in told} == {RelayRetrying}
-    assert {event.refusal for event in told} == {SendRefusal.NO_SUCH_DESTINATION}
+    assert {type(event) for event in reported} == {RelayRetrying}
+    assert {event.refusal for event in reported} == {SendRefusal.NO_SUCH_DESTINATION}
 
 
-async def test_settling_a_message_is_part_of_what_is_observed() -> None:
-    """A settlement that fails is told within."""
-    diary = Diary()
+async def test_a_failed_settlement_is_reported_inside_the_observation() -> None:
+    recorder = Recorder()
     consumer = IdempotentConsumer(
         name="place_order",
         parse=PlaceOrder.from_delivery,
@@ -124,45 +122,43 @@ async def test_settling_a_message_is_part_of_what_is_observed() -> None:
         store=MemoryStore(partition_property="orderId"),
         placement=InboxMarker(RetentionWindow(60)),
         publishes=(examples.ORDER_EVENTS,),
-        hook=diary.hook,
+        hook=recorder.hook,
     )
-    subscribed = service_bus.QueueConsumer("orders", consumer, diary.observe)
+    subscribed = service_bus.QueueConsumer("orders", consumer, recorder.observe)
     async with serving() as service, client_of(service) as settlement:
         service.locked.clear()
         await service_bus.consume(subscribed, examples.service_bus_message(), settlement)
-    told = [entry if isinstance(entry, str) else type(entry).__name__ for entry in diary.seen]
-    assert told[0] == "place_order of orders: ['1001/placed']"
-    assert told[1:] == ["OutboxStaged", "DeliveryEnded", "SettlementFailed", "over"]
+    reported = [entry if isinstance(entry, str) else type(entry).__name__ for entry in recorder.seen]
+    assert reported[0] == "place_order of orders: ['1001/placed']"
+    assert reported[1:] == ["OutboxStaged", "DeliveryEnded", "SettlementFailed", "over"]
 
 
-async def test_parking_is_part_of_what_is_observed_and_told_when_done() -> None:
-    """Told once the event is durable, with the delivery and why."""
-    diary = Diary()
+async def test_parking_is_reported_after_the_write_and_inside_the_observation() -> None:
+    recorder = Recorder()
     poison = Sent(body=b"not JSON", message_id="m-2", key="sku-1")
-    await event_hubs.consume(stream(diary, Lot(diary)), batch(movement("m-1"), poison), context())
-    assert diary.observed == [f"record_movement of {HUB}: ['m-1', 'm-2']", "parking", "over"]
-    [event] = [entry for entry in diary.seen if isinstance(entry, Parked)]
+    await event_hubs.consume(stream(recorder, Lot(recorder)), batch(movement("m-1"), poison), context())
+    assert recorder.observed == [f"record_movement of {HUB}: ['m-1', 'm-2']", "parking", "over"]
+    [event] = [entry for entry in recorder.seen if isinstance(entry, Parked)]
     assert (event.consumer, event.delivery.message_id, event.reason) == ("record_movement", "m-2", Reason.MALFORMED)
-    assert diary.seen.index("parking") < diary.seen.index(event) < diary.seen.index("over")
+    assert recorder.seen.index("parking") < recorder.seen.index(event) < recorder.seen.index("over")
 
 
-async def test_what_is_read_again_is_not_told_as_parked_again() -> None:
-    """Whoever replays a stream does not wake people for events they know; one that is new among them is told."""
-    diary = Diary()
-    subscribed = stream(diary, Lot(diary))
+async def test_an_event_that_is_already_parked_is_not_reported_again() -> None:
+    """Re-reading a stream must not repeat old alerts."""
+    recorder = Recorder()
+    subscribed = stream(recorder, Lot(recorder))
     known, new = (Sent(body=body, message_id="m-2", key="sku-1") for body in (b"not JSON", b"nor this"))
     await event_hubs.consume(subscribed, batch(known), context())
-    diary.seen.clear()
+    recorder.seen.clear()
     await event_hubs.consume(subscribed, batch(known, new), context())
-    assert diary.observed.count("parking") == 2
-    assert [entry.delivery.body for entry in diary.seen if isinstance(entry, Parked)] == [b"nor this"]
+    assert recorder.observed.count("parking") == 2
+    assert [entry.delivery.body for entry in recorder.seen if isinstance(entry, Parked)] == [b"nor this"]
 
 
-async def test_what_could_not_be_parked_is_not_told_as_parked() -> None:
-    """The batch comes again; observing ends all the same."""
-    diary = Diary()
+async def test_a_failed_parking_is_not_reported_and_the_observation_ends() -> None:
+    recorder = Recorder()
     poison = Sent(body=b"not JSON", message_id="m-2", key="sku-1")
     with pytest.raises(OSError, match="full"):
-        await event_hubs.consume(stream(diary, Lot(diary, OSError("full"))), batch(poison), context())
-    assert not [entry for entry in diary.seen if isinstance(entry, Parked)]
-    assert diary.observed[-1] == "over"
+        await event_hubs.consume(stream(recorder, Lot(recorder, OSError("full"))), batch(poison), context())
+    assert not [entry for entry in recorder.seen if isinstance(entry, Parked)]
+    assert recorder.observed[-1] == "over"

@@ -1,4 +1,4 @@
-"""From a Service Bus message to its settlement."""
+"""The Service Bus transport: how each kind of message is processed and settled."""
 
 import re
 from asyncio import CancelledError
@@ -35,7 +35,7 @@ from tests.settlement_service import SettlementService, client_of, serving
 
 @dataclass
 class Shop:
-    """The consumer of placed orders with its parts in a test's hands."""
+    """An order consumer whose store, clock and settlement service the test controls."""
 
     service: SettlementService
     settlement: Settlement
@@ -47,7 +47,7 @@ class Shop:
         self.store = FaultyStore(self.memory)
 
     async def receive(self, message: Any = None, *, settles: bool = True, **changes: Any) -> None:
-        """One invocation."""
+        """Run one invocation of the function."""
         parts: dict[str, Any] = {
             "name": "place_order",
             "parse": PlaceOrder.from_delivery,
@@ -64,7 +64,7 @@ class Shop:
         await consume(subscribed, message or examples.service_bus_message(), self.settlement if settles else None)
 
     def lock_again(self) -> None:
-        """The next delivery is locked under the same token."""
+        """Make the host accept the same lock token for the next delivery."""
         self.service.locked.add(examples.LOCK_TOKEN)
 
     @property
@@ -83,14 +83,12 @@ async def shop() -> AsyncIterator[Shop]:
 
 
 async def test_a_processed_message_is_completed(shop: Shop) -> None:
-    """The documents are there and the message is gone from the queue."""
     await shop.receive()
     assert shop.service.settled == [("complete",)]
     assert await shop.memory.read("1001", "1001")
 
 
 async def test_a_duplicate_is_completed(shop: Shop) -> None:
-    """A second delivery is answered by the marker and removed from the queue like the first."""
     await shop.receive()
     shop.lock_again()
     await shop.receive(examples.service_bus_message(delivery_count=2))
@@ -99,18 +97,17 @@ async def test_a_duplicate_is_completed(shop: Shop) -> None:
 
 
 async def test_a_stale_message_is_completed(shop: Shop) -> None:
-    """What a later message has overtaken needs nobody's attention."""
 
-    async def overtaken(order: PlaceOrder, work: Any) -> None:
+    async def supersede(order: PlaceOrder, work: Any) -> None:
         raise Superseded("order 1001 was cancelled")
 
-    await shop.receive(handler=overtaken)
+    await shop.receive(handler=supersede)
     assert shop.outcomes == ["Stale"]
     assert shop.service.settled == [("complete",)]
 
 
 async def test_a_malformed_message_is_dead_lettered_at_once(shop: Shop) -> None:
-    """The first delivery ends in the dead-letter queue with the place of the fault and nothing of the content."""
+    """The description names the invalid field but does not quote its value."""
     await shop.receive(examples.service_bus_message(examples.place_order_body(currency="secret")))
     [(settlement, reason, description)] = shop.service.settled
     assert (settlement, reason) == ("dead_letter", "Malformed")
@@ -119,7 +116,7 @@ async def test_a_malformed_message_is_dead_lettered_at_once(shop: Shop) -> None:
 
 
 async def test_a_reused_id_is_dead_lettered_with_both_hashes(shop: Shop) -> None:
-    """The description lets a person compare what was processed with what came; neither body is in it."""
+    """An operator can compare the two fingerprints. Neither body appears in the description."""
     await shop.receive()
     shop.lock_again()
     await shop.receive(examples.service_bus_message(examples.place_order_body(customerId="somebody-else")))
@@ -130,23 +127,23 @@ async def test_a_reused_id_is_dead_lettered_with_both_hashes(shop: Shop) -> None
 
 
 @pytest.mark.parametrize("id", [None, "", "None", "null", "00000000-0000-0000-0000-000000000000"])
-async def test_messages_without_an_id_are_dead_lettered_and_never_taken_for_each_other(shop: Shop, id: Any) -> None:
-    """A JSON null that became the text 'None', or a zero GUID, is no id: both are rejected, neither is lost."""
+async def test_messages_without_a_usable_id_are_each_dead_lettered(shop: Shop, id: Any) -> None:
+    """Placeholders such as "None" or the zero GUID must not make different messages duplicates."""
     for order_id in ("1001", "1002"):
         await shop.receive(examples.service_bus_message(examples.place_order_body(order_id), message_id=id))
         shop.lock_again()
     assert [settled[:2] for settled in shop.service.settled] == [("dead_letter", "NoStableKey")] * 2
 
 
-async def test_an_order_under_another_orders_id_is_dead_lettered(shop: Shop) -> None:
-    """Message id and body name two orders: processing either could go to the wrong partition."""
+async def test_an_order_whose_message_id_names_another_order_is_dead_lettered(shop: Shop) -> None:
+    """Processing it could write to the wrong partition."""
     await shop.receive(examples.service_bus_message(examples.place_order_body("1002")))
     assert shop.service.settled[0][:2] == ("dead_letter", "IdentityMismatch")
     assert await shop.memory.read("1002", "1002") is None
 
 
-async def test_a_failing_handler_leaves_the_message_to_the_host(shop: Shop) -> None:
-    """An exception travels to the host, which gives the message back; nothing is settled here."""
+async def test_a_handler_exception_is_raised_without_settling(shop: Shop) -> None:
+    """The host then abandons the message."""
 
     async def broken(order: PlaceOrder, work: Any) -> None:
         raise ZeroDivisionError
@@ -156,8 +153,7 @@ async def test_a_failing_handler_leaves_the_message_to_the_host(shop: Shop) -> N
     assert shop.service.settled == []
 
 
-async def test_an_outage_is_waited_out_within_the_lock(shop: Shop) -> None:
-    """A store that stays down holds the message for as long as the patience lasts, and then it is given back."""
+async def test_an_outage_is_retried_for_the_retry_budget_and_then_raised(shop: Shop) -> None:
 
     async def down() -> None:
         raise TransientFailure("503")
@@ -171,8 +167,8 @@ async def test_an_outage_is_waited_out_within_the_lock(shop: Shop) -> None:
     assert shop.service.settled == []
 
 
-async def test_a_completion_that_fails_is_told_and_not_raised(shop: Shop) -> None:
-    """The work is committed: failing the invocation would not undo it, and the marker absorbs the next delivery."""
+async def test_a_failed_completion_is_reported_but_not_raised(shop: Shop) -> None:
+    """The work is committed, and the marker makes the redelivery a duplicate."""
     shop.service.locked.clear()
     await shop.receive()
     [failure] = shop.failed_settlements
@@ -183,8 +179,8 @@ async def test_a_completion_that_fails_is_told_and_not_raised(shop: Shop) -> Non
     assert shop.service.settled == [("complete",)]
 
 
-async def test_a_dead_lettering_that_fails_is_told_and_raised(shop: Shop) -> None:
-    """A host that completes what returns would remove a message that nobody has dead-lettered."""
+async def test_a_failure_to_dead_letter_is_reported_and_raised(shop: Shop) -> None:
+    """After a normal return, a host with auto-complete would remove the message."""
     shop.service.locked.clear()
     with pytest.raises(SettlementError):
         await shop.receive(examples.service_bus_message(b"{}"))
@@ -192,8 +188,7 @@ async def test_a_dead_lettering_that_fails_is_told_and_raised(shop: Shop) -> Non
     assert failure.settlement == "dead_letter"
 
 
-async def test_a_message_without_a_lock_cannot_be_settled(shop: Shop) -> None:
-    """Without a lock token the host refuses, and that is reported like every settlement that fails."""
+async def test_a_missing_lock_token_is_reported_as_a_failed_settlement(shop: Shop) -> None:
     await shop.receive(examples.service_bus_message(lock_token=None))
     assert len(shop.failed_settlements) == 1
 
@@ -203,8 +198,7 @@ def event(order_id: str, body: bytes | None = None) -> str:
     return examples.cloud_event_text((body or examples.place_order_body(order_id)).decode(), id=f"{order_id}/placed")
 
 
-async def test_a_batch_of_events_is_one_delivery_each(shop: Shop) -> None:
-    """Every event of a batch is processed under its own identity, and the message is completed once."""
+async def test_each_event_of_a_batch_is_processed_and_the_message_completed_once(shop: Shop) -> None:
     batch = f"[{event('1001')}, {event('1002')}, {event('1003')}]".encode()
     await shop.receive(examples.service_bus_message(batch, message_id="batch-1"))
     assert shop.outcomes == ["Processed"] * 3
@@ -212,15 +206,13 @@ async def test_a_batch_of_events_is_one_delivery_each(shop: Shop) -> None:
     assert await shop.memory.read("1003", "1003")
 
 
-async def test_an_event_that_is_twice_in_a_batch_has_one_effect(shop: Shop) -> None:
-    """Duplicates inside one message are duplicates all the same."""
+async def test_an_event_repeated_in_a_batch_is_processed_once(shop: Shop) -> None:
     batch = f"[{event('1001')}, {event('1002')}, {event('1001')}]".encode()
     await shop.receive(examples.service_bus_message(batch, message_id="batch-1"))
     assert shop.outcomes == ["Processed", "Processed", "Duplicate"]
 
 
-async def test_a_batch_with_a_rejected_event_is_dead_lettered_after_the_others_are_done(shop: Shop) -> None:
-    """Nothing is lost: the good events are processed, and the message waits for a person who fixes the bad one."""
+async def test_a_batch_with_a_rejected_event_is_dead_lettered_after_the_others_are_processed(shop: Shop) -> None:
     batch = f"[{event('1001')}, {event('1002', b'{}')}, {event('1003')}]".encode()
     await shop.receive(examples.service_bus_message(batch, message_id="batch-1"))
     assert shop.outcomes == ["Processed", "Rejected", "Processed"]
@@ -229,8 +221,8 @@ async def test_a_batch_with_a_rejected_event_is_dead_lettered_after_the_others_a
     assert description.startswith("Event 2 of 3: ")
 
 
-async def test_the_events_of_a_batch_share_one_patience(shop: Shop) -> None:
-    """Two that wait are not held twice as long: the lock is renewed once for all."""
+async def test_the_events_of_a_batch_share_one_retry_budget(shop: Shop) -> None:
+    """They share the message's lock, so their waits must not add up."""
     shop.store.on_commit = [TransientFailure("503")] * 1000
     started = shop.clock.monotonic()
     with pytest.raises(TransientFailure):
@@ -238,23 +230,21 @@ async def test_the_events_of_a_batch_share_one_patience(shop: Shop) -> None:
     assert shop.clock.monotonic() - started <= PATIENCE
 
 
-async def test_an_event_that_fails_stops_none_of_its_neighbours(shop: Shop) -> None:
-    """The message is given back for its sake; by then the others are done, and are duplicates next time."""
+async def test_a_failing_event_does_not_stop_the_others_in_its_batch(shop: Shop) -> None:
 
-    async def choosy(order: PlaceOrder, work: Any) -> Any:
+    async def fail_first(order: PlaceOrder, work: Any) -> Any:
         if order.order_id == "1001":
             raise ZeroDivisionError
         return await place_order(order, work)
 
     batch = f"[{event('1001')}, {event('1002')}, {event('1003', b'{}')}]".encode()
     with pytest.raises(ZeroDivisionError):
-        await shop.receive(examples.service_bus_message(batch, message_id="batch-1"), handler=choosy)
+        await shop.receive(examples.service_bus_message(batch, message_id="batch-1"), handler=fail_first)
     assert Counter(shop.outcomes) == {"NoneType": 1, "Processed": 1, "Rejected": 1}
     assert shop.service.settled == []
 
 
-async def test_without_a_settlement_what_is_done_is_left_to_the_host(shop: Shop) -> None:
-    """The function returns, and a host that completes does: for what is processed, a duplicate, or stale."""
+async def test_without_a_settlement_completion_is_left_to_the_host(shop: Shop) -> None:
     for delivery_count in (1, 2):
         await shop.receive(examples.service_bus_message(delivery_count=delivery_count), settles=False)
     assert shop.outcomes == ["Processed", "Duplicate"]
@@ -262,7 +252,7 @@ async def test_without_a_settlement_what_is_done_is_left_to_the_host(shop: Shop)
 
 
 async def test_without_a_settlement_a_rejection_is_raised(shop: Shop) -> None:
-    """Returned, it would be completed and gone: raised, it comes again until the broker dead-letters it."""
+    """After a normal return the host would complete the message, and it would be lost."""
     with pytest.raises(MessageRejected, match=r"Malformed: .*currency") as raised:
         await shop.receive(examples.service_bus_message(examples.place_order_body(currency="secret")), settles=False)
     assert "secret" not in str(raised.value)
@@ -278,15 +268,13 @@ def order_event(order_id: str, type: str = "order.placed") -> str:
     return text.replace("order.placed", type)
 
 
-async def test_a_batch_of_no_events_is_completed(shop: Shop) -> None:
-    """There was nothing to do, and nobody has to look at it."""
+async def test_an_empty_batch_is_completed(shop: Shop) -> None:
     await shop.receive(examples.service_bus_message(b"[]", content_type=BATCH))
     assert shop.service.settled == [("complete",)]
     assert shop.outcomes == []
 
 
-async def test_what_is_no_event_in_a_batch_is_refused_and_the_others_are_processed(shop: Shop) -> None:
-    """The message is kept for a person, who is told which of its events to mend."""
+async def test_an_invalid_batch_element_is_rejected_and_the_others_are_processed(shop: Shop) -> None:
     body = f'[{order_event("1001")}, {{"specversion": "1.0"}}, {order_event("1002")}]'.encode()
     await shop.receive(examples.service_bus_message(body, content_type=BATCH))
     assert shop.outcomes == ["Processed", "Rejected", "Processed"]
@@ -295,24 +283,23 @@ async def test_what_is_no_event_in_a_batch_is_refused_and_the_others_are_process
     assert description.startswith("Event 2 of 3: ")
 
 
-async def test_an_event_of_another_type_under_a_known_id_is_refused(shop: Shop) -> None:
-    """With equal data: placed and cancelled are two things, and the second would be lost as a duplicate."""
+async def test_an_event_with_a_known_id_and_another_type_is_dead_lettered(shop: Shop) -> None:
+    """The data is equal, so without comparing the type the cancellation would be lost as a duplicate."""
     await shop.receive(examples.service_bus_message(order_event("1001").encode()))
     shop.lock_again()
     await shop.receive(examples.service_bus_message(order_event("1001", "order.cancelled").encode()))
     assert [settled[:2] for settled in shop.service.settled] == [("complete",), ("dead_letter", "FingerprintMismatch")]
 
 
-async def test_a_batch_beyond_what_the_consumer_reads_is_refused_whole(shop: Shop) -> None:
-    """However small its events are: it is not taken apart to find out."""
+async def test_an_oversized_batch_is_rejected_without_being_split(shop: Shop) -> None:
     body = f"[{order_event('1001')}]".encode()
     await shop.receive(examples.service_bus_message(body, content_type=BATCH), max_body_bytes=len(body) - 1)
     assert shop.outcomes == ["Rejected"]
     assert shop.service.settled[0][:2] == ("dead_letter", "TooLarge")
 
 
-def paying(perform: Any) -> dict[str, Any]:
-    """A consumer that has orders charged by somebody who can neither be asked nor honours keys."""
+def with_effect(perform: Any) -> dict[str, Any]:
+    """Consumer options for an effect whose provider supports neither look-ups nor idempotency keys."""
 
     async def pay(order: PlaceOrder, work: Any) -> Any:
         return await work.effect("charge", perform)
@@ -320,13 +307,13 @@ def paying(perform: Any) -> dict[str, Any]:
     return {"handler": pay, "effects": (Effect(name="charge"),)}
 
 
-async def test_a_message_that_another_worker_has_claimed_is_given_back(shop: Shop) -> None:
-    """Abandoned, which is no failure; an app without a settlement raises, and its host abandons."""
+async def test_a_message_claimed_by_another_worker_is_abandoned(shop: Shop) -> None:
+    """Without a settlement the function raises instead, and the host abandons the message."""
 
     async def die(_: str) -> str:
         raise CancelledError
 
-    claimed = paying(die) | {"claims": Claims(lease=timedelta(seconds=3 * PATIENCE))}
+    claimed = with_effect(die) | {"claims": Claims(lease=timedelta(seconds=3 * PATIENCE))}
     with pytest.raises(CancelledError):
         await shop.receive(**claimed)
     await shop.receive(examples.service_bus_message(delivery_count=2), **claimed)
@@ -338,7 +325,7 @@ async def test_a_message_that_another_worker_has_claimed_is_given_back(shop: Sho
 
 
 async def test_an_uncertain_message_is_dead_lettered(shop: Shop) -> None:
-    """Under its own reason, with what a person needs to ask the other side; a copy is not charged either."""
+    """The description has the idempotency key to look up at the provider. A copy does not charge again."""
     calls = []
 
     async def charge(key: str) -> str:
@@ -346,7 +333,7 @@ async def test_an_uncertain_message_is_dead_lettered(shop: Shop) -> None:
         raise TransientFailure("no answer")
 
     for attempt in (1, 2):
-        await shop.receive(examples.service_bus_message(delivery_count=attempt), **paying(charge))
+        await shop.receive(examples.service_bus_message(delivery_count=attempt), **with_effect(charge))
         shop.lock_again()
     assert [settled[:2] for settled in shop.service.settled] == [("dead_letter", "Uncertain")] * 2
     assert f"idempotency key {calls[0]}" in shop.service.settled[0][2]

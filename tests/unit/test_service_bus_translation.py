@@ -1,4 +1,4 @@
-"""What a Service Bus message says as a delivery, what an outcome means as a settlement, and how long there is."""
+"""Converting Service Bus messages to deliveries and outcomes to settlements, and the retry budget."""
 
 import json
 from datetime import UTC, datetime, timedelta
@@ -15,35 +15,34 @@ HOST_JSON = Path(__file__).parents[2] / "host.json"
 
 
 @pytest.mark.parametrize("done", [Processed(None), Duplicate(None, datetime(2026, 1, 1, tzinfo=UTC)), Stale("late")])
-def test_what_is_done_is_completed(done: Any) -> None:
-    """None is the settlement `complete`."""
+def test_processed_duplicate_and_stale_messages_are_completed(done: Any) -> None:
+    """`settlement_of` returns None to complete a message."""
     assert settlement_of([done]) is None
     assert settlement_of([done, done]) is None
 
 
 @pytest.mark.parametrize("reason", list(Reason))
 def test_every_reason_is_dead_lettered_under_its_name(reason: Reason) -> None:
-    """Alerts are written against the names."""
+    """Alerts depend on these names."""
     assert settlement_of([Rejected(reason, "why")]) == DeadLetter(str(reason.value), "why")
 
 
-def test_a_description_fits_into_what_service_bus_takes() -> None:
-    """Too long a description would make the settlement fail each time, and the message come back each time."""
+def test_a_description_is_truncated_to_the_service_bus_limit() -> None:
+    """With a longer one, dead-lettering would fail on every delivery."""
     settled = settlement_of([Rejected(Reason.MALFORMED, "é" * 5000)])
     assert settled is not None
     assert len(settled.description) == 2048
     assert len(settled.description.encode("utf-16-le")) // 2 <= 4096
 
 
-def test_half_a_surrogate_pair_can_be_told() -> None:
-    """A producer's member name that is not valid Unicode does not stop the dead-lettering."""
+def test_a_lone_surrogate_in_a_description_is_escaped() -> None:
+    """A field name that is not valid Unicode must not prevent dead-lettering."""
     settled = settlement_of([Rejected(Reason.MALFORMED, "lines.\ud800: Extra inputs are not permitted")])
     assert settled is not None
     assert settled.description == r"lines.\ud800: Extra inputs are not permitted"
 
 
 def test_a_message_becomes_a_delivery_byte_for_byte() -> None:
-    """Compressed, empty or plain: the body is the one that was sent, and the source is the queue."""
     for body in (b"\x1f\x8b\x08\x00\xff\xfe", b"", b"null"):
         message = examples.service_bus_message(
             body, session_id="s", correlation_id="c", partition_key="p", application_properties={"tenant": "t"}
@@ -56,7 +55,7 @@ def test_a_message_becomes_a_delivery_byte_for_byte() -> None:
 
 
 def test_attempts_are_counted_from_one() -> None:
-    """The first delivery is attempt 1; a count that the host did not give is no sign of a redelivery."""
+    """A missing delivery count is treated as the first delivery."""
     counts = {None: 1, 1: 1, 2: 2}
     for count, attempt in counts.items():
         [delivery] = deliveries(examples.service_bus_message(delivery_count=count), "orders", 100_000)  # type: ignore[arg-type]
@@ -64,15 +63,15 @@ def test_attempts_are_counted_from_one() -> None:
 
 
 def test_a_time_without_a_zone_is_utc() -> None:
-    """The host's UTC times come without a zone."""
+    """The host sends UTC times without a time zone."""
     moment = datetime(2026, 1, 31, 12, tzinfo=UTC)
     message = examples.service_bus_message(enqueued_time_utc=moment.replace(tzinfo=None))
     [delivery] = deliveries(message, "orders", 100_000)
     assert delivery.enqueued_at == moment
 
 
-def test_the_patience_is_within_the_hosts_lock_renewal() -> None:
-    """A message that is held longer than its lock is renewed would be delivered to somebody else meanwhile."""
+def test_the_retry_budget_is_shorter_than_the_lock_renewal_in_host_json() -> None:
+    """Otherwise the lock would expire and the message would go to another worker during the retries."""
     written = json.loads(HOST_JSON.read_text())["extensions"]["serviceBus"]["maxAutoLockRenewalDuration"]
     hours, minutes, seconds = map(int, written.split(":"))
     assert timedelta(hours=hours, minutes=minutes, seconds=seconds).total_seconds() == LOCK_RENEWAL

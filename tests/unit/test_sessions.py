@@ -1,4 +1,4 @@
-"""A session's lock while one of its messages is worked on."""
+"""Renewing a session's lock while one of its messages is processed."""
 
 import asyncio
 from datetime import timedelta
@@ -16,13 +16,12 @@ LOCK = timedelta(seconds=0.03)
 
 
 async def until_renewed(service: SettlementService, times: int) -> None:
-    """Wait until the host was asked so often."""
-    while len(service.renewed) < times:  # noqa: ASYNC110 - what it waits for comes through a socket
+    """Wait until the host has received this many renewals."""
+    while len(service.renewed) < times:  # noqa: ASYNC110 - the gRPC service has no event to await
         await asyncio.sleep(0.001)
 
 
-async def test_a_session_is_renewed_for_as_long_as_its_message_takes() -> None:
-    """The host stops after a while, however many messages the session had; afterwards nobody renews any more."""
+async def test_a_session_lock_is_renewed_until_its_message_is_settled() -> None:
     async with serving() as service, client_of(service) as settlement:
 
         async def slow(_: Any, __: UnitOfWork) -> None:
@@ -43,8 +42,7 @@ async def test_a_session_is_renewed_for_as_long_as_its_message_takes() -> None:
         assert [task for task in asyncio.all_tasks() if getattr(task.get_coro(), "__name__", "") == "renew"] == []
 
 
-async def test_a_renewal_that_fails_is_tried_again() -> None:
-    """One lost answer does not give the session away."""
+async def test_renewal_continues_after_a_timeout() -> None:
     async with serving() as service, client_of(service, deadline=0.01) as settlement:
         service.hangs_on_renewal = 1
         async with kept_locked(settlement, "1001", LOCK):

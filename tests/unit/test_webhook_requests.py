@@ -1,4 +1,4 @@
-"""What a webhook refuses at once, what it parks, and what it never stores."""
+"""Which requests a webhook refuses or parks, what it never stores, and requests without a body."""
 
 import hmac
 
@@ -44,7 +44,7 @@ async def test_the_body_limit_applies_to_each_event_of_a_batch():
 
 
 @pytest.mark.parametrize("first", [event(), GRID])
-async def test_junk_in_a_batch_is_parked_once(first):
+async def test_invalid_elements_of_a_batch_are_parked_once(first):
     receiver = Receiver()
     assert await receiver.post(request([first, *range(MAX_EVENTS - 1)])) == 204
     (parked,) = receiver.parked.values()
@@ -99,7 +99,7 @@ async def test_a_webhook_parks_other_requests_without_a_body_once(headers, reaso
     assert (receiver.processed, [each.reason for each in receiver.parked.values()]) == ([], [reason])
 
 
-async def test_binary_attributes_are_decoded_as_the_binding_says():
+async def test_binary_attributes_are_unquoted_and_percent_decoded():
     receiver = Receiver()
     for id in ("a%20%22b", r'"a \"b"', "%ff", "%fe"):
         headers = {f"ce-{name}": value for name, value in event(id).items()} | {"Content-Length": "0"}
@@ -108,7 +108,7 @@ async def test_binary_attributes_are_decoded_as_the_binding_says():
     assert [each.reason for each in receiver.parked.values()] == ["NoStableKey"] * 2
 
 
-async def test_a_failed_check_stores_nothing():
+async def test_a_failed_signature_check_stores_nothing():
     async def no(_):
         return False
 

@@ -1,4 +1,4 @@
-"""A carrier's events over HTTP: in each form once, and nothing that is answered as taken is lost."""
+"""Webhooks process each event once, and acknowledge only events that are processed or parked."""
 
 import base64
 import json
@@ -26,13 +26,13 @@ def sent(content: object, content_type: str) -> func.HttpRequest:
 
 
 def binary() -> func.HttpRequest:
-    """The attributes in headers, where other than ASCII is percent-encoded."""
+    """A binary-mode event. Its attributes are headers, with non-ASCII characters percent-encoded."""
     headers = {f"ce-{name}": value.replace(" ä", "%20%C3%A4") for name, value in ATTRIBUTES.items()}
     return request(json.dumps(DATA).encode(), headers=headers | {"Content-Type": "application/json"})
 
 
-async def test_an_event_is_one_in_whatever_form_it_comes() -> None:
-    """Structured, with its data in base64, binary and in a batch: known by source and id."""
+async def test_an_event_is_a_duplicate_in_every_mode() -> None:
+    """The modes are structured, structured with Base64 data, binary and batched."""
     shop = Shop()
     coded = ATTRIBUTES | {"data_base64": base64.b64encode(json.dumps(DATA).encode()).decode()}
     for each in (sent(event(), STRUCTURED), sent(coded, STRUCTURED), binary(), sent([event(), event()], BATCH)):
@@ -41,9 +41,8 @@ async def test_an_event_is_one_in_whatever_form_it_comes() -> None:
     assert shop.parked == []
 
 
-async def test_what_is_refused_is_parked_and_answered_as_taken() -> None:
-    """A 400 would be the end of it at Event Grid; the good one of a batch is done. The same content under a known id is
-    a copy, other content is not."""
+async def test_rejected_events_are_parked_and_acknowledged() -> None:
+    """Event Grid would drop the whole batch after a 400."""
     shop = Shop()
     await shop.tell(sent(event(), STRUCTURED))
     batch = [event("p-2"), event(shippedAt="2026-02-01T12:00:00Z"), event("p-3", shippedAt="soon"), {"no": "event"}]
@@ -57,8 +56,7 @@ async def test_what_is_refused_is_parked_and_answered_as_taken() -> None:
     assert await shop.orders.read("1001", "1001-parcel-p-2")
 
 
-async def test_what_time_may_heal_is_answered_so_that_it_comes_again() -> None:
-    """The database, or the parking lot, is down: 503 for the whole batch, and on its return what is done stays done."""
+async def test_a_database_or_parking_outage_gives_503_and_the_retry_succeeds() -> None:
     shop = Shop()
     batch = sent([event(), event("p-2", shippedAt="soon")], BATCH)
     shop.orders.on_commit = [TransientFailure("down", retry_after=60)]
@@ -70,8 +68,7 @@ async def test_what_time_may_heal_is_answered_so_that_it_comes_again() -> None:
     assert (len(shop.parked), shop.ends()[-2:]) == (1, ["Duplicate", "Rejected"])
 
 
-async def test_an_order_of_another_system_is_not_touched() -> None:
-    """An event whose document is there already is refused, parked, and harms nobody."""
+async def test_an_event_whose_document_already_exists_is_parked() -> None:
     shop = Shop()
     await shop.orders.commit("1001", [Create("1001-parcel-p-1", {"id": "1001-parcel-p-1"})])
     assert (await shop.tell(sent(event(), STRUCTURED))).status_code == 204
@@ -79,10 +76,10 @@ async def test_an_order_of_another_system_is_not_touched() -> None:
 
 
 @pytest.mark.parametrize(("origin", "agreed"), [("EventGrid.azure.net", True), ("evil.example", False), (None, False)])
-async def test_only_who_is_allowed_gets_consent(origin: str | None, agreed: bool) -> None:
-    """The handshake of CloudEvents: consent is the origin said back."""
+async def test_the_handshake_accepts_only_allowed_origins(origin: str | None, agreed: bool) -> None:
+    """The webhook accepts an origin by echoing it in `WebHook-Allowed-Origin`."""
     headers = {"WebHook-Request-Origin": origin, "WebHook-Request-Rate": "120"} if origin else {}
-    answer = await Shop().tell(request(b"", method="OPTIONS", headers=headers))
-    assert (answer.status_code, answer.headers["Allow"]) == (200, "POST")
-    assert answer.headers.get("WebHook-Allowed-Origin") == (origin if agreed else None)
-    assert answer.headers.get("WebHook-Allowed-Rate") == ("*" if agreed else None)
+    response = await Shop().tell(request(b"", method="OPTIONS", headers=headers))
+    assert (response.status_code, response.headers["Allow"]) == (200, "POST")
+    assert response.headers.get("WebHook-Allowed-Origin") == (origin if agreed else None)
+    assert response.headers.get("WebHook-Allowed-Rate") == ("*" if agreed else None)
