@@ -42,7 +42,8 @@ def identified_by(carrier: Delivery, id_property: str, source_property: str) -> 
     message_id, source = carrier.properties.get(id_property), carrier.properties.get(source_property)
     if not isinstance(message_id, str):
         return carrier
-    return replace(carrier, source=source if isinstance(source, str) else carrier.source, message_id=message_id)
+    source = source if isinstance(source, str) else carrier.source
+    return replace(carrier, source=source, message_id=message_id, resend_of=None)
 
 
 def with_resend_of(delivery: Delivery) -> Delivery:

@@ -41,6 +41,14 @@ async def test_no_warning_where_the_option_would_change_nothing(caplog):
     assert caplog.text == ""
 
 
+async def test_reading_a_delivery_twice_does_not_make_a_reply_a_duplicate():
+    receiver = Receiver(trust_original_message_id=False)
+    await receiver.send({}, "d1")
+    (reply,) = deliveries_in(Delivery(source="q", message_id="r1", body=b"{}", properties=RESEND))
+    await receiver.consumer.consume_all(deliveries_in(reply))
+    assert [each.message_id for each in receiver.processed] == ["d1", "r1"]
+
+
 async def test_original_source_is_part_of_the_identity():
     receiver = Receiver(trust_original_message_id=True)
     await receiver.consumer.consume(Delivery(source="other", message_id="d1", body=b"{}"))
