@@ -4,7 +4,7 @@ name: idempotent-consumers
 metadata:
   template: idempotent-consumers@0.2.0
 requiredVersions:
-  azd: ">= 1.23.5" # older ones pass over remoteBuild and build in Azure, in whatever versions
+  azd: ">= 1.23.5" # older versions ignore remoteBuild and always build in Azure
 hooks:
   # Checks topology.json against the app, and sets the azd variables that are computed.
   preprovision:
@@ -14,7 +14,7 @@ hooks:
     windows:
       shell: pwsh
       run: infra/hooks/preprovision.ps1
-  # Writes .azure/<environment>/settings.json for the operator commands; it holds no key.
+  # Writes .azure/<environment>/settings.json for the operator commands. The file contains no access keys.
   postprovision:
     posix:
       shell: sh
@@ -27,8 +27,8 @@ services:
     project: .
     language: python
     host: function
-    # Packages are built here, for the Python and the platform of the plan and from the versions that were tested; a
-    # remote build would choose both by itself.
+    # The prepackage hook installs the tested dependency versions for the plan's Python and platform. A remote build
+    # would choose its own versions.
     remoteBuild: false
     hooks:
       prepackage:

@@ -1,14 +1,14 @@
-// Everything the app needs, in one resource group of its own. Entities come from topology.json, the file that
-// the app reads as well. No key, connection string with a key, or password appears in a setting or an output.
+// Deploys the app and its services into one new resource group. Queues, topics, event hubs and containers come from
+// topology.json, which the app also reads. No app setting or output contains an access key or a password.
 targetScope = 'subscription'
 
 @minLength(1)
 @maxLength(64)
-@description('The azd environment: names the resource group, is hashed into every other name, and is a tag on everything.')
+@description('Name of the azd environment. It names the resource group, is hashed into the resource names, and is set as a tag.')
 param environmentName string
 
-// Regions with Flex Consumption, as Microsoft's own azd quickstarts list them: azd offers these and no others.
-@description('The one region of everything.')
+// The regions that support Flex Consumption, as listed in Microsoft's azd quickstarts. azd offers only these.
+@description('Region of all resources.')
 @allowed([
   'australiaeast'
   'australiasoutheast'
@@ -46,62 +46,62 @@ param environmentName string
 @metadata({ azd: { type: 'location' } })
 param location string
 
-// Defaults stand here and not in main.parameters.json: azd leaves out a parameter whose variable is not set, and asks for
-// one that is empty and has no default.
-@description('Object id of whoever runs azd: may look at messages and documents, and send messages again. Empty: nobody may.')
+// Defaults belong here and not in main.parameters.json. azd omits a parameter whose variable is empty, and prompts for
+// it unless the template has a default.
+@description('Object id of the principal that runs azd. A user gets roles to read messages and documents and to resubmit messages. If empty, no such roles are assigned.')
 param principalId string = ''
 
-@description('What that is, User or ServicePrincipal, as azd knows. Only a person gets access to the data, never a pipeline.')
+@description('Type of that principal, User or ServicePrincipal, as set by azd. A service principal can only send the smoke test message and cannot read data.')
 param principalType string = ''
 
-@description('True: the app reaches every service through private endpoints and the services refuse the public network. Service Bus is then Premium. To be chosen before the first deployment.')
+@description('If true, the app uses private endpoints and the services disable public network access. This needs Service Bus Premium. Choose before the first deployment.')
 param privateNetworking bool = false
 
-@description('Of the network that is made when networking is private: a /22 or larger that collides with no other of yours.')
+@description('Address space of the virtual network that privateNetworking creates. Use a /22 or larger that does not overlap your other networks.')
 param addressSpace string = '10.0.0.0/16'
 
-@description('Id of an existing subnet for the app, delegated to Microsoft.App/environments. Given with endpointSubnetId, no network is made.')
+@description('Resource id of an existing subnet for the app, delegated to Microsoft.App/environments. If endpointSubnetId is also set, no virtual network is created.')
 param appSubnetId string = ''
 
 @description('Id of an existing subnet for the private endpoints.')
 param endpointSubnetId string = ''
 
-@description('False: the names of private endpoints are registered elsewhere, for instance by a policy for central zones.')
+@description('Set to false if the DNS records of private endpoints are managed elsewhere, for example by a policy for central DNS zones.')
 param privateDnsZones bool = true
 
 @minValue(0)
-@description('0: Cosmos DB is serverless. Otherwise the most request units per second it may scale to, a multiple of 1000. To be chosen before the first deployment.')
+@description('Autoscale maximum of Cosmos DB in RU/s, a multiple of 1000, or 0 for serverless. Choose before the first deployment.')
 param cosmosMaxThroughput int = 0
 
-@description('True: plan, storage and database are spread over the zones of the region. To be chosen before the first deployment.')
+@description('If true, the plan, the storage account and Cosmos DB use availability zones. Choose before the first deployment.')
 param zoneRedundant bool = false
 
-@description('True: the app owns the Service Bus data, so that the plan can read how long queues are and scales out at once. False: it only receives and sends, and scales out later in a burst.')
+@description('If true, the app gets Azure Service Bus Data Owner, so the plan can read queue lengths and scale out quickly. If false, the app can only receive and send, and scales out more slowly in a burst.')
 param targetBasedScaling bool = true
 
-@description('True: nobody, an owner included, can delete the database before the lock is taken away.')
+@description('If true, a delete lock protects the Cosmos DB account, and the storage account if it has tables for documents. Even an owner must remove the lock first.')
 param lockDatabase bool = false
 
-@description('True: no always-ready instances and no log alerts, which are most of the idle cost. Not for production.')
+@description('If true, omits the always-ready instances and log alerts, which make up most of the idle cost. Not for production.')
 param trial bool = false
 
-@description('Values of the azd variables that deployment.appSettings in topology.json names, as base64 of a JSON object. Set by the preprovision hook.')
+@description('Values for deployment.appSettings in topology.json, as a base64-encoded JSON object keyed by setting name. The preprovision hook builds it from azd variables.')
 param appVariables string = ''
 
 @description('Kept for older parameters files. Sets the app setting PaymentsUrl if topology.json declares it and appVariables has no value for it.')
 param paymentsUrl string = ''
 
-@description('Where alerts are mailed to. Empty: they show in the portal only.')
+@description('Email address that receives alerts. If empty, alerts appear only in the portal.')
 param alertEmail string = ''
 
 @minValue(0)
-@description('What all of it may cost a month, in the currency of the subscription, before somebody is mailed. 0: no budget. Wants alertEmail.')
+@description('Monthly budget of the resource group in the currency of the subscription, or 0 for none. It only sends notifications, and needs alertEmail.')
 param monthlyBudget int = 0
 
 @description('First day of the month in which the budget was created. Azure rejects a change, so the preprovision hook looks it up.')
 param budgetStart string = utcNow('yyyy-MM-01')
 
-// any(): otherwise the compiler rejects a look at an optional section that this file does not have.
+// Without any(), the compiler rejects access to optional sections that are missing from this project's topology.json.
 var topology = any(loadJsonContent('../topology.json'))
 var abbreviations = loadJsonContent('abbreviations.json')
 var token = toLower(uniqueString(subscription().id, environmentName, location))
@@ -240,7 +240,8 @@ module peopleAccess 'modules/people-access.bicep' = if (!empty(principalId) && p
     cosmosName: uses.cosmos ? cosmos!.outputs.name : 'unused'
     componentName: monitoring.outputs.componentName
   }
-  // One after the other: a Cosmos DB account refuses two changes at once with "another user operation in progress".
+  // Assign these roles after the app's. Cosmos DB rejects concurrent changes to an account with "another user operation
+  // in progress".
   dependsOn: [
     appAccess
   ]
@@ -276,7 +277,7 @@ module privateNetwork 'modules/private-network.bicep' = if (privateNetworking) {
     location: location
     tags: tags
   }
-  // After every other change of the accounts that endpoints are made for.
+  // Adding a private endpoint also changes the Cosmos DB account, so it must wait for the role assignments.
   dependsOn: [
     appAccess
     peopleAccess
@@ -306,7 +307,7 @@ module functionApp 'modules/function-app.bicep' = {
     location: location
     tags: tags
   }
-  // An app that starts before it may read its queues and its package would spend its first minutes failing.
+  // Without its roles, the app cannot read its package or its queues and would fail for the first few minutes.
   dependsOn: [
     appAccess
   ]
@@ -371,10 +372,10 @@ output AZURE_RESOURCE_GROUP string = group.name
 output SERVICE_API_NAME string = functionApp.outputs.name
 output SERVICE_API_URI string = functionApp.outputs.uri
 output APPLICATION_INSIGHTS_NAME string = monitoring.outputs.componentName
-// Keyless connections under their default names; empty for a service that is not used.
+// Identity-based connection settings under their default names. The value is empty if the app does not use the service.
 output AzureWebJobsStorage__accountName string = storage.outputs.name
 output ServiceBusConnection__fullyQualifiedNamespace string = uses.serviceBus ? serviceBus!.outputs.host : ''
 output EventHubConnection__fullyQualifiedNamespace string = uses.eventHubs ? eventHubs!.outputs.host : ''
 output CosmosConnection__accountEndpoint string = uses.cosmos ? cosmos!.outputs.endpoint : ''
-// Where operators' commands tell what they change. Not a secret: see monitoring.bicep.
+// Operator commands log their changes to Application Insights with this. It is not a secret; see monitoring.bicep.
 output APPLICATIONINSIGHTS_CONNECTION_STRING string = monitoring.outputs.connectionString

@@ -24,25 +24,25 @@ sys.path.insert(0, str(Path(__file__).parent / "hooks"))
 import azd
 
 _API_VERSION = "2024-01-01"
-_SECONDS = 300
-"""For sending, and again for processing: a cold start takes tens of seconds, a new role some minutes to be known."""
-_PAUSE = 10
+_TIMEOUT_SECONDS = 300
+"""Timeout for sending, and again for processing. A cold start takes tens of seconds, a new role several minutes."""
+_POLL_SECONDS = 10
 
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """What a queue holds."""
+    """The message counts of a queue."""
 
     active: int
-    """Messages that wait or are locked."""
+    """Messages that are waiting or locked."""
     dead: int
-    """Messages in its dead-letter queue."""
+    """Messages in the dead-letter queue."""
 
 
 def verdict(before: Counts, now: Counts) -> str | None:
-    """What the counts say of a message sent in between: "ok", what is wrong, or None while that is open.
+    """Compare the counts before and after sending. Return "ok", an error text, or None if the message is still queued.
 
-    Others may send as well: it is processed when no more wait than did before.
+    Other producers may be sending too, so the message counts as processed once the backlog is no larger than before.
     """
     if now.dead > before.dead:
         return "a message was dead-lettered: look at its reason and description"
@@ -55,14 +55,14 @@ def body_of(test: dict, message_id: str) -> bytes:
 
 
 def read_counts(host: str, queue: str) -> Counts:
-    """Ask Resource Manager, which needs no right to read messages."""
+    """Read the counts from Resource Manager, which needs no permission to read messages."""
     path = f"Microsoft.ServiceBus/namespaces/{host.partition('.')[0]}/queues/{queue.replace('/', '~')}"
     details = azd.resource(azd.value("AZURE_RESOURCE_GROUP"), f"{path}?api-version={_API_VERSION}")["countDetails"]
     return Counts(details["activeMessageCount"], details["deadLetterMessageCount"])
 
 
-async def once_allowed(send: Callable[[], Awaitable[None]], *, seconds: float, pause: float) -> None:
-    """Send, and again while that is refused: a role that was just assigned is not known everywhere yet."""
+async def send_when_authorized(send: Callable[[], Awaitable[None]], *, seconds: float, pause: float) -> None:
+    """Send, and retry authorization errors for up to `seconds`. A new role assignment takes time to propagate."""
     end = time.monotonic() + seconds
     while True:
         try:
@@ -91,15 +91,21 @@ def main() -> None:
     queue, message_id = test["queue"], f"smoke-{uuid.uuid4().hex[:12]}"
     body = body_of(test, message_id)
     before = read_counts(host, queue)
-    asyncio.run(once_allowed(lambda: _send_twice(host, queue, message_id, body), seconds=_SECONDS, pause=_PAUSE))
+    asyncio.run(
+        send_when_authorized(
+            lambda: _send_twice(host, queue, message_id, body), seconds=_TIMEOUT_SECONDS, pause=_POLL_SECONDS
+        )
+    )
     print(f"sent {message_id} twice", flush=True)
-    end = time.monotonic() + _SECONDS
-    told = None
-    while told is None and time.monotonic() < end:
-        time.sleep(_PAUSE)
-        told = verdict(before, now := read_counts(host, queue))
+    end = time.monotonic() + _TIMEOUT_SECONDS
+    result = None
+    while result is None and time.monotonic() < end:
+        time.sleep(_POLL_SECONDS)
+        result = verdict(before, now := read_counts(host, queue))
         print(f"waiting: {now.active} in the queue, {now.dead} dead-lettered", flush=True)
-    sys.exit(0 if told == "ok" else f"smoke test: {told or f'the message is still queued after {_SECONDS} s'}")
+    sys.exit(
+        0 if result == "ok" else f"smoke test: {result or f'the message is still queued after {_TIMEOUT_SECONDS} s'}"
+    )
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What the deployment scripts share: the azd environment, Resource Manager, and topology.json."""
+"""Helpers for the deployment scripts: access to the azd environment, Resource Manager and topology.json."""
 
 import json
 import os
@@ -9,18 +9,18 @@ from typing import Any
 
 RESOURCE_MANAGER = "https://management.azure.com"
 _TIMEOUT = 60
-"""Seconds; azd may have to refresh a token."""
+"""In seconds. It is generous because azd may have to refresh a token."""
 
 
 def run(*arguments: str) -> str:
     """Return the output of an azd command. Raises `OSError` if it fails."""
     try:
-        ended = subprocess.run(["azd", *arguments], capture_output=True, encoding="utf-8", timeout=_TIMEOUT)
+        result = subprocess.run(["azd", *arguments], capture_output=True, encoding="utf-8", timeout=_TIMEOUT)
     except subprocess.TimeoutExpired:
         raise OSError(f"`azd {' '.join(arguments[:3])}` did not finish within {_TIMEOUT} s.") from None
-    if ended.returncode:
-        raise OSError(f"`azd {' '.join(arguments[:3])}` failed: {(ended.stderr or ended.stdout).strip()}")
-    return ended.stdout.strip()
+    if result.returncode:
+        raise OSError(f"`azd {' '.join(arguments[:3])}` failed: {(result.stderr or result.stdout).strip()}")
+    return result.stdout.strip()
 
 
 def value(name: str) -> str:

@@ -19,7 +19,7 @@ _VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 def install(python: str) -> None:
-    """Install wheels only: one built here would be for this machine. pip still builds a git URL or a folder."""
+    """Install only wheels, since a source build would target this machine. pip still builds git URLs and folders."""
     command = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
     command += ["--no-warn-conflicts", f"--target={_TARGET}", "--only-binary=:all:", "--implementation=cp"]
     command += [f"--python-version={_VERSION}", *(f"--platform={platform}" for platform in _PLATFORMS)]
@@ -31,7 +31,7 @@ def install(python: str) -> None:
 
 
 def compile_app() -> bool:
-    """Compile the app's modules and packages. Checked against their source, which is edited here."""
+    """Compile the app's own modules. The .pyc files are hash-checked, so that later local edits take effect."""
     ignore_file = Path(".funcignore")
     ignored = {line.strip("/") for line in ignore_file.read_text("utf-8-sig").split()} if ignore_file.exists() else ()
     packages = [path.parent for path in Path().glob("*/__init__.py")]
@@ -53,8 +53,8 @@ def main() -> None:
             builder = venv.EnvBuilder(with_pip=True, symlinks=sys.platform != "win32")
             builder.create(folder)
             install(builder.ensure_directories(folder).env_exe)
-    # Otherwise every new instance compiles at start-up. By hash, because deployment changes modification times.
-    # Like pip, tolerate a library's files that do not compile, such as templates.
+    # Precompile, or every new instance would compile at start-up. The .pyc files are hash-based because deployment
+    # changes modification times. Like pip, ignore library files that do not compile, such as templates.
     compileall.compile_dir(_TARGET, quiet=2, invalidation_mode=PycInvalidationMode.UNCHECKED_HASH)
     if not compile_app():
         sys.exit("The app does not compile. Fix the error above.")

@@ -4,17 +4,17 @@ set -eu
 cd "$(dirname "$0")/../.."
 version=$(head -n 1 .python-version | tr -cd '0-9.' | cut -d. -f1,2)
 
-# A command with the right name may be a version manager's shim that fails.
-fits() { [ "$("$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null </dev/null)" = "$version" ]; }
+# Run each candidate to check its version. A command with the right name may be a version manager's broken shim.
+has_version() { [ "$("$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null </dev/null)" = "$version" ]; }
 
 if [ -n "${PYTHON:-}" ]; then
-  fits "$PYTHON" && exec "$PYTHON" "infra/hooks/$1.py"
+  has_version "$PYTHON" && exec "$PYTHON" "infra/hooks/$1.py"
   echo "PYTHON=$PYTHON is not a working Python $version, which .python-version asks for." >&2
   exit 1
 fi
 for python in "${VIRTUAL_ENV:-.venv}/bin/python" .venv/bin/python "python$version" python3 python \
   "${HOME:-}/.pyenv/versions/$version".*/bin/python; do
-  fits "$python" && exec "$python" "infra/hooks/$1.py"
+  has_version "$python" && exec "$python" "infra/hooks/$1.py"
 done
 echo "Python $version, which .python-version asks for, was not found. Install it, or set PYTHON=/path/to/python$version." >&2
 exit 1

@@ -1,28 +1,29 @@
 // The action group and the alerts on platform metrics. Alerts on the app's telemetry are in log-alerts.bicep.
 param actionGroupName string
 param email string
-@description('Which services exist: see main.bicep.')
+@description('Flags for the services that the app uses; see main.bicep.')
 param uses object
 param cosmosId string
 param serviceBusId string
 param eventHubsId string
 param queueNames array
 param topicNames array
-@description('Hubs of topology.json as key and value.')
+@description('The event hubs in topology.json, as returned by items().')
 param hubs array
 param tags object
 
-// A hub that the app only publishes to is watched by those who read it.
+// Only event hubs that the app reads get an alert. Hubs that it only publishes to are left to their consumers to
+// monitor.
 var hubNames = map(filter(hubs, hub => !empty(hub.value.consumerGroups)), hub => hub.key)
 
 // Azure Monitor's severities: 1 error, 2 warning, 3 informational.
 var error = 1
 var warning = 2
 
-// Counted by the services themselves, over all of what they have.
+// Alerts on platform metrics that cover a whole account or namespace.
 var serviceAlerts = [
   {
-    // Percent of what is paid for. Above 90 for a quarter of an hour, requests are about to be turned away.
+    // The metric is a percentage of the available throughput. Above 90%, requests are close to being throttled.
     name: 'database-near-its-limit'
     description: 'Cosmos DB is above 90% of its throughput. Raise it, or look for a hot partition in the PartitionKeyRUConsumption log.'
     when: uses.cosmos
@@ -57,7 +58,7 @@ var serviceAlerts = [
   }
 ]
 
-resource people 'Microsoft.Insights/actionGroups@2023-01-01' = if (!empty(email)) {
+resource actionGroup 'Microsoft.Insights/actionGroups@2023-01-01' = if (!empty(email)) {
   name: actionGroupName
   location: 'global'
   tags: tags
@@ -74,7 +75,7 @@ resource people 'Microsoft.Insights/actionGroups@2023-01-01' = if (!empty(email)
   }
 }
 
-var peopleIds = empty(email) ? [] : [people.id]
+var actionGroupIds = empty(email) ? [] : [actionGroup.id]
 
 resource serviceAlert 'Microsoft.Insights/metricAlerts@2018-03-01' = [for alert in filter(serviceAlerts, one => one.when): {
   name: alert.name
@@ -102,13 +103,12 @@ resource serviceAlert 'Microsoft.Insights/metricAlerts@2018-03-01' = [for alert 
       ]
     }
     autoMitigate: true
-    actions: [for id in peopleIds: { actionGroupId: id }]
+    actions: [for id in actionGroupIds: { actionGroupId: id }]
   }
 }]
 
-// By entity, where the broker has a metric for it; a topic's counts all of its subscriptions, which have none of their own
-// (docs/deploying.md). The two below need a metric that says 0; whether the broker sends one
-// where nothing happens is not known, so the rules of the workspace above count what is not there.
+// Fires for each queue or topic that has dead-lettered messages. Subscriptions have no metrics of their own, so a
+// topic's metric covers all of its subscriptions (see docs/deploying.md).
 resource deadLetters 'Microsoft.Insights/metricAlerts@2018-03-01' = if (uses.serviceBus) {
   name: 'dead-letters'
   location: 'global'
@@ -142,11 +142,13 @@ resource deadLetters 'Microsoft.Insights/metricAlerts@2018-03-01' = if (uses.ser
       ]
     }
     autoMitigate: true
-    actions: [for id in peopleIds: { actionGroupId: id }]
+    actions: [for id in actionGroupIds: { actionGroupId: id }]
   }
 }
 
-resource queueStandsStill 'Microsoft.Insights/metricAlerts@2018-03-01' = [for queue in queueNames: {
+// This alert and the next need the broker to report 0 when nothing happens, and we have not verified that it does.
+// The workspace rules in log-alerts.bicep cover the same cases and treat a missing metric as 0.
+resource queueStalled 'Microsoft.Insights/metricAlerts@2018-03-01' = [for queue in queueNames: {
   name: 'queue-stands-still-${replace(queue, '/', '~')}'
   location: 'global'
   tags: tags
@@ -195,12 +197,12 @@ resource queueStandsStill 'Microsoft.Insights/metricAlerts@2018-03-01' = [for qu
       ]
     }
     autoMitigate: true
-    actions: [for id in peopleIds: { actionGroupId: id }]
+    actions: [for id in actionGroupIds: { actionGroupId: id }]
   }
 }]
 
-// A stream that nobody reads reports no lag.
-resource streamStandsStill 'Microsoft.Insights/metricAlerts@2018-03-01' = [for hub in hubNames: {
+// Detects an event hub that is not being read. The event-lag alert cannot, because a stopped consumer reports no lag.
+resource eventHubStalled 'Microsoft.Insights/metricAlerts@2018-03-01' = [for hub in hubNames: {
   name: 'stream-stands-still-${hub}'
   location: 'global'
   tags: tags
@@ -249,8 +251,8 @@ resource streamStandsStill 'Microsoft.Insights/metricAlerts@2018-03-01' = [for h
       ]
     }
     autoMitigate: true
-    actions: [for id in peopleIds: { actionGroupId: id }]
+    actions: [for id in actionGroupIds: { actionGroupId: id }]
   }
 }]
 
-output actionGroupIds array = peopleIds
+output actionGroupIds array = actionGroupIds

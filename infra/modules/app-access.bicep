@@ -1,8 +1,8 @@
-// What the app's identity may do, and why. Nothing else.
+// All role assignments of the app's managed identity, each with its reason.
 param principalId string
-@description('True: owns the data of Service Bus, with which the plan reads how long queues are. False: receives and sends, no more.')
+@description('If true, assigns Azure Service Bus Data Owner, which the plan needs to read queue lengths. If false, the app can only receive and send.')
 param targetBasedScaling bool
-@description('Which services exist: see main.bicep.')
+@description('Flags for the services that the app uses; see main.bicep.')
 param uses object
 param storageName string
 param serviceBusName string
@@ -12,7 +12,7 @@ param componentName string
 
 var roles = loadJsonContent('../roles.json')
 
-// 'because' becomes the description of the assignment, which the portal shows.
+// 'because' becomes the description of the role assignment, which the portal shows.
 var grants = {
   storage: [
     {
@@ -122,7 +122,7 @@ resource onComponent 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for
   }
 }]
 
-// Cosmos DB has roles of its own, which have no place for a description.
+// Cosmos DB has its own data plane role assignments, which have no description property.
 resource onCosmos 'Microsoft.DocumentDB/databaseAccounts/sqlRoleAssignments@2024-11-15' = [for grant in uses.cosmos ? grants.cosmos : []: {
   parent: cosmos
   name: guid(cosmos.id, principalId, grant.role)

@@ -1,4 +1,4 @@
-// What all of it may cost a month before somebody hears of it.
+// A monthly budget for the resource group. It sends an email at 80% of actual cost or 100% of forecast cost.
 param amount int
 param start string
 param email string

@@ -1,19 +1,20 @@
-// The account, its database and its containers: markers and documents, side by side.
+// The Cosmos DB account, database and containers. Deduplication markers are stored in the same containers as the
+// business documents, so that one transactional batch can write both.
 param name string
 param databaseName string
-@description('Containers of topology.json as key and value.')
+@description('The containers in topology.json, as returned by items().')
 param containers array
-@description('Where the Functions host keeps how far it has read the change feeds. Its identity may not make containers.')
+@description('Name of the lease container for the change feed triggers. It is created here because the identity of the app cannot create containers.')
 param leaseContainer string
-@description('False: the app has no outbox, so it reads no change feed.')
+@description('Whether to create the lease container. Only an app with an outbox reads the change feed.')
 param withLeases bool
-@description('0: serverless. Otherwise the upper end of the autoscale that all containers share.')
+@description('Autoscale maximum in RU/s, shared by all containers, or 0 for serverless.')
 param maxThroughput int
-@description('Spread over the zones of the region.')
+@description('If true, the account uses availability zones.')
 param zoneRedundant bool
-@description('True: cannot be deleted before the lock is taken away.')
+@description('If true, a delete lock protects the account.')
 param lock bool
-@description('Of Log Analytics: who changed the account, and which partition keys cost most. Not each request: that would be as much data as the documents.')
+@description('Resource id of the Log Analytics workspace for control plane logs and RU consumption by partition key. Individual requests are not logged, because that log would be as large as the documents.')
 param workspaceId string
 param privateNetworking bool
 param location string
@@ -29,7 +30,7 @@ resource account 'Microsoft.DocumentDB/databaseAccounts@2025-04-15' = {
   kind: 'GlobalDocumentDB'
   properties: {
     databaseAccountOfferType: 'Standard'
-    // One region that takes writes: with two, both could accept the first copy of a message.
+    // Use a single write region. With two, each region could commit a copy of the same message.
     enableMultipleWriteLocations: false
     locations: [
       {
@@ -38,15 +39,16 @@ resource account 'Microsoft.DocumentDB/databaseAccounts@2025-04-15' = {
         isZoneRedundant: zoneRedundant
       }
     ]
-    // Strong: an instance must read what another instance committed. In one region only reads cost more (twice the RU).
+    // Each instance must be able to read what another instance has just committed. In a single region, the only extra
+    // cost of Strong consistency is that reads take twice the RU.
     consistencyPolicy: { defaultConsistencyLevel: 'Strong' }
     capabilities: maxThroughput == 0 ? [{ name: 'EnableServerless' }] : []
     disableLocalAuth: true
     disableKeyBasedMetadataWriteAccess: true
     minimalTlsVersion: 'Tls12'
     publicNetworkAccess: privateNetworking ? 'Disabled' : 'Enabled'
-    // A restore to a point in time makes a new account, where a marker is together with its documents again. Markers
-    // that were older than their time to live by then are gone at once, and with them the promise for their messages.
+    // A point-in-time restore creates a new account in which markers and documents are consistent with each other.
+    // Markers whose TTL has passed by then expire immediately, so their messages are no longer deduplicated.
     backupPolicy: {
       type: 'Continuous'
       continuousModeProperties: { tier: 'Continuous7Days' }
@@ -74,10 +76,10 @@ resource container 'Microsoft.DocumentDB/databaseAccounts/sqlDatabases/container
         kind: length(keyPaths[entry.key]) > 1 ? 'MultiHash' : 'Hash'
         version: 2
       }
-      // On, without a default: markers bring their own time to live, documents stay.
+      // -1 enables TTL without a default value. Each marker sets its own ttl, and business documents never expire.
       defaultTtl: -1
-      // Queries ask for ids within a partition, and for what the topology names. Ids are always indexed, the partition
-      // key is not by itself ("Indexing policies in Azure Cosmos DB"); every further path would be paid for with each write.
+      // Index only the partition key and the paths listed in topology.json, because every indexed path adds to the cost
+      // of each write. Cosmos DB always indexes id, but not the partition key ("Indexing policies in Azure Cosmos DB").
       indexingPolicy: {
         indexingMode: 'consistent'
         automatic: true
@@ -99,7 +101,8 @@ resource leases 'Microsoft.DocumentDB/databaseAccounts/sqlDatabases/containers@2
         kind: 'Hash'
         version: 2
       }
-      // The lock of the instance that makes the first leases lets go by its time to live.
+      // The change feed processor takes a lock while it creates the first leases, and relies on TTL to expire that
+      // lock.
       defaultTtl: -1
     }
   }
@@ -123,7 +126,7 @@ resource diagnostics 'Microsoft.Insights/diagnosticSettings@2021-05-01-preview' 
   }
 }
 
-resource kept 'Microsoft.Authorization/locks@2020-05-01' = if (lock) {
+resource deleteLock 'Microsoft.Authorization/locks@2020-05-01' = if (lock) {
   scope: account
   name: 'kept'
   properties: {

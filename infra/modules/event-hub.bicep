@@ -1,8 +1,8 @@
-// One hub and the consumer groups that the app reads it through.
+// One event hub and the consumer groups that the app uses.
 param namespaceName string
 param name string
 param partitionCount int
-@description('Whole days as ISO 8601, such as P7D.')
+@description('Retention in whole days, as an ISO 8601 duration such as P7D.')
 param messageRetention string
 param consumerGroups array
 
@@ -19,7 +19,7 @@ resource hub 'Microsoft.EventHub/namespaces/eventhubs@2024-01-01' = {
   }
 }
 
-// Every hub is born with $Default.
+// Azure creates the $Default consumer group with every event hub.
 resource group 'Microsoft.EventHub/namespaces/eventhubs/consumergroups@2024-01-01' = [for groupName in filter(consumerGroups, one => one != '$Default'): {
   parent: hub
   name: groupName

@@ -1,14 +1,16 @@
-// The namespace and its hubs. Standard: Basic keeps events for a day and has a single consumer group.
+// The Event Hubs namespace and its hubs. It uses the Standard tier, because Basic retains events for only one day and
+// has only one consumer group.
 param name string
-@description('Hubs of topology.json as key and value.')
+@description('The event hubs in topology.json, as returned by items().')
 param hubs array
-@description('Of Log Analytics: who touched events, and the metrics that alerts compare over time.')
+@description('Resource id of the Log Analytics workspace for diagnostic logs and for the metrics that log alerts query.')
 param workspaceId string
 param privateNetworking bool
 param location string
 param tags object
 
-// One throughput unit takes 1 MB or 1000 events a second in and gives 2 MB out ("Event Hubs quotas and limits").
+// One throughput unit allows 1 MB or 1000 events per second of ingress and 2 MB per second of egress ("Event Hubs
+// quotas and limits").
 var throughputUnits = 1
 
 resource streams 'Microsoft.EventHub/namespaces@2024-01-01' = {

@@ -1,7 +1,7 @@
-// The Flex Consumption plan and the app on it.
+// The Flex Consumption plan and the function app.
 param name string
 param planName string
-@description('Instances spread over the zones of the region.')
+@description('If true, instances are spread over availability zones.')
 param zoneRedundant bool
 param identityId string
 param identityClientId string
@@ -13,32 +13,34 @@ param cosmosEndpoint string
 param componentConnectionString string
 @description('deployment.connections of topology.json: the setting names under which the app expects each service.')
 param connectionNames object
-@description('Functions that keep an instance at all times.')
+@description('Names of the functions that get an always-ready instance.')
 param alwaysReady array
-@description('deployment.appSettings of topology.json as key and value.')
+@description('The entries of deployment.appSettings in topology.json, as returned by items().')
 param appSettings array
-@description('Values that azd variables give those settings, by setting name.')
+@description('Values for appSettings that come from azd variables, keyed by setting name.')
 param appVariables object
-@description('Of the network through which the app reaches its services; empty for the public network.')
+@description('Resource id of the subnet for virtual network integration. If empty, the app uses the public network.')
 param subnetId string
 param location string
 param tags object
 
-// Each instance has a worker with one event loop, which is busy on one core; 2048 MB is the size that comes with one.
+// Each instance runs one Python worker with one event loop, which can use only one core. 2048 MB is the instance size
+// with one core.
 var instanceMemoryMB = 2048
 
-// Every function scales by itself up to here: the least that the plan has always accepted as a maximum. With 16 messages
-// at once on each it is the database that limits, not this: docs/reference/host-settings.md.
+// The scale-out limit for each function. 40 is the lowest limit that the plan has always accepted. At 16 concurrent
+// messages per instance, the database becomes the bottleneck first; see docs/reference/host-settings.md.
 var maximumInstanceCount = 40
 
 // The plan's default for Python is 1, which starts an instance for every concurrent request. Handlers are async, so an
-// instance takes as many requests as it takes queue messages.
+// instance can handle as many concurrent requests as queue messages.
 var httpConcurrency = 16
 
-// A change feed may not wake an app that has scaled to zero, and a published message would wait for the sweep.
+// The outbox relay needs an always-ready instance. The change feed may not wake an app that has scaled to zero, and
+// outbox messages would then wait for the timer that sweeps up unsent messages.
 var relayInstances = 1
 
-// The version that the package hook builds for.
+// The package hook reads the same file, so the packaged wheels match the runtime.
 var pythonVersion = join(take(split(trim(loadTextContent('../../.python-version')), '.'), 2), '.')
 
 var services = [
@@ -53,22 +55,22 @@ var connections = flatten(map(filter(services, service => !empty(service.address
   '${connection}__clientId': identityClientId
 })))
 
-var ownSettings = toObject(appSettings, setting => setting.key, setting => appVariables[?setting.key] ?? setting.value.?default ?? '')
+var customSettings = toObject(appSettings, setting => setting.key, setting => appVariables[?setting.key] ?? setting.value.?default ?? '')
 
 // A function whose setting has no value is disabled, so its messages wait instead of failing until they are dead-lettered.
 var unset = filter(appSettings, setting => !contains(appVariables, setting.key))
 var disabled = union(flatten(map(unset, setting => setting.value.?requiredBy ?? [])), [])
-var switches = toObject(disabled, one => 'AzureWebJobs.${one}.Disabled', one => 'true')
+var disableSettings = toObject(disabled, one => 'AzureWebJobs.${one}.Disabled', one => 'true')
 
 var commonSettings = {
   AZURE_CLIENT_ID: identityClientId
   APPLICATIONINSIGHTS_CONNECTION_STRING: componentConnectionString
   APPLICATIONINSIGHTS_AUTHENTICATION_STRING: 'ClientId=${identityClientId};Authorization=AAD'
   PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY: 'true'
-  // Our own spans show each request to the database; the SDK's would show it a second and third time.
+  // The library creates a span for each database request. These instrumentations would record the same request again.
   OTEL_PYTHON_DISABLED_INSTRUMENTATIONS: 'azure_sdk,requests,urllib,urllib3'
 }
-var settings = union(commonSettings, shallowMerge(connections), switches, ownSettings)
+var settings = union(commonSettings, shallowMerge(connections), disableSettings, customSettings)
 
 resource plan 'Microsoft.Web/serverfarms@2025-03-01' = {
   name: planName
@@ -136,7 +138,7 @@ resource app 'Microsoft.Web/sites@2025-03-01' = {
     }
   }
 
-  // Publishing by user name and password; azd and Core Tools come with a token.
+  // Disable publishing with a user name and password. azd and Core Tools authenticate with a token.
   resource ftp 'basicPublishingCredentialsPolicies' = {
     name: 'ftp'
     properties: { allow: false }

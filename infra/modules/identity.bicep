@@ -1,4 +1,5 @@
-// Who the app is. User-assigned, so that its roles exist before the app does and survive it.
+// The app's managed identity. It is user-assigned so that its roles can be assigned before the app is created, and
+// remain if the app is deleted.
 param name string
 param location string
 param tags object

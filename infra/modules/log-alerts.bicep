@@ -3,7 +3,7 @@
 param actionGroupIds array
 param componentId string
 param workspaceId string
-@description('Which services exist: see main.bicep.')
+@description('Flags for the services that the app uses; see main.bicep.')
 param uses object
 param topology object
 @description('Consumers whose rejections are HTTP responses and need no operator.')
@@ -17,7 +17,8 @@ var readsHubs = length(hubs) > length(publishOnlyHubs)
 var receivers = items(topology.?deployment.?serviceBusConsumers ?? {})
 var deliveryLimits = toObject(receivers, one => one.key, one => contains(one.value, 'queue') ? topology.queues[one.value.queue].maxDeliveryCount : topology.topics[one.value.topic].subscriptions[one.value.subscription].maxDeliveryCount)
 
-// The query files name nothing of an app. They declare these as empty, and get the app's values here.
+// The query files are the same for every app. They declare these variables as empty, and the replacements below insert
+// the values from topology.json.
 var placeholders = {
   'httpConsumers = dynamic([])': 'httpConsumers = dynamic(${string(httpConsumers)})'
   'publishOnlyHubs = dynamic([])': 'publishOnlyHubs = dynamic(${string(publishOnlyHubs)})'
@@ -28,8 +29,9 @@ var placeholders = {
 var error = 1
 var warning = 2
 
-// 'periods': in how many windows in a row it must be so. One where a single occurrence needs a person; three where a
-// blip is normal and only what stays is a fault: such a query keeps 'timestamp', by which the rule tells windows apart.
+// 'periods' is the number of consecutive windows that must exceed the threshold. It is 1 where a single occurrence
+// needs an operator, and 3 where short spikes are normal. A query with several periods must return 'timestamp', which
+// the rule uses to separate the windows.
 var logAlerts = [
   {
     name: 'fingerprint-mismatches'
@@ -41,7 +43,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // Settled again as soon as a window has none: the next one is told anew, whatever lies in the dead-letter queue.
+    // The alert resolves after a window without rejections. The next rejection then raises it again, even if the
+    // dead-letter queue was never emptied.
     name: 'rejected-messages'
     description: 'Messages were rejected and are dead-lettered or parked. Run "idempotent-consumers status" for the reasons.'
     query: loadTextContent('../queries/alerts/rejected-messages.kql')
@@ -79,7 +82,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // Percent. After an outage the sweep sends some of what has waited; three quarters of an hour are no outage's end.
+    // The threshold is a percentage. The sweep normally sends part of the backlog after an outage, so the rule fires
+    // only if this lasts for 45 minutes.
     name: 'outbox-swept'
     description: 'Most outbox messages are sent minutes late by the sweep. Check that the change feed function is running and its lease container exists.'
     when: uses.outbox
@@ -90,7 +94,7 @@ var logAlerts = [
     periods: 3
   }
   {
-    // Told anew by each run of the reconciliation, so the alert stays until it is resolved in the marker.
+    // reconcile_effects reports the metric on every run, so the alert stays active until an operator resolves the call.
     name: 'uncertain-effects'
     description: 'An external call needs an operator and will not be retried. Run "idempotent-consumers effects list", check the external system and resolve the call.'
     when: uses.cosmos
@@ -101,7 +105,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // Seconds. After a crash a message is back within minutes, and an outage uses up its ten deliveries in 35.
+    // The threshold is in seconds. After a crash, a message is redelivered within minutes. During an outage, its ten
+    // delivery attempts take about 35 minutes. After an hour, no redelivery is expected.
     name: 'claims-left'
     description: 'A message with external calls was started an hour ago and has not completed. Run "idempotent-consumers effects list" and resubmit it; completed calls are not repeated.'
     when: uses.cosmos
@@ -121,8 +126,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // Percent. Redelivery after a crash or a deployment is a percent or two for minutes. A quarter over an hour means a
-    // producer that sends twice, or locks that expire while their messages are worked on.
+    // The threshold is a percentage. A crash or a deployment causes 1-2% duplicates for a few minutes. 25% over an hour
+    // suggests that a producer sends twice, or that message locks expire during processing.
     name: 'duplicate-share'
     description: 'More than 25% of deliveries in the last hour were duplicates. They are harmless but cost money. See "Duplicates by cause" in the workbook.'
     query: loadTextContent('../queries/alerts/duplicate-share.kql')
@@ -132,7 +137,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // Seconds, of queues and streams alike. A message or a batch takes seconds; a restart or a deployment a few minutes.
+    // The threshold is in seconds and applies to Service Bus and Event Hubs. Processing normally takes seconds, and a
+    // restart or a deployment takes a few minutes.
     name: 'event-lag'
     description: 'Messages wait longer than 15 minutes because of retries, a stalled partition or too few instances. Run "idempotent-consumers status".'
     when: uses.serviceBus || readsHubs
@@ -143,8 +149,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // Percent. Up to 5 % of requests answered with 429 are healthy use of what is paid for ("Diagnose and troubleshoot
-    // Azure Cosmos DB request rate too large").
+    // The threshold is a percentage. Up to 5% of 429 responses is normal when the throughput is fully used ("Diagnose
+    // and troubleshoot Azure Cosmos DB request rate too large").
     name: 'store-throttling'
     description: 'More than 5% of requests to a container are throttled (429). Raise the throughput or look for a hot partition.'
     query: loadTextContent('../queries/alerts/store-throttling.kql')
@@ -154,7 +160,8 @@ var logAlerts = [
     periods: 3
   }
   {
-    // Percent. Single commits fail and are tried again; one in twenty for a quarter of an hour is an outage.
+    // The threshold is a percentage. Occasional commits fail and are retried, but 5% for 15 minutes indicates an
+    // outage.
     name: 'failing-commits'
     description: 'More than 5% of commits to a container fail, excluding conflicts and throttling. Messages are retried. Run "idempotent-consumers doctor".'
     query: loadTextContent('../queries/alerts/failing-commits.kql')
@@ -184,7 +191,7 @@ var logAlerts = [
   }
 ]
 
-// As above, of the workspace.
+// These rules have the same fields as logAlerts, but query the Log Analytics workspace.
 var workspaceAlerts = [
   {
     name: 'new-dead-letters'
@@ -217,8 +224,8 @@ var workspaceAlerts = [
     periods: 1
   }
   {
-    // Percent. What comes is read within seconds. One partition of four that stands still for most of two hours leaves
-    // a quarter unread, if keys are spread evenly.
+    // The threshold is a percentage. Events are normally read within seconds. With evenly spread keys, one of four
+    // partitions stalling for most of the two hours leaves about 25% unread.
     name: 'streams-fall-behind'
     description: 'More than 10% of the events of the last two hours are unread. Check for too few instances or a stalled partition, such as one with an event that the Functions host cannot bind.'
     when: readsHubs
@@ -229,8 +236,9 @@ var workspaceAlerts = [
     periods: 1
   }
   {
-    // Seconds. A sweep comes every minute and looks for what is older than five; what it tells is there minutes later.
-    // A day is how long its silence is remembered.
+    // The threshold is in seconds. The sweep runs every minute and looks for outbox messages older than five minutes,
+    // and its metric takes a few more minutes to arrive. The one-day window keeps the alert active for up to a day
+    // after the sweep has stopped reporting.
     name: 'outbox-falls-behind'
     description: 'An outbox message is unsent after 15 minutes, or the sweep has stopped. Check that the app is running, then the RelayRetrying and OutboxParked log entries.'
     when: uses.outbox

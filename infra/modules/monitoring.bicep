@@ -1,12 +1,13 @@
-// Log Analytics and Application Insights on top of it. Telemetry is accepted from identities only, not by its key.
+// The Log Analytics workspace and workspace-based Application Insights. Sending telemetry requires a Microsoft Entra
+// identity; the instrumentation key alone is not accepted.
 param workspaceName string
 param componentName string
 param privateNetworking bool
 param location string
 param tags object
 
-// 30 days cost nothing beyond the ingestion, and outlast markers (28 days): who asks why a message was dropped as a
-// duplicate can still see its original.
+// 30 days of retention are included in the ingestion price. That is longer than the default marker TTL of 28 days, so
+// the logs of the original message are still available when a duplicate is investigated.
 var retentionDays = 30
 
 resource workspace 'Microsoft.OperationalInsights/workspaces@2025-07-01' = {
@@ -18,7 +19,7 @@ resource workspace 'Microsoft.OperationalInsights/workspaces@2025-07-01' = {
     retentionInDays: retentionDays
     features: { disableLocalAuth: true }
     publicNetworkAccessForIngestion: privateNetworking ? 'Disabled' : 'Enabled'
-    // People and alert rules read from wherever they are; Entra ID lets them in.
+    // Queries stay public so that operators and alert rules can run them from anywhere. They require Entra ID sign-in.
     publicNetworkAccessForQuery: 'Enabled'
   }
 }
@@ -41,5 +42,5 @@ resource component 'Microsoft.Insights/components@2020-02-02' = {
 output workspaceId string = workspace.id
 output componentId string = component.id
 output componentName string = component.name
-// Where to send telemetry, not a secret: with local authentication off the key in it opens nothing.
+// This is not a secret. Local authentication is disabled, so the instrumentation key in it grants no access.
 output connectionString string = component.properties.ConnectionString

@@ -1,7 +1,7 @@
-// What the person who runs azd may do with the data, and why. Without local authentication even an owner of the
-// subscription sees no message and no document. A pipeline gets none of this.
+// Data roles for the user who runs azd, each with its reason. Local authentication is disabled, so without these roles
+// even a subscription owner cannot read messages or documents. Pipelines do not get these roles.
 param principalId string
-@description('Which services exist: see main.bicep.')
+@description('Flags for the services that the app uses; see main.bicep.')
 param uses object
 param storageName string
 param serviceBusName string
@@ -22,8 +22,8 @@ var grants = {
       because: 'Reads parked events and notes on them what was done.'
     }
   ]
-  // What a queue was made with, its lock or its detection window, is told to Azure Service Bus Data Owner alone, who may
-  // delete it, too. `idempotent-consumers doctor` says where it would need that; docs/operations.md how to take it for a while.
+  // Reading a queue's settings, such as its lock duration, needs Azure Service Bus Data Owner. That role can also
+  // delete queues, so it is not assigned. `idempotent-consumers doctor` reports which of its checks need that role.
   serviceBus: [
     {
       role: 'Azure Service Bus Data Receiver'

@@ -1,4 +1,4 @@
-// What a pipeline that runs azd may do with the data, and why. Nothing that reads messages, events or documents.
+// The only data role of a pipeline that runs azd. The pipeline cannot read messages, events or documents.
 param principalId string
 param serviceBusName string
 

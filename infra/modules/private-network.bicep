@@ -1,17 +1,17 @@
-// The network between the app and its services, telemetry included: an endpoint for each service, the zones in which
-// their names resolve to it, and a subnet for the app; or the endpoints alone, in a network that is there already. What
-// stays public is the app's own door: its health check, for anyone, and the deployment of its package, by token.
+// Private endpoints and private DNS zones for every service that the app uses, including Azure Monitor. A virtual
+// network is created unless existing subnets are given. The function app itself stays public: its health check is
+// anonymous, and deploying a package requires a token.
 param networkName string
 param scopeName string
 param endpointPrefix string
-@description('Of the network that is made.')
+@description('Address space of the new virtual network.')
 param addressSpace string
-@description('Existing subnets; both or none.')
+@description('Resource id of an existing subnet for the app. Set both this and endpointSubnetId, or neither.')
 param appSubnetId string
 param endpointSubnetId string
-@description('False: names of endpoints are registered elsewhere.')
+@description('Set to false if the DNS records of the private endpoints are managed elsewhere.')
 param dnsZones bool
-@description('Which services exist: see main.bicep.')
+@description('Flags for the services that the app uses; see main.bicep.')
 param uses object
 param storageId string
 param serviceBusId string
@@ -23,11 +23,13 @@ param location string
 param tags object
 
 var makeNetwork = empty(appSubnetId) || empty(endpointSubnetId)
-// An instance takes an address: 40 for each of a few functions, and as many again while a deployment replaces them.
+// Each instance uses one IP address. A /23 has room for several functions with 40 instances each, and for twice that
+// number while a deployment replaces the instances.
 var appSubnet = cidrSubnet(addressSpace, 23, 0)
 var endpointSubnet = cidrSubnet(addressSpace, 27, 16)
 
-// Zones by service ("Azure Private Endpoint private DNS zone values"). Azure Monitor needs five of them.
+// The private DNS zones of each service ("Azure Private Endpoint private DNS zone values"). Azure Monitor needs its own
+// four zones and the blob zone.
 var blobZone = 'privatelink.blob.${environment().suffixes.storage}'
 var tableZone = 'privatelink.table.${environment().suffixes.storage}'
 var brokerZone = 'privatelink.servicebus.windows.net'
@@ -124,7 +126,7 @@ resource monitorScope 'Microsoft.Insights/privateLinkScopes@2021-07-01-preview' 
   }
 }
 
-// One after the other: two endpoints made at once in one subnet are refused now and then.
+// Create the endpoints one at a time, because concurrent creation in one subnet sometimes fails.
 @batchSize(1)
 resource endpoint 'Microsoft.Network/privateEndpoints@2024-05-01' = [for target in targets: {
   name: '${endpointPrefix}-${target.name}'

@@ -1,11 +1,11 @@
-// The namespace, its queues and its topics. Standard: Basic has neither topics nor duplicate detection. Premium where the network is private, since
-// only Premium has private endpoints; a namespace cannot change between the two.
+// The Service Bus namespace with its queues and topics. It uses the Standard tier, because Basic has neither topics nor
+// duplicate detection. Private endpoints need Premium, and an existing namespace cannot switch between the two.
 param name string
-@description('Queues of topology.json as key and value. Duplicate detection and sessions are decided when a queue is made: to change them a queue needs a new name.')
+@description('The queues in topology.json, as returned by items(). Duplicate detection and sessions cannot be switched on or off later; that needs a queue with a new name.')
 param queues array
-@description('Topics of the same file as key and value; the same holds for them.')
+@description('The topics in topology.json, as returned by items(). Duplicate detection and the sessions of a subscription cannot be switched on or off later.')
 param topics array
-@description('Of Log Analytics: who touched messages, and the metrics that alerts compare over time.')
+@description('Resource id of the Log Analytics workspace for diagnostic logs and for the metrics that log alerts query.')
 param workspaceId string
 param privateNetworking bool
 param location string
@@ -31,18 +31,20 @@ resource queue 'Microsoft.ServiceBus/namespaces/queues@2024-01-01' = [for entry 
   // Resource Manager writes a slash in an entity name as a tilde.
   name: replace(entry.key, '/', '~')
   properties: {
+    // Service Bus drops a message whose id it has seen within the window. Markers catch later copies and redeliveries.
     requiresDuplicateDetection: true
     duplicateDetectionHistoryTimeWindow: entry.value.duplicateDetectionHistoryTimeWindow
     requiresSession: entry.value.?requiresSession ?? false
     lockDuration: entry.value.lockDuration
     maxDeliveryCount: entry.value.maxDeliveryCount
     defaultMessageTimeToLive: entry.value.defaultMessageTimeToLive
-    // A message that nobody took in time is a loss unless a person hears of it.
+    // Dead-letter expired messages so that an operator sees them. Otherwise they would be dropped silently.
     deadLetteringOnMessageExpiration: true
   }
 }]
 
-// Named by a digest: a topic's name may have a slash and 260 characters, a deployment's neither.
+// The deployment name uses a hash, because a topic name can contain slashes and be up to 260 characters long, which a
+// deployment name cannot.
 module topic 'topic.bicep' = [for entry in topics: {
   name: 'topic-${uniqueString(entry.key)}'
   params: {

@@ -1,13 +1,14 @@
-// What the Functions host keeps (leases, checkpoints of event hubs), the deployed package, and parked events. The table
-// and the container of parked events are made by the app when the first event is parked.
+// The storage account for the Functions host (leases and Event Hubs checkpoints), the deployment package, and parked
+// events, which are events that could not be processed. The app creates the table and blob container for parked events
+// on first use.
 param name string
 @description('The tables that hold markers and documents.')
 param tableNames array
-@description('True: the account cannot be deleted.')
+@description('If true, a delete lock protects the account.')
 param lock bool
-@description('Three copies in three zones in place of one.')
+@description('If true, uses zone-redundant storage (ZRS) instead of locally redundant storage (LRS).')
 param zoneRedundant bool
-@description('Of Log Analytics: who deleted checkpoints or bodies of parked events.')
+@description('Resource id of the Log Analytics workspace that logs blob deletions, such as those of checkpoints or parked events.')
 param workspaceId string
 param privateNetworking bool
 param location string
@@ -38,7 +39,7 @@ resource account 'Microsoft.Storage/storageAccounts@2025-06-01' = {
   resource blobs 'blobServices' = {
     name: 'default'
     properties: {
-      // A body of a parked event that somebody deletes by mistake can be brought back for a week.
+      // Soft delete keeps an accidentally deleted blob, such as the body of a parked event, recoverable for a week.
       deleteRetentionPolicy: {
         enabled: true
         days: 7
@@ -62,7 +63,7 @@ resource tables 'Microsoft.Storage/storageAccounts/tableServices/tables@2025-06-
   name: table
 }]
 
-resource kept 'Microsoft.Authorization/locks@2020-05-01' = if (lock) {
+resource deleteLock 'Microsoft.Authorization/locks@2020-05-01' = if (lock) {
   scope: account
   name: 'kept'
   properties: {

@@ -1,11 +1,11 @@
-// One subscription and its rules.
+// One Service Bus subscription and its rules.
 param namespaceName string
 param topicName string
 param name string
 param lockDuration string
 param maxDeliveryCount int
 param requiresSession bool
-@description('Rules of the subscription in topology.json as key and value.')
+@description('The rules of this subscription in topology.json, as returned by items().')
 param rules array
 
 resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' existing = {
@@ -24,13 +24,13 @@ resource subscription 'Microsoft.ServiceBus/namespaces/topics/subscriptions@2024
     lockDuration: lockDuration
     maxDeliveryCount: maxDeliveryCount
     requiresSession: requiresSession
-    // As of a queue: a message that nobody took in time is a loss unless a person hears of it.
+    // Dead-letter expired messages so that an operator sees them. Otherwise they would be dropped silently.
     deadLetteringOnMessageExpiration: true
   }
 }
 
-// Azure makes every subscription with a rule $Default that takes every message, and a template can replace it but not
-// delete it. So the topology names one of its rules so.
+// Azure creates each subscription with a $Default rule that matches all messages. A template can replace that rule but
+// cannot delete it, so one of the rules in topology.json must be named $Default.
 resource rule 'Microsoft.ServiceBus/namespaces/topics/subscriptions/rules@2024-01-01' = [for entry in rules: {
   parent: subscription
   name: entry.key

@@ -3,7 +3,7 @@ param namespaceName string
 param name string
 param defaultMessageTimeToLive string
 param duplicateDetectionHistoryTimeWindow string
-@description('Subscriptions of the topic in topology.json as key and value.')
+@description('The subscriptions of this topic in topology.json, as returned by items().')
 param subscriptions array
 
 resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' existing = {
@@ -15,7 +15,7 @@ resource topic 'Microsoft.ServiceBus/namespaces/topics@2024-01-01' = {
   name: name
   properties: {
     requiresDuplicateDetection: true
-    // Otherwise the Standard tier may forward to subscriptions in another order than the outbox sent.
+    // Without this, the Standard tier may forward messages to subscriptions in a different order than they were sent.
     supportOrdering: true
     duplicateDetectionHistoryTimeWindow: duplicateDetectionHistoryTimeWindow
     defaultMessageTimeToLive: defaultMessageTimeToLive

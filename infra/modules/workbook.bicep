@@ -1,5 +1,5 @@
-// The story of the app in one page. Texts and order are in workbook.json; a step of type 3 (a query) has the query of
-// the file that is called as the step is.
+// The Application Insights workbook. Its layout and text are in workbook.json. Each query step (type 3) gets its query
+// from the .kql file with the same name as the step.
 param componentId string
 @description('Consumers whose rejections are HTTP responses and need no operator.')
 param httpConsumers array

@@ -84,7 +84,7 @@ _FUNCTIONS = {
 
 @cache
 def _parse(text):
-    """A literal, or a tuple of a function's name and its arguments."""
+    """Parse an ARM expression into a literal, or into a tuple of a function name and its arguments."""
     tokens = ["", *reversed(_TOKEN.findall(text))]
 
     def expression():
@@ -107,7 +107,7 @@ def _parse(text):
 
 
 class Deployment:
-    """A template with its parameters."""
+    """A template evaluated with the given parameters."""
 
     def __init__(self, template, **parameters):
         assert "languageVersion" not in template, "version 2 reads every `existing` resource, also of unused services"
@@ -122,7 +122,7 @@ class Deployment:
         self.outputs = self._value(template.get("outputs", {}), {})
 
     def of(self, kind):
-        """The properties of each resource whose type ends so, by the last part of its name."""
+        """Return the properties of each resource whose type ends with `kind`, keyed by the last part of its name."""
         found = [one for one in self.resources if one["type"].endswith(kind)]
         return {one["name"].rpartition("/")[2]: one.get("properties") for one in found}
 

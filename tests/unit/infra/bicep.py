@@ -1,7 +1,7 @@
-"""Bicep files read into values, by their syntax alone: the compiler is not needed, and nothing is evaluated.
+"""Parses Bicep files into Python values, without the compiler and without evaluating anything.
 
-Objects, arrays, texts, numbers and booleans become Python's; everything that would have to be evaluated stays an
-`Expression` with its text. A loop in place of a value becomes a `Loop`.
+Object, array, string, number and boolean literals become their Python equivalents. A for-expression becomes a `Loop`,
+and any other expression becomes an `Expression` that holds its source text.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,10 +18,10 @@ type Value = str | int | bool | list[Value] | dict[str, Value] | Expression | Lo
 
 @dataclass(frozen=True, slots=True)
 class Expression:
-    """Something that the deployment evaluates."""
+    """An expression that is only evaluated during deployment."""
 
     text: str
-    """As it stands in the file."""
+    """The source text."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,9 +29,8 @@ class Loop:
     """`[for … in over: body]`."""
 
     over: str
-    """What is looped over, as it stands in the file."""
+    """The source text of the collection."""
     body: Value
-    """What is made for each."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,19 +38,18 @@ class Resource:
     """A resource declaration."""
 
     symbol: str
-    """Its name in the file; nested ones are `parent::child`."""
+    """The symbolic name. A nested resource is named `parent::child`."""
     type: str
     """Full type without the version, such as `Microsoft.Storage/storageAccounts`."""
     version: str
-    """Of the API."""
+    """The API version."""
     existing: bool
-    """Whether it is only referred to."""
+    """Whether it is declared with the `existing` keyword."""
     condition: str | None
-    """Of `if (…)`."""
+    """The source text of the `if (…)` condition."""
     over: str | None
-    """What it is looped over."""
+    """The source text of the collection, if the declaration is a loop."""
     body: Mapping[str, Value]
-    """Its properties."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,50 +57,45 @@ class Module:
     """A module declaration."""
 
     symbol: str
-    """Its name in the file."""
+    """The symbolic name."""
     path: Path
-    """The file it refers to, resolved; it may not exist."""
+    """The path of the module's file, which may not exist."""
     condition: str | None
-    """Of `if (…)`."""
+    """The source text of the `if (…)` condition."""
     body: Mapping[str, Value]
-    """`name`, `scope`, `params`, …"""
+    """The declaration's properties, such as `name`, `scope` and `params`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BicepFile:
-    """A file."""
+    """The declarations of one Bicep file."""
 
     path: Path
-    """Where it is."""
     scope: str
-    """`resourceGroup` unless the file says otherwise."""
+    """The target scope, which defaults to `resourceGroup`."""
     parameters: Mapping[str, bool]
-    """Name, and whether it has a default."""
+    """Maps each parameter name to whether it has a default."""
     decorators: Mapping[str, str]
-    """Of parameters, by name, as they stand in the file."""
+    """Maps each parameter name to the source text of its decorators."""
     variables: Mapping[str, Value]
-    """By name."""
     resources: tuple[Resource, ...]
-    """Nested ones included."""
+    """Includes nested resources."""
     modules: tuple[Module, ...]
-    """All of them."""
     outputs: Mapping[str, Value]
-    """By name."""
     loaded: tuple[Path, ...]
     """Files that are read at compile time."""
 
     def made(self, type: str) -> list[Resource]:
-        """Resources of a type that the file makes."""
+        """Return the resources of this type that the file creates, excluding `existing` references."""
         return [one for one in self.resources if one.type == type and not one.existing]
 
     def the(self, type: str) -> Resource:
-        """The one resource of a type that the file makes."""
+        """Return the only resource of this type that the file creates."""
         (one,) = self.made(type)
         return one
 
 
 def read(path: Path) -> BicepFile:
-    """Read a file."""
     root = _PARSER.parse(path.read_bytes()).root_node
     parameters, decorators, variables, outputs = {}, {}, {}, {}
     modules: list[Module] = []
@@ -122,7 +115,9 @@ def read(path: Path) -> BicepFile:
             case "module_declaration":
                 modules.append(_module(node, path))
         pending = ""
-    scopes = [_plain(node.named_children[0]) for node in root.named_children if node.type == "target_scope_assignment"]
+    scopes = [
+        _unquoted(node.named_children[0]) for node in root.named_children if node.type == "target_scope_assignment"
+    ]
     return BicepFile(
         path=path,
         scope=scopes[0] if scopes else "resourceGroup",
@@ -137,10 +132,10 @@ def read(path: Path) -> BicepFile:
 
 
 def value_of(node: Node) -> Value:
-    """A node as a value."""
+    """Convert a syntax tree node to a Python value."""
     match node.type:
         case "string" if not any(child.type == "interpolation" for child in node.named_children):
-            return _plain(node)
+            return _unquoted(node)
         case "number":
             return int(_text(node))
         case "boolean":
@@ -152,18 +147,18 @@ def value_of(node: Node) -> Value:
         case "object":
             return _object(node)
         case "for_statement":
-            return Loop(_text(_looped(node)), value_of(node.named_children[-1]))
+            return Loop(_text(_loop_collection(node)), value_of(node.named_children[-1]))
         case _:
             return Expression(_text(node))
 
 
 def _object(node: Node) -> dict[str, Value]:
     pairs = [child.named_children for child in node.named_children if child.type == "object_property"]
-    return {_plain(pair[0]): value_of(pair[-1]) for pair in pairs if len(pair) > 1}
+    return {_unquoted(pair[0]): value_of(pair[-1]) for pair in pairs if len(pair) > 1}
 
 
-def _looped(loop: Node) -> Node:
-    """What a loop goes over: the last but one of its parts."""
+def _loop_collection(loop: Node) -> Node:
+    """Return the collection of a for-expression, which is its second-to-last child."""
     return loop.named_children[-2]
 
 
@@ -173,8 +168,8 @@ def _resources(node: Node, outer_symbol: str, outer_type: str) -> Iterator[Resou
             yield from _resources(child, outer_symbol, outer_type)
             continue
         symbol = outer_symbol + _text(child.named_children[0])
-        kind, _, version = _plain(child.named_children[1]).partition("@")
-        condition, over, body = _wrapped(child.named_children[-1])
+        kind, _, version = _unquoted(child.named_children[1]).partition("@")
+        condition, over, body = _unwrap(child.named_children[-1])
         yield Resource(
             symbol=symbol,
             type=f"{outer_type}{kind}",
@@ -188,32 +183,32 @@ def _resources(node: Node, outer_symbol: str, outer_type: str) -> Iterator[Resou
 
 
 def _module(node: Node, path: Path) -> Module:
-    condition, _, body = _wrapped(node.named_children[-1])
-    target = path.parent / _plain(node.named_children[1])
+    condition, _, body = _unwrap(node.named_children[-1])
+    target = path.parent / _unquoted(node.named_children[1])
     return Module(symbol=_text(node.named_children[0]), path=target, condition=condition, body=_object(body))
 
 
-def _wrapped(node: Node) -> tuple[str | None, str | None, Node]:
-    """Condition, loop and body of a declaration."""
+def _unwrap(node: Node) -> tuple[str | None, str | None, Node]:
+    """Return the condition, the loop collection and the body of a declaration."""
     match node.type:
         case "if_statement":
             return _text(node.named_children[0]), None, node.named_children[-1]
         case "for_statement":
-            condition, _, body = _wrapped(node.named_children[-1])
-            return condition, _text(_looped(node)), body
+            condition, _, body = _unwrap(node.named_children[-1])
+            return condition, _text(_loop_collection(node)), body
         case _:
             return None, None, node
 
 
 def _loaded(node: Node, path: Path) -> Iterator[Path]:
     if node.type == "call_expression" and _text(node.named_children[0]).startswith("load"):
-        yield path.parent / _plain(node.named_children[1].named_children[0])
+        yield path.parent / _unquoted(node.named_children[1].named_children[0])
     for child in node.named_children:
         yield from _loaded(child, path)
 
 
-def _plain(node: Node) -> str:
-    """A text without its quotes, or a name."""
+def _unquoted(node: Node) -> str:
+    """Return a string literal without its quotes, or an identifier unchanged."""
     if node.type != "string":
         return _text(node)
     text = _text(node)

@@ -22,7 +22,7 @@ esac
 
 @pytest.fixture
 def project(tmp_path, monkeypatch):
-    """The current folder. Its azd keeps each variable in a file under `variables/`."""
+    """Create a project and make it the working directory. Its fake azd stores variables as files in `variables/`."""
     folder = tmp_path / "my project"
     shutil.copytree(INFRA / "hooks", folder / "infra/hooks")
     shutil.copy(ROOT / ".python-version", folder)
@@ -39,7 +39,7 @@ def project(tmp_path, monkeypatch):
 
 @pytest.fixture
 def resource_manager(project, monkeypatch):
-    """Responses by path: a status code, or the properties of a resource. Anything else is 404."""
+    """Yield a dict that maps a path to a status code or to resource properties. Other paths return 404."""
     responses = {}
 
     class Handler(BaseHTTPRequestHandler):

@@ -25,13 +25,13 @@ SCOPES = {
 
 
 def analyze(queries):
-    """`{name: (scope, text)}` gives `{name: {"errors": [...], "columns": {name: type}}}`."""
+    """Check `{name: (scope, text)}` and return `{name: {"errors": [...], "columns": {name: type}}}`."""
     given = {name: {"scope": scope, "text": text} for name, (scope, text) in queries.items()}
-    ended = subprocess.run(  # noqa: S603
+    result = subprocess.run(  # noqa: S603
         ["node", ROOT / "tests/kusto/check.cjs"],  # noqa: S607
         input=json.dumps({"scopes": SCOPES, "queries": given}),
         capture_output=True,
         text=True,
     )
-    assert ended.returncode == 0, f"`make test` or `npm ci --prefix tests/kusto` installs the parser.\n{ended.stderr}"
-    return json.loads(ended.stdout)
+    assert result.returncode == 0, f"`make test` or `npm ci --prefix tests/kusto` installs the parser.\n{result.stderr}"
+    return json.loads(result.stdout)

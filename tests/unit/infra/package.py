@@ -1,4 +1,4 @@
-"""The deployed package as azd and as Core Tools would make it of this checkout, and what it imports."""
+"""Reproduces the deployment package that azd and Core Tools would build from this checkout."""
 
 import re
 import sys
@@ -13,17 +13,17 @@ from .tree import ROOT
 
 LIBRARIES = Path(".python_packages/lib/site-packages")
 type Ignores = Callable[[str], bool]
-"""Whether a path, relative to the project, is left out."""
+"""Returns whether a path, relative to the project, is left out of the package."""
 
 
 def azd_ignores(lines: list[str]) -> Ignores:
-    """As git would (azd reads `.funcignore` with go-gitignore)."""
+    """Match like .gitignore, because azd reads `.funcignore` with go-gitignore."""
     spec = GitIgnoreSpec.from_lines(lines)
     return spec.match_file
 
 
 def core_tools_ignores(lines: list[str]) -> Ignores:
-    """As Core Tools does (`GitIgnoreParser`): each line is the beginning of a path from the root, ending at a word."""
+    """Match like Core Tools' `GitIgnoreParser`: each line is a path prefix that must end at a word boundary."""
     patterns = {False: [], True: []}
     for line in map(str.strip, lines):
         if line and not line.startswith("#"):
@@ -42,7 +42,7 @@ def _as_regex(pattern: str) -> str:
 
 
 def kept(ignores: Ignores, root: Path = ROOT) -> Iterator[str]:
-    """What is packaged of a folder: both tools walk it, whatever git thinks of it."""
+    """Yield the packaged files. Both tools walk the folder, so files that git ignores are included."""
     for path in sorted(root.iterdir()):
         name = path.name
         if ignores(name) or (path.is_dir() and ignores(f"{name}/")):
@@ -54,29 +54,28 @@ def kept(ignores: Ignores, root: Path = ROOT) -> Iterator[str]:
 
 
 def requirements() -> list[Requirement]:
-    """What requirements.txt asks for."""
     lines = (ROOT / "requirements.txt").read_text().splitlines()
     return [Requirement(line) for line in lines if line and not line.startswith("#")]
 
 
 def installed_for(wanted: list[Requirement]) -> set[str]:
-    """Names of everything that is installed for them, as pip would resolve it, extras included."""
+    """Return the names of these distributions and of all their transitive dependencies, including extras."""
     found: set[tuple[str, str]] = set()
-    open_ones = [(one.name, extra) for one in wanted for extra in ("", *one.extras)]
-    while open_ones:
-        name, extra = open_ones.pop()
+    pending = [(one.name, extra) for one in wanted for extra in ("", *one.extras)]
+    while pending:
+        name, extra = pending.pop()
         if (name.lower(), extra) in found:
             continue
         found.add((name.lower(), extra))
         for text in distribution(name).requires or []:
             one = Requirement(text)
             if one.marker is None or one.marker.evaluate({"extra": extra}):
-                open_ones += [(one.name, wanted_extra) for wanted_extra in ("", *one.extras)]
+                pending += [(one.name, wanted_extra) for wanted_extra in ("", *one.extras)]
     return {name for name, _ in found}
 
 
 def link_libraries(into: Path, names: set[str]) -> None:
-    """Put the installed files of these distributions, and no others, into a folder."""
+    """Symlink the installed files of exactly these distributions into a folder."""
     into.mkdir(parents=True, exist_ok=True)
     for name in names:
         for file in distribution(name).files or []:
@@ -87,7 +86,8 @@ def link_libraries(into: Path, names: set[str]) -> None:
             target.parent.mkdir(parents=True, exist_ok=True)  # namespaces such as azure are shared by distributions
             if not target.exists():
                 target.symlink_to(source)
-            # Python ignores a cached file whose source is absent, so this adds no module. It saves compiling them all.
+            # Link __pycache__ to avoid recompiling. This adds no modules, since Python ignores a .pyc without its
+            # source.
             cached, link = source.with_name("__pycache__"), target.with_name("__pycache__")
             if cached.is_dir() and not link.exists():
                 link.symlink_to(cached)
@@ -109,5 +109,5 @@ print(len(indexed.functions))
 
 
 def command(script: str, **values: object) -> list[str]:
-    """A Python that sees its standard library and what the script puts on the path."""
+    """Return a command that runs the script with only the standard library on `sys.path`."""
     return [sys.executable, "-I", "-S", "-c", script.format(**values)]

@@ -1,4 +1,4 @@
-"""Who may do what: the named maps of grants, and that nothing is granted beside them."""
+"""The role assignments are exactly those listed in the `grants` variables of the access modules."""
 
 import json
 import re
@@ -33,16 +33,14 @@ EXPECTED = [("app-access", APP), ("people-access", PEOPLE), ("pipeline-access", 
 
 
 @pytest.mark.parametrize(("name", "expected"), EXPECTED)
-def test_grants_are_these_and_each_has_a_reason(name, expected):
-    """Least privilege is a list that changes on purpose."""
+def test_only_the_expected_roles_are_granted_and_each_has_a_reason(name, expected):
     grants = FILES[name].variables["grants"]
     assert {target: [text(grant["role"]) for grant in some] for target, some in grants.items()} == expected
     assert all(grant["because"].endswith(".") for some in grants.values() for grant in some)
 
 
 @pytest.mark.parametrize(("name", "expected"), EXPECTED)
-def test_every_group_of_grants_is_assigned_where_it_is_named(name, expected):
-    """`grants.storage` on the storage account, and so on, to the principal of the module."""
+def test_each_grant_is_assigned_on_its_resource_to_the_modules_principal(name, expected):
     assignments = [one for one in FILES[name].resources if not one.existing]
     assert sorted(re.search(r"grants\.(\w+)", one.over)[1] for one in assignments) == sorted(expected)
     for one in assignments:
@@ -53,8 +51,7 @@ def test_every_group_of_grants_is_assigned_where_it_is_named(name, expected):
         assert text(one.body["name"]) == f"guid({target}.id, principalId, grant.role)"
 
 
-def test_roles_are_built_in_ids_and_each_is_granted_to_somebody():
-    """The map of names has no leftovers."""
+def test_roles_json_has_unique_ids_and_no_unused_role():
     written = {role for _, expected in EXPECTED for some in expected.values() for role in some}
     granted = {name for role in written for name in (re.findall(r"'([^']+)'", role) or [role])}
     assert granted == set(ROLES)
@@ -62,8 +59,7 @@ def test_roles_are_built_in_ids_and_each_is_granted_to_somebody():
     assert len(set(ROLES.values())) == len(ROLES)
 
 
-def test_roles_are_granted_nowhere_else():
-    """Whoever looks for access finds all of it in two files."""
+def test_only_the_access_modules_assign_roles():
     elsewhere = [
         (name, one.symbol)
         for name, file in FILES.items()
@@ -74,13 +70,13 @@ def test_roles_are_granted_nowhere_else():
 
 
 def test_the_app_gets_its_roles_before_it_starts():
-    """Otherwise its first minutes are failures, and its package cannot be fetched."""
+    """Otherwise the app cannot fetch its package and fails for its first few minutes."""
     (app,) = [module for module in FILES["main"].modules if module.symbol == "functionApp"]
     assert "appAccess" in [text(one) for one in app.body["dependsOn"]]
 
 
-def test_only_a_person_gets_to_the_data():
-    """An empty principal is no principal, and a pipeline sends one message and reads nothing."""
+def test_only_a_user_principal_gets_the_operator_roles():
+    """An empty principal id gets no roles, and a pipeline gets only the role to send the smoke test message."""
     conditions = {module.symbol: module.condition for module in FILES["main"].modules}
     assert conditions["peopleAccess"] == "(!empty(principalId) && principalType == 'User')"
     assert conditions["pipelineAccess"].startswith("(!empty(principalId) && principalType == 'ServicePrincipal' && ")
@@ -90,8 +86,8 @@ def test_only_a_person_gets_to_the_data():
             assert at(one.body, "properties.principalType") == kind
 
 
-def test_roles_on_one_account_are_assigned_one_after_the_other():
-    """Two changes of a Cosmos DB account at a time are refused; its private endpoint is one as well."""
+def test_changes_to_the_cosmos_account_are_sequential():
+    """Cosmos DB rejects concurrent changes to an account. Adding a private endpoint counts as a change."""
     after = {module.symbol: [text(one) for one in module.body.get("dependsOn", [])] for module in FILES["main"].modules}
     assert after["peopleAccess"] == ["appAccess"]
     assert after["privateNetwork"] == ["appAccess", "peopleAccess"]

@@ -1,4 +1,4 @@
-"""The settings of the deployed app: those that triggers and code read, keyless, and no other."""
+"""The app settings of the deployed function app."""
 
 import re
 
@@ -6,39 +6,37 @@ from .tree import ROOT, at, files
 
 FILES = files()
 SETTINGS = FILES["function-app"].variables["commonSettings"]
-# The first part of a keyless connection, by connection ("Connections" and the pages of the two extensions).
-PLACE = {
+# The property that holds the address of each identity-based connection. The sources are "Connections" in the Azure
+# Functions documentation and the pages of the extensions.
+ADDRESS_PROPERTY = {
     "AzureWebJobsStorage": "accountName",
     "ServiceBusConnection": "fullyQualifiedNamespace",
     "EventHubConnection": "fullyQualifiedNamespace",
     "CosmosConnection": "accountEndpoint",
 }
-# "App settings reference": on Flex Consumption these are refused, or come from functionAppConfig.
+# Flex Consumption rejects these settings or reexpected them with functionAppConfig ("App settings reference").
 NOT_ON_FLEX = re.compile(
     "FUNCTIONS_WORKER_RUNTIME|FUNCTIONS_EXTENSION_VERSION|FUNCTIONS_WORKER_PROCESS_COUNT|WEBSITE_RUN_FROM_PACKAGE"
     "|WEBSITE_CONTENT.*|SCM_DO_BUILD_DURING_DEPLOYMENT|ENABLE_ORYX_BUILD"
 )
 
 
-def test_telemetry_settings_are_those_that_the_page_explains():
-    """docs/reference/telemetry.md is where names are defined."""
+def test_telemetry_settings_match_the_reference_table():
     page = (ROOT / "docs" / "reference" / "telemetry.md").read_text().partition("## App settings")[2]
-    explained = set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE))
+    documented = set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE))
     others = {"AZURE_CLIENT_ID"}
-    assert explained == {name for name in SETTINGS if "__" not in name} - others
+    assert documented == {name for name in SETTINGS if "__" not in name} - others
     for value in re.findall(r"`((?:[\w.]+,)+\w+)`", page):
         assert value in SETTINGS.values()
 
 
-def test_nothing_is_set_that_the_plan_refuses():
-    """On Flex Consumption the runtime is part of the app's configuration."""
+def test_no_setting_is_unsupported_on_flex_consumption():
     assert [name for name in SETTINGS if NOT_ON_FLEX.fullmatch(name)] == []
     site = FILES["function-app"].the("Microsoft.Web/sites").body
     assert at(site, "properties.siteConfig.linuxFxVersion") is None
 
 
-def test_the_package_is_fetched_by_identity():
-    """No connection string for the container that the package lies in."""
+def test_the_package_is_fetched_with_the_managed_identity():
     storage = at(
         FILES["function-app"].the("Microsoft.Web/sites").body, "properties.functionAppConfig.deployment.storage"
     )
@@ -46,7 +44,7 @@ def test_the_package_is_fetched_by_identity():
     assert "storageAccountConnectionStringName" not in storage["authentication"]
 
 
-def test_people_get_the_same_names_from_azd():
-    """`azd env get-values` gives a signed-in person what the code reads, without the app's identity."""
-    places = {f"{connection}__{place}" for connection, place in PLACE.items()}
-    assert {name for name in FILES["main"].outputs if "__" in name} == places
+def test_outputs_use_the_names_of_the_connection_settings():
+    """A signed-in user can then connect with the output of `azd env get-values`."""
+    expected = {f"{connection}__{suffix}" for connection, suffix in ADDRESS_PROPERTY.items()}
+    assert {name for name in FILES["main"].outputs if "__" in name} == expected

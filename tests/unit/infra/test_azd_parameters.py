@@ -1,4 +1,4 @@
-"""azd's own rule of which parameters it asks for, on our two files: a default environment leaves none of them empty."""
+"""With a default environment, azd does not prompt for any parameter of main.bicep."""
 
 import json
 import re
@@ -9,7 +9,7 @@ from .tree import INFRA, files
 
 MAIN = files()["main"]
 GIVEN = json.loads((INFRA / "main.parameters.json").read_text())["parameters"]
-# What azd itself knows of an environment: `azd env new` asks for these, or fills them in.
+# The variables that azd sets itself or asks for when an environment is created.
 KNOWN = {
     "AZURE_ENV_NAME": "dev",
     "AZURE_LOCATION": "westeurope",
@@ -19,48 +19,47 @@ KNOWN = {
 
 
 def substituted(text: str, environment: dict[str, str]) -> str:
-    """`${NAME}` and `${NAME=default}` replaced by what the environment says, as drone/envsubst does."""
+    """Substitute `${NAME}` and `${NAME=default}` from the environment, like drone/envsubst, which azd uses."""
     return re.sub(r"\$\{(\w+)(?:=([^}]*))?\}", lambda m: environment.get(m[1]) or m[2] or "", text)
 
 
-def asked_for(given: dict, has_default: dict[str, bool], environment: dict[str, str]) -> list[str]:
-    """The parameters that azd would prompt for, or fail for under --no-prompt.
+def prompted_parameters(given: dict, has_default: dict[str, bool], environment: dict[str, str]) -> list[str]:
+    """Return the parameters that azd would prompt for, or fail on with --no-prompt.
 
-    A value that is empty is no value (`loadParameters`, `armParameterFileValue`): what has no default then is missing
-    (`ensureParameters`; azd, `bicep_provider.go`).
+    azd treats an empty value as unset (`loadParameters`, `armParameterFileValue`), and prompts for an unset parameter
+    that has no default (`ensureParameters`). These functions are in azd's `bicep_provider.go`.
     """
     values = {name: substituted(one["value"], environment) for name, one in given.items()}
     return [name for name, default in has_default.items() if not values.get(name) and not default]
 
 
 @pytest.mark.parametrize("left_out", ["", "AZURE_PRINCIPAL_TYPE", "AZURE_PRINCIPAL_ID"])
-def test_a_default_environment_is_asked_for_nothing(left_out):
-    """Also with an older azd, which does not say what kind of principal it runs as."""
+def test_a_default_environment_causes_no_prompt(left_out):
+    """Older versions of azd do not set AZURE_PRINCIPAL_TYPE."""
     environment = {name: value for name, value in KNOWN.items() if name != left_out}
-    assert asked_for(GIVEN, dict(MAIN.parameters), environment) == []
+    assert prompted_parameters(GIVEN, dict(MAIN.parameters), environment) == []
 
 
-def test_variables_that_a_pipeline_passes_on_empty_are_not_asked_for():
-    """A variable of the repository that nobody set arrives as an empty text."""
+def test_empty_pipeline_variables_cause_no_prompt():
+    """GitHub passes an unset repository variable as an empty string."""
     names = set(re.findall(r"\$\{(\w+)", json.dumps(GIVEN)))
     environment = dict.fromkeys(names, "") | KNOWN
-    assert asked_for(GIVEN, dict(MAIN.parameters), environment) == []
+    assert prompted_parameters(GIVEN, dict(MAIN.parameters), environment) == []
 
 
-def test_the_rule_finds_a_parameter_without_a_default():
-    """The check can fail: an optional parameter whose default stands in the parameters file alone is asked for."""
+def test_a_parameter_without_a_template_default_causes_a_prompt():
+    """This shows that the tests above can fail: an empty default in the parameters file is not enough."""
     given = {"alertEmail": {"value": "${ALERT_EMAIL=}"}}
-    assert asked_for(given, {"alertEmail": False}, KNOWN) == ["alertEmail"]
+    assert prompted_parameters(given, {"alertEmail": False}, KNOWN) == ["alertEmail"]
 
 
-def test_only_what_azd_asks_for_by_itself_is_required():
-    """The environment's name and its place."""
+def test_only_environment_name_and_location_are_required():
     required = {name for name, has_default in MAIN.parameters.items() if not has_default}
     assert required == {"environmentName", "location"}
 
 
 def test_values_have_the_types_of_their_parameters():
-    """azd converts text to booleans and whole numbers."""
+    """azd converts strings to booleans and integers, so the defaults must be convertible."""
     source = (INFRA / "main.bicep").read_text()
     types = dict(re.findall(r"^param (\w+) (\w+)", source, re.MULTILINE))
     for name, one in GIVEN.items():

@@ -1,4 +1,4 @@
-"""The templates, compiled by the Bicep CLI: what they create for different apps and azd variables."""
+"""Compiles the templates with the Bicep CLI and checks the resources for different apps and parameters."""
 
 import base64
 import json
@@ -84,7 +84,7 @@ def test_a_warning_fails_the_build(tmp_path):
     ],
 )
 def test_nothing_refers_to_a_service_that_the_app_does_not_use(deploy, topology, used, principal):
-    """No account, role, alert, endpoint or setting."""
+    """An unused service gets no account, role, alert, private endpoint or app setting."""
     deployment = deploy(topology=topology, privateNetworking=True, principalId="p", principalType=principal)
     mentioned = re.findall(r"microsoft\.(documentdb|servicebus|eventhub)", json.dumps(deployment.resources).lower())
     assert set(mentioned) == set(used.split())
@@ -93,7 +93,7 @@ def test_nothing_refers_to_a_service_that_the_app_does_not_use(deploy, topology,
 
 
 @pytest.mark.parametrize(("topology", "outbox"), [(BANK, True), (DATABASE | QUEUES, False)])
-def test_leases_an_always_ready_relay_and_its_alerts_come_with_an_outbox(deploy, topology, outbox):
+def test_leases_always_ready_relays_and_outbox_alerts_exist_only_with_an_outbox(deploy, topology, outbox):
     deployment = deploy(topology=topology)
     assert ("leases" in deployment.of("sqlDatabases/containers")) == outbox
     assert ("outbox-falls-behind" in deployment.of("scheduledQueryRules")) == outbox
@@ -115,7 +115,7 @@ def test_a_trial_lacks_always_ready_instances_and_log_alerts_and_nothing_else(de
 
 
 def test_no_alert_needs_a_metric_of_the_plan_or_data_in_the_workspace(deploy):
-    """Flex Consumption has no HTTP metrics. Either mistake fails the first deployment."""
+    """Flex Consumption has no HTTP metrics, and a new workspace has no tables. Using either fails the deployment."""
     deployment = deploy()
     assert "Microsoft.Web" not in json.dumps(deployment.of("metricAlerts"))
     assert "app-answers-5xx" in deployment.of("scheduledQueryRules")
@@ -129,7 +129,7 @@ def test_every_alert_notifies_the_action_group(deploy):
     assert {group in str(rule["actions"]) for rule in rules.values()} == {True}
 
 
-def test_deployed_queries_carry_the_apps_names_and_bind_in_their_scope(deploy):
+def test_deployed_queries_contain_the_topology_values_and_are_valid_kql(deploy):
     deployment = deploy()
     (workbook,) = deployment.of("workbooks").values()
     tiles = [tile for tile in json.loads(workbook["serializedData"])["items"] if tile["type"] == 3]
@@ -153,7 +153,7 @@ def test_the_plan_runs_the_packaged_python_and_takes_concurrent_requests(deploy)
     assert config["scaleAndConcurrency"]["triggers"] == {"http": {"perInstanceConcurrency": 16}}
 
 
-def test_entities_get_the_files_settings_and_topics_keep_order(deploy):
+def test_entities_get_their_topology_settings_and_topics_support_ordering(deploy):
     deployment = deploy()
     detects, keeps = {"requiresDuplicateDetection": True}, {"deadLetteringOnMessageExpiration": True}
     assert deployment.of("/queues") == {
@@ -173,7 +173,7 @@ def test_a_subscription_gets_its_rules(deploy):
 
 @pytest.mark.parametrize(("key", "indexed"), [("/a", ["/a/?", "/day/?"]), ("/day", ["/day/?"]), ("/id", ["/day/?"])])
 def test_a_container_indexes_its_key_and_the_listed_paths_once(deploy, key, indexed):
-    """Cosmos DB rejects a repeated path, and `id`, which it always indexes."""
+    """Cosmos DB rejects a repeated path. It also rejects `id`, which is always indexed."""
     topology = DATABASE | {"containers": {"c": {"partitionKeyPath": key, "indexedPaths": ["/day/?"]}}}
     policy = deploy(topology=topology).of("sqlDatabases/containers")["c"]["resource"]["indexingPolicy"]
     assert [one["path"] for one in policy["includedPaths"]] == indexed
@@ -236,6 +236,6 @@ def test_payments_url_changes_nothing_in_an_app_without_that_setting(deploy, top
     assert deploy(topology=topology, paymentsUrl="https://old").resources == deploy(topology=topology).resources
 
 
-def test_a_budget_keeps_the_start_that_it_is_given(deploy):
+def test_a_budget_uses_the_given_start_date(deploy):
     budgets = deploy(monthlyBudget=50, alertEmail="ops@example.org", budgetStart="2026-03-01").of("budgets")
     assert budgets["monthly"]["timePeriod"] == {"startDate": "2026-03-01"}

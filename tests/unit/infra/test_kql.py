@@ -9,7 +9,7 @@ FILES = {
     str(path.relative_to(ROOT)): path for top in ("infra", "shared") for path in sorted((ROOT / top).rglob("*.kql"))
 }
 PARAMETERS = {"came-again": "let since = datetime(2026-01-01); let keys = dynamic(['a']); "}
-"""What the caller puts before a query."""
+"""The `let` statements that the calling code prepends to a query."""
 MISTAKES = {
     "KS006": "traces | summarize latest = max(timestamp) | order by latest desc",
     "KS142": "customMetrics | project valueSun",
@@ -38,5 +38,5 @@ def test_an_alert_query_returns_a_number_for_each_subject(analyzed, name):
 
 
 @pytest.mark.parametrize("code", MISTAKES)
-def test_a_keyword_a_wrong_column_and_a_table_of_the_other_scope_are_found(analyzed, code):
+def test_a_reserved_word_an_unknown_column_and_an_unknown_table_are_reported(analyzed, code):
     assert code in " ".join(analyzed[code]["errors"])

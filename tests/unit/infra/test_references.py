@@ -1,4 +1,4 @@
-"""What the compiler does not check: unused files and names, and the parameters file."""
+"""Checks that the Bicep compiler does not make: unused files, unused abbreviations and missing parameters."""
 
 import json
 import re
@@ -10,13 +10,11 @@ CALLED = [(file.path.stem, module) for file in FILES.values() for module in file
 
 
 def test_every_module_is_used():
-    """A file that nothing refers to deploys nothing."""
     used = {module.path.resolve() for _, module in CALLED}
     assert {file.path.resolve() for file in FILES.values()} - used == {(INFRA / "main.bicep").resolve()}
 
 
-def test_files_that_exist_are_loaded():
-    """Queries, the workbook, roles and names."""
+def test_every_query_and_json_file_is_loaded_by_a_template():
     loaded = {path.resolve() for file in FILES.values() for path in file.loaded}
     kept = {path.resolve() for pattern in ("**/*.kql", "*.json") for path in INFRA.glob(pattern)}
     elsewhere = {path.resolve() for path in (INFRA / "queries" / "by-hand").glob("*")}
@@ -29,7 +27,6 @@ def test_the_parameters_file_sets_every_parameter():
     assert set(given) == set(FILES["main"].parameters) - {"paymentsUrl"}
 
 
-def test_abbreviations_are_those_that_are_used():
-    """Every name begins with what its kind is abbreviated to."""
+def test_abbreviations_json_lists_exactly_the_used_prefixes():
     known = json.loads((INFRA / "abbreviations.json").read_text())
     assert set(re.findall(r"{abbreviations\.(\w+)", (INFRA / "main.bicep").read_text())) == set(known)

@@ -1,4 +1,4 @@
-"""Identities only, TLS only, and a private network that is one or is not there."""
+"""The templates require Entra identities and TLS, and private networking covers every service."""
 
 import re
 
@@ -33,7 +33,7 @@ REQUIRED = [
     (*SITE, "properties.siteConfig.ftpsState", "Disabled"),
 ]
 PRIVATE = "privateNetworking ? 'Disabled' : 'Enabled'"
-SHUT = [
+PUBLIC_ACCESS_PROPERTIES = [
     *((name, kind, "properties.publicNetworkAccess") for name, kind in NAMESPACES.items()),
     (*COSMOS, "properties.publicNetworkAccess"),
     (*STORAGE, "properties.publicNetworkAccess"),
@@ -43,13 +43,12 @@ SHUT = [
 
 
 @pytest.mark.parametrize(("file", "kind", "path", "value"), REQUIRED, ids=lambda one: str(one).split("/")[-1])
-def test_only_identities_get_in_and_only_over_tls(file, kind, path, value):
-    """Local authentication is off and TLS 1.2 is the least, on every service that has a switch for it."""
+def test_local_authentication_is_disabled_and_tls_is_required(file, kind, path, value):
     assert at(FILES[file].the(kind).body, path) == value
 
 
-def test_every_service_with_keys_is_in_the_list_above():
-    """A service that is added brings its own switches."""
+def test_every_service_with_keys_has_required_security_settings():
+    """A new resource type must be added either to REQUIRED or to `without_keys`."""
     known = {kind for _, kind, _, _ in REQUIRED}
     top_level = {one.type for file in FILES.values() for one in file.resources if one.type.count("/") == 1}
     without_keys = {
@@ -72,34 +71,30 @@ def test_every_service_with_keys_is_in_the_list_above():
     assert top_level - without_keys == known
 
 
-def test_publishing_wants_a_token():
-    """No user name and password, neither for FTP nor for the deployment endpoint."""
+def test_basic_authentication_is_disabled_for_ftp_and_scm():
     policies = FILES["function-app"].made("Microsoft.Web/sites/basicPublishingCredentialsPolicies")
     assert {one.body["name"]: at(one.body, "properties.allow") for one in policies} == {"ftp": False, "scm": False}
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_no_key_is_asked_for(name):
-    """Nothing lists keys, takes a secret, or spells a connection string that has one."""
+def test_no_template_lists_keys_or_takes_a_secret(name):
     source = FILES[name].path.read_text()
     assert re.findall(r"\blist\w*\(|@secure|AccountKey|SharedAccessKey|primaryKey", source) == []
 
 
 def test_no_output_is_secret():
-    """The one connection string that is put out says where to send telemetry, and opens nothing: identities do."""
-    put_out = [name for name, value in FILES["main"].outputs.items() if "onnectionString" in text(value)]
-    assert put_out == ["APPLICATIONINSIGHTS_CONNECTION_STRING"]
+    """The Application Insights connection string grants no access, because local authentication is disabled."""
+    outputs = [name for name, value in FILES["main"].outputs.items() if "onnectionString" in text(value)]
+    assert outputs == ["APPLICATIONINSIGHTS_CONNECTION_STRING"]
     assert at(FILES["monitoring"].the("Microsoft.Insights/components").body, "properties.DisableLocalAuth") is True
 
 
-@pytest.mark.parametrize(("file", "kind", "path"), SHUT, ids=lambda one: str(one).split("/")[-1])
-def test_one_parameter_shuts_every_public_door(file, kind, path):
-    """A private network with one service left open is none."""
+@pytest.mark.parametrize(("file", "kind", "path"), PUBLIC_ACCESS_PROPERTIES, ids=lambda one: str(one).split("/")[-1])
+def test_private_networking_disables_public_access_on_every_service(file, kind, path):
     assert text(at(FILES[file].the(kind).body, path)) == PRIVATE
 
 
-def test_the_private_network_has_an_endpoint_for_every_service_it_shuts():
-    """Each service, storage with both of the kinds that are used, and telemetry."""
+def test_every_service_has_a_private_endpoint():
     (targets,) = [FILES["private-network"].variables["services"]]
     assert {(text(one["id"]), one["group"]) for one in targets} == {
         ("storageId", "blob"),
@@ -113,8 +108,7 @@ def test_the_private_network_has_an_endpoint_for_every_service_it_shuts():
     assert {text(at(one.body, "properties.linkedResourceId")) for one in scoped} == {"workspaceId", "componentId"}
 
 
-def test_the_private_network_depends_on_one_parameter():
-    """The module is there or it is not; the app is attached to it or not."""
+def test_private_networking_enables_the_network_module_the_app_subnet_and_premium():
     (network,) = [module for module in FILES["main"].modules if module.symbol == "privateNetwork"]
     assert network.condition == "(privateNetworking)"
     (app,) = [module for module in FILES["main"].modules if module.symbol == "functionApp"]
@@ -124,8 +118,7 @@ def test_the_private_network_depends_on_one_parameter():
     )
 
 
-def test_a_network_of_ones_own_is_made_or_brought():
-    """With two subnets given no network is made; with zones kept elsewhere none is made either."""
+def test_no_network_or_dns_zone_is_created_when_the_user_provides_them():
     network = FILES["private-network"]
     assert network.the("Microsoft.Network/virtualNetworks").condition == "(makeNetwork)"
     assert text(network.variables["makeNetwork"]) == "empty(appSubnetId) || empty(endpointSubnetId)"
@@ -134,8 +127,7 @@ def test_a_network_of_ones_own_is_made_or_brought():
         assert network.the(f"Microsoft.Network/{kind}").over.startswith("dnsZones ? ")
 
 
-def test_one_parameter_spreads_everything_over_zones():
-    """Plan, storage and database."""
+def test_zone_redundancy_applies_to_plan_storage_and_database():
     assert text(at(FILES["function-app"].the("Microsoft.Web/serverfarms").body, "properties.zoneRedundant")) == (
         "zoneRedundant"
     )
@@ -144,8 +136,7 @@ def test_one_parameter_spreads_everything_over_zones():
     assert text(place["isZoneRedundant"]) == "zoneRedundant"
 
 
-def test_every_service_with_data_tells_the_workspace_who_touched_it():
-    """Diagnostic settings of brokers, database and storage."""
+def test_every_data_service_has_diagnostic_settings():
     scopes = {
         name: [text(one.body["scope"]) for one in FILES[name].made("Microsoft.Insights/diagnosticSettings")]
         for name in ("service-bus", "event-hubs", "cosmos", "storage")
@@ -159,7 +150,7 @@ def test_every_service_with_data_tells_the_workspace_who_touched_it():
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_everything_that_has_a_place_has_the_tag_of_its_environment(name):
-    """azd finds and takes down by tag."""
+def test_every_resource_with_a_location_has_the_environment_tag(name):
+    """azd uses the tag to find and delete resources."""
     placed = [one for one in FILES[name].resources if not one.existing and "location" in one.body]
     assert [one.symbol for one in placed if "tags" not in text(one.body.get("tags"))] == []

@@ -1,13 +1,13 @@
-"""What the smoke test of a deployment decides."""
+"""The logic of the deployment smoke test, infra/smoke.py."""
 
 import pytest
 from azure.servicebus.exceptions import ServiceBusAuthorizationError
 
-from infra.smoke import Counts, body_of, once_allowed, read_counts, verdict
+from infra.smoke import Counts, body_of, read_counts, send_when_authorized, verdict
 
 
 @pytest.mark.parametrize(
-    ("now", "said"),
+    ("now", "expected"),
     [
         (Counts(5, 2), "ok"),
         (Counts(6, 2), None),
@@ -15,33 +15,31 @@ from infra.smoke import Counts, body_of, once_allowed, read_counts, verdict
         (Counts(6, 3), "a message was dead-lettered"),
     ],
 )
-def test_the_counts_decide(now, said):
-    """Processed when no more wait than before; a dead letter more is a failure, whatever else waits."""
-    told = verdict(Counts(5, 2), now)
-    assert told == said or (said and told.startswith(said))
+def test_the_test_passes_when_the_backlog_is_back_and_fails_on_a_new_dead_letter(now, expected):
+    result = verdict(Counts(5, 2), now)
+    assert result == expected or (expected and result.startswith(expected))
 
 
-async def test_a_role_that_is_not_known_yet_is_waited_for():
-    """What is refused at first is sent in the end; once the time is over the refusal is told."""
-    answers = [ServiceBusAuthorizationError(), ServiceBusAuthorizationError(), None]
+async def test_authorization_errors_are_retried_until_the_timeout():
+    errors = [ServiceBusAuthorizationError(), ServiceBusAuthorizationError(), None]
 
     async def send():
-        if refusal := answers.pop(0):
-            raise refusal
+        if error := errors.pop(0):
+            raise error
 
-    await once_allowed(send, seconds=60, pause=0)
-    assert answers == []
-    answers.append(ServiceBusAuthorizationError())
+    await send_when_authorized(send, seconds=60, pause=0)
+    assert errors == []
+    errors.append(ServiceBusAuthorizationError())
     with pytest.raises(ServiceBusAuthorizationError):
-        await once_allowed(send, seconds=0, pause=0)
+        await send_when_authorized(send, seconds=0, pause=0)
 
 
 def test_the_body_gets_the_message_id():
     assert body_of({"body": {"account": "{id}"}}, "smoke-1") == b'{"account": "smoke-1"}'
 
 
-def test_counts_are_read_where_the_service_puts_them(resource_manager, monkeypatch):
-    """Azure Resource Manager, "Queues - Get"."""
+def test_counts_are_read_from_resource_manager(resource_manager, monkeypatch):
+    """The response has the format of "Queues - Get" in the Resource Manager API reference."""
     monkeypatch.setenv("AZURE_SUBSCRIPTION_ID", "s")
     monkeypatch.setenv("AZURE_RESOURCE_GROUP", "g")
     path = "/subscriptions/s/resourceGroups/g/providers/Microsoft.ServiceBus/namespaces/bus/queues/deposits"

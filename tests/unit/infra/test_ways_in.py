@@ -1,4 +1,4 @@
-"""azd, Core Tools and the workflows: what they read fits what is there."""
+"""azure.yaml, the GitHub workflows and the dev container are consistent with the templates and scripts."""
 
 import ast
 import json
@@ -14,19 +14,18 @@ FILES = files()
 WORKFLOWS = {path.stem: path for path in sorted((ROOT / ".github" / "workflows").glob("*.yml"))}
 
 
-def test_azd_finds_the_app_of_its_service():
-    """The service's name is the value of the app's tag; the project's folder holds the app."""
+def test_the_function_app_is_tagged_with_its_azd_service_name():
     project = yaml.safe_load((ROOT / "azure.yaml").read_text())
-    ((service, how),) = project["services"].items()
-    assert (how["project"], how["language"], how["host"]) == (".", "python", "function")
-    assert (ROOT / how["project"] / "host.json").is_file()
+    ((service, config),) = project["services"].items()
+    assert (config["project"], config["language"], config["host"]) == (".", "python", "function")
+    assert (ROOT / config["project"] / "host.json").is_file()
     tags = text(FILES["function-app"].the("Microsoft.Web/sites").body["tags"])
     assert tags == f"union(tags, {{ 'azd-service-name': '{service}' }})"
     assert f"SERVICE_{service.upper()}_NAME" in FILES["main"].outputs
 
 
-def test_azd_asks_for_a_place_and_names_the_environment():
-    """`azd up` needs nothing on its command line."""
+def test_azd_supplies_location_environment_name_and_principal():
+    """`azd up` therefore needs no arguments."""
     assert "type: 'location'" in FILES["main"].decorators["location"]
     assert FILES["main"].variables["tags"].keys() == {"azd-env-name"}
     assert FILES["main"].scope == "subscription"
@@ -40,8 +39,7 @@ def test_azd_asks_for_a_place_and_names_the_environment():
 
 
 @pytest.mark.parametrize("name", WORKFLOWS)
-def test_workflows_keep_no_secret(name):
-    """Variables only; whoever signs in does so with a token of the workflow."""
+def test_workflows_use_no_secrets_and_have_read_only_repository_access(name):
     source = WORKFLOWS[name].read_text()
     assert "secrets." not in source
     assert yaml.safe_load(source)["permissions"]["contents"] == "read"
@@ -51,15 +49,14 @@ def steps(name):
     return [step for job in yaml.safe_load(WORKFLOWS[name].read_text())["jobs"].values() for step in job["steps"]]
 
 
-def test_deployment_signs_in_without_a_secret_and_sets_every_parameter():
-    """OpenID Connect; the choices that have defaults can be made as variables of the stage, and azd sets them up."""
+def test_the_deploy_workflow_uses_oidc_and_passes_every_azd_variable():
     workflow = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())
     assert workflow["permissions"]["id-token"] == "write"
     (job,) = workflow["jobs"].values()
     assert job["environment"] == "${{ inputs.stage || 'dev' }}"
     given = (INFRA / "main.parameters.json").read_text()
-    azds_own = {"AZURE_PRINCIPAL_ID", "AZURE_PRINCIPAL_TYPE", "APP_VARIABLES"}  # from signing in, and from the hook
-    chosen = set(re.findall(r"\$\{(\w+)", given)) - azds_own
+    automatic = {"AZURE_PRINCIPAL_ID", "AZURE_PRINCIPAL_TYPE", "APP_VARIABLES"}  # set by azd or by the hook
+    chosen = set(re.findall(r"\$\{(\w+)", given)) - automatic
     assert chosen <= set(job["env"])
     project = yaml.safe_load((ROOT / "azure.yaml").read_text())
     assert set(project["pipeline"]["variables"]) == {name for name in chosen if not name.startswith("AZURE_")}
@@ -68,8 +65,7 @@ def test_deployment_signs_in_without_a_secret_and_sets_every_parameter():
     assert set(re.findall(r"azd env get-value (\w+)", commands)) <= set(FILES["main"].outputs)
 
 
-def test_a_pull_request_changes_nothing():
-    """It sees what would change; provisioning, deploying and what comes after are for a person to start."""
+def test_a_pull_request_only_previews_and_deployment_needs_a_manual_run():
     for step in steps("azure-dev"):
         command = step.get("run", "")
         if "--preview" in command:
@@ -78,76 +74,73 @@ def test_a_pull_request_changes_nothing():
             assert step["if"].startswith("github.event_name == 'workflow_dispatch'")
 
 
-def test_a_pull_request_that_cannot_sign_in_is_not_failed():
-    """From a fork, or before the pipeline was set up."""
+def test_the_job_is_skipped_for_a_pull_request_that_cannot_sign_in():
+    """This applies to pull requests from forks, and before the pipeline is configured."""
     (job,) = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())["jobs"].values()
     for wanted in ("inputs.stage || (", "vars.AZURE_CLIENT_ID && ", "head.repo.full_name == github.repository"):
         assert wanted in job["if"]
 
 
-def test_a_look_does_not_take_the_place_of_a_deployment():
-    """Of those that wait in one group only the newest runs."""
+def test_a_preview_does_not_cancel_a_queued_deployment():
+    """GitHub keeps only the newest pending run of a concurrency group."""
     group = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())["concurrency"]
     assert group == "deploy-${{ inputs.stage || github.ref }}"
 
 
-def test_the_smoke_test_is_left_out_where_it_cannot_get_in():
-    """The runner is outside of a private network."""
+def test_the_smoke_test_is_skipped_with_private_networking():
+    """The GitHub runner cannot reach the private network."""
     (smoke,) = [step for step in steps("azure-dev") if "smoke.py" in step.get("run", "")]
     assert smoke["if"].endswith("&& env.PRIVATE_NETWORKING != 'true'")
 
 
 @pytest.mark.parametrize("name", WORKFLOWS)
 def test_actions_are_pinned_by_commit(name):
-    """A tag can be moved to other code; the version stands beside it, for people and for dependabot."""
+    """A tag can be moved to other code. The version comment is for readers and for Dependabot."""
     used = re.findall(r"uses: (.*)", WORKFLOWS[name].read_text())
     assert used
     assert [one for one in used if not re.fullmatch(r"[\w-]+/[\w-]+@[0-9a-f]{40} # v[\d.]+", one)] == []
 
 
-def test_azd_can_run_the_hooks():
-    """It starts a script by its path alone (`bash.go`)."""
+def test_shell_hooks_are_executable():
+    """azd runs a script directly by its path (`bash.go`)."""
     scripts = sorted((INFRA / "hooks").glob("*.sh"))
     assert scripts
     assert [script.name for script in scripts if not os.access(script, os.X_OK)] == []
 
 
-def test_what_the_smoke_test_reads_is_put_out():
-    """Names of outputs."""
+def test_the_smoke_test_reads_only_template_outputs():
     tree = ast.parse((INFRA / "smoke.py").read_text())
     texts = {node.value for node in ast.walk(tree) if isinstance(node, ast.Constant) and isinstance(node.value, str)}
     known = {name for name in texts if re.fullmatch(r"[A-Z][A-Za-z]+__\w+|AZURE_\w+", name)}
     assert known - {"AZURE_SUBSCRIPTION_ID"} <= set(FILES["main"].outputs)
 
 
-def test_the_test_workflow_runs_what_people_run():
-    """And compiles the templates, since it has the compiler."""
+def test_the_test_workflow_runs_the_ci_script_and_fails_on_bicep_warnings():
     workflow = yaml.safe_load(WORKFLOWS["test"].read_text())
     commands = [step.get("run", "") for job in workflow["jobs"].values() for step in job["steps"]]
     assert "bash .ci/run" in commands
     (build,) = [command for command in commands if "az bicep build --file infra/main.bicep" in command]
     pattern = re.search(r"! grep -qE '(.+)' warnings.txt", build)[1]
-    for code in ("Warning BCP318", "Warning no-unused-params", "Error BCP057"):  # `DiagnosticLogger` of Bicep's CLI
+    for code in ("Warning BCP318", "Warning no-unused-params", "Error BCP057"):  # as the Bicep CLI prints them
         assert re.search(pattern, f"infra/main.bicep(12,3) : {code}: because")
 
 
-def test_rules_of_the_linter_are_errors_and_refuse_nothing_that_is_meant():
-    """azd compiles with them: an error is a deployment that does not start."""
+def test_linter_rules_are_errors_except_two_that_the_templates_cannot_satisfy():
+    """azd compiles with these rules, so a violation stops the deployment."""
     source = re.sub(r"^//.*", "", (INFRA / "bicepconfig.json").read_text(), flags=re.MULTILINE)
     rules = json.loads(source)["analyzers"]["core"]["rules"]
     assert rules.pop("use-resource-id-functions") == {"level": "off"}
     assert {rule["level"] for rule in rules.values()} == {"error"}
-    # Modules are given names of accounts that are outputs of others: what `WhatIfShortCircuitingRule` looks for.
+    # `WhatIfShortCircuitingRule` would reject this: modules receive account names from other modules' outputs.
     (access,) = [module for module in FILES["main"].modules if module.symbol == "appAccess"]
     assert ".outputs." in text(access.body["params"]["cosmosName"])
     assert "what-if-short-circuiting" not in rules
 
 
-def test_a_developers_machine_has_what_the_project_wants():
-    """The container's Python and Node are those of the workflows; every task is a target of the Makefile."""
+def test_the_dev_container_has_the_ci_tool_versions_and_editor_tasks_are_make_targets():
     container = json.loads((ROOT / ".devcontainer" / "devcontainer.json").read_text())
     assert f"python:{(ROOT / '.python-version').read_text().strip()}-" in container["image"]
-    tools = {name.rpartition("/")[2].partition(":")[0]: how for name, how in container["features"].items()}
+    tools = {name.rpartition("/")[2].partition(":")[0]: config for name, config in container["features"].items()}
     assert tools.keys() >= {"node", "azd", "azure-functions-core-tools"}
     (node,) = {str(step["with"]["node-version"]) for step in steps("test") if "setup-node" in step.get("uses", "")}
     assert tools["node"]["version"] == node

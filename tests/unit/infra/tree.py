@@ -1,4 +1,4 @@
-"""The whole deployment as it stands in the repository."""
+"""Access to the repository's Bicep files and topology.json."""
 
 import json
 from collections.abc import Mapping
@@ -14,23 +14,23 @@ INFRA = ROOT / "infra"
 
 @cache
 def files() -> Mapping[str, BicepFile]:
-    """Every Bicep file, by its name without the suffix."""
+    """Return every parsed Bicep file, keyed by its name without the suffix."""
     return {path.stem: read(path) for path in sorted(INFRA.rglob("*.bicep"))}
 
 
 @cache
 def topology() -> Any:
-    """The entities that app and deployment share."""
+    """Return the contents of topology.json."""
     return json.loads((ROOT / "topology.json").read_text())
 
 
 def at(value: Any, path: str) -> Value:
-    """What is found in nested objects under a path such as `properties.disableLocalAuth`; None where nothing is."""
+    """Return the value at a dotted path such as `properties.disableLocalAuth`, or None if it is missing."""
     for step in path.split("."):
         value = value.get(step) if isinstance(value, Mapping) else None
     return value
 
 
 def text(value: Value) -> str:
-    """An expression as it is written, a text as it is."""
+    """Return the source text of an expression, or any other value as a string."""
     return value.text if isinstance(value, Expression) else str(value)
