@@ -1,6 +1,6 @@
-"""All that is measured here, one after the other and each in a small size: `make bench`, or `python -m bench`.
+"""Run all benchmarks at a small size: `make bench`, or `python -m bench`.
 
-Each runs in a process of its own, as if it had been called by hand, and prints its tables. See `README.md`.
+Each benchmark runs in its own process and prints its tables. See `README.md`.
 """
 
 import argparse
@@ -21,25 +21,25 @@ MEASUREMENTS = {
     "relay": "--messages 200 --rounds 2",
     "start": "--rounds 2",
 }
-"""The files of this folder that answer a question, and what each is given to be done in a few minutes."""
+"""Each benchmark module, with arguments that let it finish within a few minutes."""
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", choices=list(MEASUREMENTS), help="default: all")
     parser.add_argument("--keep", action="store_true", help="write the peer comparison to the READMEs and pictures")
-    given = parser.parse_args()
-    names = given.names or list(MEASUREMENTS)
+    args = parser.parse_args()
+    names = args.names or list(MEASUREMENTS)
     failed = []
     for number, name in enumerate(names, 1):
-        size = MEASUREMENTS[name] + (" --keep" if given.keep and name == "peers" else "")
+        size = MEASUREMENTS[name] + (" --keep" if args.keep and name == "peers" else "")
         print(
             f"\n── {number} of {len(names)}: python -m bench.{name} {size} (load {os.getloadavg()[0]:.1f})\n",
             flush=True,
         )
         started = time.monotonic()
         command = [sys.executable, "-m", f"bench.{name}", *size.split()]
-        if subprocess.run(command, check=False).returncode:  # noqa: S603 - one of ours
+        if subprocess.run(command, check=False).returncode:  # noqa: S603 - runs this package's own modules
             failed.append(name)
         print(f"\n{name} took {time.monotonic() - started:.0f} s", flush=True)
     if failed:

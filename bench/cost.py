@@ -1,4 +1,4 @@
-"""What `peers.py` has measured, as it is shown: the numbers in `cost.json`, and the tables that are made of them."""
+"""Stores the results of `peers.py` in `cost.json` and writes them into the README tables."""
 
 import json
 import re
@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from .measuring import Phase, Results, Way
+from .measuring import Phase, Results, Variant
 
 ROOT = Path(__file__).parents[1]
 NUMBERS = ROOT / "bench/cost.json"
@@ -14,35 +14,35 @@ NUMBERS = ROOT / "bench/cost.json"
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """Of one message."""
+    """The cost of one message."""
 
     requests: float
-    """To the database."""
+    """Database requests."""
     request_units: float
-    """By the local database's formula."""
-    times_floor: float
-    """Processor time of the client's process, beside that of the floor."""
+    """As estimated by the local Cosmos DB stand-in."""
+    cpu_ratio: float
+    """CPU time of the client process, divided by that of the baseline."""
 
 
 type Costs = Mapping[str, Mapping[Phase, Cost]]
-"""By the way's name, and by what is done with a message."""
+"""Costs by variant name and phase."""
 
 
-def of(ways: Sequence[Way], results: Results) -> Costs:
-    """What was measured with one message at a time, without the floors themselves."""
-    floors = {way.name: way.floor or ways[0].name for way in ways}
+def of(variants: Sequence[Variant], results: Results) -> Costs:
+    """Return the costs at a concurrency of 1, leaving out the baselines."""
+    baselines = {variant.name: variant.baseline or variants[0].name for variant in variants}
 
     def cost(name: str, phase: Phase) -> Cost:
-        seen = results[1, phase]
-        each, count = seen[name], len(seen[name].seconds)
-        ratio = each.times(seen[floors[name]])
+        samples = results[1, phase]
+        each, count = samples[name], len(samples[name].seconds)
+        ratio = each.cpu_ratio(samples[baselines[name]])
         return Cost(round(each.requests / count, 2), round(each.charge / count, 1), round(ratio, 2))
 
-    return {name: {phase: cost(name, phase) for phase in Phase} for name in floors if name != floors[name]}
+    return {name: {phase: cost(name, phase) for phase in Phase} for name in baselines if name != baselines[name]}
 
 
 def write(costs: Costs) -> None:
-    """Keep them, and put them into the tables."""
+    """Save the costs to `cost.json` and replace the README tables, which are found by their header row."""
     plain = {name: {phase: asdict(cost) for phase, cost in phases.items()} for name, phases in costs.items()}
     NUMBERS.write_text(json.dumps(plain, indent=2) + "\n")
     for file, table in tables(costs):
@@ -52,23 +52,23 @@ def write(costs: Costs) -> None:
 
 
 def read() -> Costs:
-    """Those that were kept last."""
+    """Return the costs saved in `cost.json`."""
     kept = json.loads(NUMBERS.read_text())
     return {name: {Phase(phase): Cost(**cost) for phase, cost in phases.items()} for name, phases in kept.items()}
 
 
 def tables(costs: Costs) -> Iterator[tuple[Path, str]]:
-    """Each file with a table, and the table."""
+    """Yield each README's path together with the Markdown table that belongs in it."""
     yield ROOT / "README.md", _table(costs, (Phase.NEW, Phase.REDELIVERED))
     yield ROOT / "bench/README.md", _table(costs, (Phase.HOT, Phase.COLD))
 
 
 def _table(costs: Costs, phases: Sequence[Phase]) -> str:
     rows = [("for each message", *phases), ("---",) * (len(phases) + 1)]
-    rows += [(name, *(_told(seen[phase]) for phase in phases)) for name, seen in costs.items()]
+    rows += [(name, *(_format_cost(samples[phase]) for phase in phases)) for name, samples in costs.items()]
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
-def _told(cost: Cost) -> str:
+def _format_cost(cost: Cost) -> str:
     requests = "1 request" if cost.requests == 1 else f"{cost.requests:g} requests"
-    return f"{requests}, {cost.request_units:.0f} RU, {cost.times_floor:.2f} ×"
+    return f"{requests}, {cost.request_units:.0f} RU, {cost.cpu_ratio:.2f} ×"

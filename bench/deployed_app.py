@@ -1,6 +1,6 @@
-"""The app that `bench.deployed` runs: the sample's consumers in stages, each with more of what is deployed.
+"""The function app that `bench.deployed` measures. It runs the sample's consumers in stages that each add one layer.
 
-Every stage reads a queue and an event hub of its own, and `GET /api/spent` says how far it is.
+Each stage has its own queue and event hub. `GET /api/spent` reports progress and resource usage.
 """
 
 import json
@@ -33,25 +33,24 @@ from shared.transports.settlement import Settlement
 
 app = func.FunctionApp()
 DONE: Counter[str] = Counter()
-"""Messages and events by queue or hub."""
+"""The number of processed messages or events, by queue or hub."""
 CALLS: Counter[str] = Counter()
 """Invocations by queue or hub."""
-HELD = AsyncExitStack()
-"""Connections, for as long as the worker lives."""
-OBSERVED = ("telemetry", "logs", "memory")
-"""The stages with telemetry."""
+OPEN_CLIENTS = AsyncExitStack()
+"""Keeps the Cosmos DB clients open for the lifetime of the worker."""
+STAGES_WITH_TELEMETRY = ("telemetry", "logs", "memory")
 SMALL_CACHE = 100
-"""Markers. It is full before memory is first read, so that any later growth is a leak."""
+"""The marker cache size. The cache is full before memory is first measured, so any later growth is a leak."""
 MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
-"""In the unit of `ru_maxrss`."""
+"""One MiB in the unit of `ru_maxrss`, which is bytes on macOS and KiB on Linux."""
 
 
 def stages(whole: IdempotentConsumer[Any], container: str, partition_property: str) -> dict[str, Any]:
-    """The consumer that the sample's decorator declares, as each stage runs it."""
+    """Return a copy of the sample's consumer for each stage, with that stage's store and telemetry."""
 
-    async def opened() -> CosmosStore:
-        account = Account.from_connection_string(os.environ["CosmosConnection"])  # noqa: SIM112 - a setting's name
-        client = await HELD.enter_async_context(open_client(account))
+    async def open_store() -> CosmosStore:
+        account = Account.from_connection_string(os.environ["CosmosConnection"])  # noqa: SIM112 - app setting
+        client = await OPEN_CLIENTS.enter_async_context(open_client(account))
         path = f"/{partition_property}"
         proxy = await open_container(client, wiring.TOPOLOGY.database, container, partition_key_path=path)
         return CosmosStore(container=proxy, partition_property=partition_property)
@@ -60,15 +59,15 @@ def stages(whole: IdempotentConsumer[Any], container: str, partition_property: s
     verbose = Telemetry(metrics.get_meter("idempotency"), trace.get_tracer("idempotency"), log_every_event=True)
     return {
         "handler": replace(quiet, store=MemoryStore(partition_property)),
-        "database": replace(quiet, store=LateStore(opened, partition_property)),
+        "database": replace(quiet, store=LateStore(open_store, partition_property)),
         "telemetry": whole,
         "logs": replace(whole, hook=verbose.hook),
         "memory": replace(whole, cache=CompletedMarkers(SMALL_CACHE, timedelta(days=1))),
     }
 
 
-def take_orders(stage: str, consumer: QueueConsumer[Any] | None) -> None:
-    """A function for a queue; without a consumer it does nothing, and the host completes."""
+def register_queue_function(stage: str, consumer: QueueConsumer[Any] | None) -> None:
+    """Register a stage's queue function. Without a consumer it does nothing, and the host completes the message."""
     queue = f"orders-{stage}"
 
     @app.function_name(f"orders_{stage}")
@@ -86,8 +85,8 @@ def take_orders(stage: str, consumer: QueueConsumer[Any] | None) -> None:
         CALLS[queue] += 1
 
 
-def take_movements(stage: str, consumer: StreamConsumer[Any] | None) -> None:
-    """A function for an event hub."""
+def register_hub_function(stage: str, consumer: StreamConsumer[Any] | None) -> None:
+    """Register a stage's Event Hubs function. Without a consumer it only counts the events."""
     hub = f"movements-{stage}"
 
     @app.function_name(f"movements_{stage}")
@@ -108,19 +107,21 @@ def take_movements(stage: str, consumer: StreamConsumer[Any] | None) -> None:
 
 
 PLACE_ORDER, RECORD_MOVEMENT = wiring.consumer("place_order"), wiring.stream_consumer("record_movement")
-take_orders("worker", None)
+register_queue_function("worker", None)
 for name, each in stages(PLACE_ORDER.consumer, "orders", "orderId").items():
-    whole = name in OBSERVED
-    take_orders(name, replace(PLACE_ORDER, consumer=each, observe=PLACE_ORDER.observe if whole else unobserved))
-take_movements("worker", None)
+    whole = name in STAGES_WITH_TELEMETRY
+    register_queue_function(
+        name, replace(PLACE_ORDER, consumer=each, observe=PLACE_ORDER.observe if whole else unobserved)
+    )
+register_hub_function("worker", None)
 for name, each in stages(RECORD_MOVEMENT.consumer, "stock", "sku").items():
-    whole = name in OBSERVED
+    whole = name in STAGES_WITH_TELEMETRY
     observe = RECORD_MOVEMENT.observe if whole else unobserved
-    take_movements(name, replace(RECORD_MOVEMENT, consumer=each, observe=observe))
+    register_hub_function(name, replace(RECORD_MOVEMENT, consumer=each, observe=observe))
 
 
 @app.route(route="spent", trigger_arg_name="request", methods=["GET"], auth_level=func.AuthLevel.ANONYMOUS)
-async def spent(request: func.HttpRequest) -> func.HttpResponse:  # noqa: ARG001 - the trigger's
+async def spent(request: func.HttpRequest) -> func.HttpResponse:  # noqa: ARG001 - required by the trigger
     """This process's progress, CPU seconds and peak memory in MiB."""
     used = {"seconds": time.process_time(), "memory": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / MEBIBYTE}
     return func.HttpResponse(json.dumps({"done": DONE, "calls": CALLS, **used}))

@@ -1,11 +1,10 @@
-"""How much a batch saves: `consume_all` against one-by-one `consume` of as many events, on the same store, in one run.
+"""Compare processing events in batches (`consume_all`) with processing them one at a time (`consume`).
 
     python -m bench.event_batches [--events 200] [--skus 1 10 100] [--batches 10 100] [--rounds 7] [--latency 0]
 
-The store is the real one, `CosmosStore` with Microsoft's SDK, against the local database in a process of its own; with
-`--latency` the database waits so long before each answer, as the way to Azure and back would take. Processor time is
-this process's alone. All ways take turns, in each round the other way round, and medians over the rounds are told.
-Requests and request charge are counted at the store; they do not depend on the machine.
+`CosmosStore` and Microsoft's SDK talk to the local Cosmos DB stand-in, which runs in a separate process. `--latency`
+delays each response to simulate the network. Only this process's CPU time is counted. The variants take turns, in
+reverse order every other round, and the table shows medians. Requests and request charge do not depend on the machine.
 """
 
 import argparse
@@ -28,28 +27,28 @@ from shared.retail.stock import StockMovement, record_movement, sku_of
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 
-type Way = tuple[int, int | None]
-"""Over how many articles, and how many events at a time; None for one-by-one `consume`."""
+type Variant = tuple[int, int | None]
+"""The number of articles and the batch size. A batch size of None means one `consume` call per event."""
 
-_FOR_EVER = 10**9
-"""Requests that are delayed: all of them."""
+_ALL_REQUESTS = 10**9
+"""A fault count so large that every request is delayed."""
 
 
 @dataclass(slots=True)
 class Tally:
-    """What the store was asked, and what it cost."""
+    """Counts store requests and their request charge."""
 
     requests: int = 0
     charge: float = 0.0
 
-    def hear(self, event: Event) -> None:
+    def record(self, event: Event) -> None:
         if isinstance(event, StoreCall):
             self.requests += 1
             self.charge += event.request_charge
 
 
 def movements(count: int, skus: int) -> list[Delivery]:
-    """Stock movements spread evenly over so many articles that nobody has seen before."""
+    """Return `count` stock movements, spread evenly over `skus` new articles."""
     run = uuid.uuid4().hex[:8]
     return [_movement(f"{run}-m{n}", f"{run}-sku{n % skus}") for n in range(count)]
 
@@ -66,11 +65,11 @@ def _movement(movement_id: str, sku: str) -> Delivery:
 
 
 @asynccontextmanager
-async def consumer_over(cosmos: Cosmos, tally: Tally) -> AsyncIterator[IdempotentConsumer[StockMovement]]:
-    """The sample's consumer over the local database, counted."""
+async def counted_consumer(cosmos: Cosmos, tally: Tally) -> AsyncIterator[IdempotentConsumer[StockMovement]]:
+    """Yield the sample's stock consumer on the local database, with its requests counted in `tally`."""
     async with open_client(Account.from_connection_string(cosmos.connection_string)) as client:
         container = await open_container(client, "retail", "stock", partition_key_path="/sku")
-        store = CosmosStore(container=container, partition_property="sku", hook=tally.hear)
+        store = CosmosStore(container=container, partition_property="sku", hook=tally.record)
         yield IdempotentConsumer(
             name="record_movement",
             parse=StockMovement.from_delivery,
@@ -94,21 +93,21 @@ async def in_batches(consumer: IdempotentConsumer[StockMovement], events: Sequen
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """What one event took."""
+    """The average cost of one event."""
 
     cpu: float
-    """Seconds of this process's processor time."""
+    """CPU seconds of this process."""
     seconds: float
-    """Seconds on the clock."""
+    """Wall-clock seconds."""
     requests: float
     charge: float
 
 
-async def measure(cosmos: Cosmos, count: int, way: Way) -> Measured:
-    """One way through `count` new events."""
-    tally, (skus, size) = Tally(), way
-    async with consumer_over(cosmos, tally) as consumer:
-        await in_batches(consumer, movements(20, 10), 20)  # connections are open and modules loaded
+async def measure(cosmos: Cosmos, count: int, variant: Variant) -> Measured:
+    """Process `count` new events with one variant."""
+    tally, (skus, size) = Tally(), variant
+    async with counted_consumer(cosmos, tally) as consumer:
+        await in_batches(consumer, movements(20, 10), 20)  # warm up connections and imports
         events = movements(count, skus)
         tally.requests, tally.charge = 0, 0.0
         started, cpu = time.perf_counter(), time.process_time()
@@ -118,24 +117,24 @@ async def measure(cosmos: Cosmos, count: int, way: Way) -> Measured:
 
 
 async def run(count: int, skus: Sequence[int], sizes: Sequence[int], rounds: int, latency: float) -> None:
-    ways: list[Way] = list(itertools.product(skus, (None, *sizes)))
-    seen: dict[Way, list[Measured]] = {way: [] for way in ways}
+    variants: list[Variant] = list(itertools.product(skus, (None, *sizes)))
+    samples: dict[Variant, list[Measured]] = {variant: [] for variant in variants}
     with tempfile.TemporaryDirectory() as logs:
         async with Stack.running(host=False, logs=Path(logs)) as stack:
             if latency:
                 for operation in ("Batch", "Read", "Query"):
-                    await stack.cosmos.fault(operation=operation, delay_ms=latency, times=_FOR_EVER)
-            for number in range(rounds):  # in turn, so that a slow moment of the machine hits all alike
-                for way in ways if number % 2 else ways[::-1]:
-                    seen[way].append(await measure(stack.cosmos, count, way))
+                    await stack.cosmos.fault(operation=operation, delay_ms=latency, times=_ALL_REQUESTS)
+            for number in range(rounds):  # alternate, so that changes in machine load affect all variants
+                for variant in variants if number % 2 else variants[::-1]:
+                    samples[variant].append(await measure(stack.cosmos, count, variant))
                 print(".", end="", flush=True, file=sys.stderr)
     print(file=sys.stderr)
     print(f"{count} new events, {latency:g} ms added to a request, medians of {rounds} rounds\n")
     print("| articles | events at a time | client CPU, ms | times less | events/s | requests | RU (local formula) |")
     print("|---|---|---|---|---|---|---|")
-    for (articles, size), each in seen.items():
+    for (articles, size), each in samples.items():
         cpu = statistics.median(one.cpu for one in each)
-        alone = statistics.median(one.cpu for one in seen[articles, None])
+        alone = statistics.median(one.cpu for one in samples[articles, None])
         per_second = 1 / statistics.median(one.seconds for one in each)
         print(
             f"| {articles} | {size or 'one by one'} | {cpu * 1000:.2f} | {alone / cpu:.1f} | {per_second:,.0f}"
@@ -146,12 +145,12 @@ async def run(count: int, skus: Sequence[int], sizes: Sequence[int], rounds: int
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--events", type=int, default=200, help="events in each measurement (default 200)")
-    parser.add_argument("--skus", type=int, nargs="+", default=[1, 10, 100], help="articles that they are spread over")
-    parser.add_argument("--batches", type=int, nargs="+", default=[10, 100], help="events at a time")
-    parser.add_argument("--rounds", type=int, default=7, help="how often everything is measured (default 7)")
+    parser.add_argument("--skus", type=int, nargs="+", default=[1, 10, 100], help="numbers of distinct articles")
+    parser.add_argument("--batches", type=int, nargs="+", default=[10, 100], help="batch sizes")
+    parser.add_argument("--rounds", type=int, default=7, help="number of rounds (default 7)")
     parser.add_argument("--latency", type=float, default=0, help="milliseconds added to each request (default 0)")
-    given = parser.parse_args()
-    asyncio.run(run(given.events, given.skus, given.batches, given.rounds, given.latency))
+    args = parser.parse_args()
+    asyncio.run(run(args.events, args.skus, args.batches, args.rounds, args.latency))
 
 
 if __name__ == "__main__":

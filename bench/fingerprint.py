@@ -1,9 +1,9 @@
-"""What a body's fingerprint costs beside `json.loads` of the same bytes, and for how long it holds the event loop.
+"""Compare the CPU time of fingerprinting a body with `json.loads`, and measure how long it blocks the event loop.
 
     python -m bench.fingerprint [--rounds 9]
 
-Processor time, the median of the rounds; both take turns. The hold is the processor time between two turns of another
-task while the fingerprint is made: a thread that keeps Python's lock holds the event loop, too.
+The two take turns, and the table shows medians over the rounds. Blocking is measured as the longest CPU time for which
+another task cannot run. This includes time in which a worker thread holds the GIL.
 """
 
 import argparse
@@ -21,8 +21,8 @@ from shared.idempotency import Fingerprint
 
 KIB = 1024
 _SECONDS = 0.01
-"""Each measurement repeats its work for about so long."""
-_random = Random(1)  # noqa: S311 - the same bodies in each run
+"""The approximate duration of one measurement."""
+_random = Random(1)  # noqa: S311 - seeded, so that every run uses the same bodies
 
 
 def order(lines: int) -> dict[str, Any]:
@@ -32,7 +32,7 @@ def order(lines: int) -> dict[str, Any]:
 
 
 def nested(count: int) -> list[Any]:
-    """Objects in objects, three deep."""
+    """Return objects that are nested three levels deep."""
     return [{a: {b: dict.fromkeys("xyz", n) for b in "klm"} for a in "abc"} for n in range(count)]
 
 
@@ -45,7 +45,7 @@ def integers(count: int) -> list[int]:
 
 
 def accents(lines: int) -> dict[str, Any]:
-    """An order with escapes in each line."""
+    """Return an order whose line items contain characters that JSON escapes."""
     return {"lines": [line | {"name": "Crème brûlée"} for line in order(lines)["lines"]]}
 
 
@@ -67,11 +67,11 @@ BODIES: list[tuple[str, Callable[[int], Any], int]] = [
     ("one long text", text, 256 * KIB),
     ("the same in lines", lines_of_text, 256 * KIB),
 ]
-"""Kinds of bodies, and about how many bytes they have."""
+"""The label, the generator and the approximate size in bytes of each test body."""
 
 
 def body_of(make: Callable[[int], Any], size: int) -> bytes:
-    """A body of nearly so many bytes."""
+    """Return a JSON body of about `size` bytes."""
     each = len(json.dumps(make(1000))) / 1000
     return json.dumps(make(max(1, int(size / each * 0.98)))).encode()
 
@@ -83,8 +83,8 @@ def seconds_of(work: Callable[[], object], times: int) -> float:
     return (time.process_time() - started) / times
 
 
-async def hold_of(body: bytes) -> float:
-    """The longest time in seconds that another task waits for its turn."""
+async def longest_block(body: bytes) -> float:
+    """Return the longest time in CPU seconds for which fingerprinting keeps another task from running."""
     turns = [time.process_time()]
 
     async def take_turns() -> None:
@@ -106,19 +106,19 @@ def run(rounds: int) -> None:
     for name, make, size in BODIES:
         body = body_of(make, size)
         times = max(1, round(_SECONDS / seconds_of(partial(Fingerprint.of, body), 3)))
-        ours, floor, holds = [], [], []
+        ours, baseline, holds = [], [], []
         for _ in range(rounds):
             ours.append(seconds_of(partial(Fingerprint.of, body), times))
-            floor.append(seconds_of(partial(json.loads, body), times))
-            holds.append(asyncio.run(hold_of(body)))
+            baseline.append(seconds_of(partial(json.loads, body), times))
+            holds.append(asyncio.run(longest_block(body)))
         median, hold = statistics.median(ours), statistics.median(holds)
-        ratio = median / statistics.median(floor)
+        ratio = median / statistics.median(baseline)
         print(f"| {name} | {len(body):,} | {median * 1e6:,.0f} | {ratio:.1f} | {hold * 1e3:.1f} |", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=9, help="how often everything is measured (default 9)")
+    parser.add_argument("--rounds", type=int, default=9, help="number of rounds (default 9)")
     run(parser.parse_args().rounds)
 
 

@@ -1,10 +1,9 @@
-"""What a message costs where a container holds a thousand markers, and where it holds a million.
+"""Measure whether the cost of a message grows with the number of markers in its container.
 
     python -m bench.growth [--markers 1000 10000 100000 1000000] [--messages 100] [--rounds 10]
 
-The local database starts with a file in which each number of markers has a container of its own: the first marker is
-written with the database's own code, the others are its copies. Then the containers take turns; `measuring.py` has the
-method.
+The local database starts from a prepared file with one container for each marker count. The first marker of each
+container is written through the database's own code and then copied with SQL. `measuring.py` describes the method.
 """
 
 import argparse
@@ -32,14 +31,14 @@ from local.stack.supervisor import TOPOLOGY
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 
-from .measuring import Way, measure, print_tables
+from .measuring import Variant, measure, print_tables
 from .messages import DAY, Library, example_marker, placed_orders
 
 DATABASE = "growth"
-_AT_ONCE = 50_000
+_MARKERS_PER_TRANSACTION = 50_000
 """Markers written in one transaction; a dot is printed for each."""
 _ZERO = "0000000"
-"""In the first marker, where the others have their number."""
+"""A placeholder in the first marker. Each copy replaces it with its own number."""
 _COPIES = """
 WITH RECURSIVE numbers(n, text) AS (
     SELECT :first, printf('%07d', :first) UNION ALL SELECT n + 1, printf('%07d', n + 1) FROM numbers WHERE n + 1 < :end)
@@ -50,7 +49,7 @@ FROM numbers, items WHERE container = :container AND partition_key = :partition_
 
 
 def fill(file: Path, sizes: Sequence[int], marker: dict[str, Any]) -> None:
-    """Make a container for each size, with so many markers, each in a partition of its own as those of orders are."""
+    """Create one container per size and fill it with that many markers, each in its own partition like an order's."""
     connection = open_storage(str(file))
     try:
         store = Store(connection, Clock())
@@ -63,9 +62,11 @@ def fill(file: Path, sizes: Sequence[int], marker: dict[str, Any]) -> None:
             marked = _first(container, number, marker)
             store.items.put(container, marked)
             which = {"container": container.rid, "partition_key": marked.partition_key, "id": marked.id, "zero": _ZERO}
-            for first in range(1, size, _AT_ONCE):
+            for first in range(1, size, _MARKERS_PER_TRANSACTION):
                 with transaction(connection):
-                    connection.execute(_COPIES, which | {"first": first, "end": min(first + _AT_ONCE, size)})
+                    connection.execute(
+                        _COPIES, which | {"first": first, "end": min(first + _MARKERS_PER_TRANSACTION, size)}
+                    )
                 print(".", end="", flush=True, file=sys.stderr)
             number += size
     finally:
@@ -73,7 +74,7 @@ def fill(file: Path, sizes: Sequence[int], marker: dict[str, Any]) -> None:
 
 
 def _first(container: Container, number: int, marker: dict[str, Any]) -> Item:
-    """A marker whose copies have another partition and id, but its place in the key range, where no read looks."""
+    """Return the marker to copy. The copies share its effective partition key, which is harmless as none is read."""
     order_id, marker_id = f"old-{_ZERO}", f"marker-{_ZERO}"
     partition_key = partition_keys.canonical([order_id])
     return Item(
@@ -93,7 +94,7 @@ def _first(container: Container, number: int, marker: dict[str, Any]) -> Item:
 
 @asynccontextmanager
 async def database_on(file: Path) -> AsyncIterator[Cosmos]:
-    """The local database in a process of its own."""
+    """Run the local Cosmos DB stand-in on this file, in a separate process."""
     async with AsyncExitStack() as exits:
         session = await exits.enter_async_context(aiohttp.ClientSession())
         yield await start_cosmos(Launcher(exits, session, file.parent), 0, TOPOLOGY, file)
@@ -108,23 +109,23 @@ async def run(sizes: Sequence[int], count: int, rounds: int) -> None:
             database_on(file) as cosmos,
             open_client(Account.from_connection_string(cosmos.connection_string)) as client,
         ):
-            ways = []
+            variants = []
             for size in sizes:
                 container = await open_container(client, DATABASE, str(size), partition_key_path="/orderId")
                 library = Library(CosmosStore(container=container, partition_property="orderId"))
-                ways.append(Way(name=f"{size:,} markers", handle=library.consume, forget=library.forget))
-            results = await measure(cosmos, ways, placed_orders, count=count, rounds=rounds, concurrencies=(1,))
-            print_tables(ways, results)
+                variants.append(Variant(name=f"{size:,} markers", handle=library.consume, reset=library.reset))
+            results = await measure(cosmos, variants, placed_orders, count=count, rounds=rounds, concurrencies=(1,))
+            print_tables(variants, results)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     sizes = [10**3, 10**4, 10**5, 10**6]
-    parser.add_argument("--markers", type=int, nargs="+", default=sizes, help="in the containers (default %(default)s)")
+    parser.add_argument("--markers", type=int, nargs="+", default=sizes, help="marker counts (default %(default)s)")
     parser.add_argument("--messages", type=int, default=100, help="messages in each measurement (default 100)")
-    parser.add_argument("--rounds", type=int, default=10, help="how often everything is measured (default 10)")
-    given = parser.parse_args()
-    asyncio.run(run(given.markers, given.messages, given.rounds))
+    parser.add_argument("--rounds", type=int, default=10, help="number of rounds (default 10)")
+    args = parser.parse_args()
+    asyncio.run(run(args.markers, args.messages, args.rounds))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""Measures what one message costs in each of several ways of processing it: processor time, requests, charge, latency.
+"""Measures CPU time, requests, request charge and latency per message for several variants of a consumer.
 
-The ways take turns in one process, against one local database in a process of its own; each round goes through them the
-other way round. Of each phase the median over the rounds is told, and its ratio to the floor's. See `messages.py`.
+The variants take turns in one process, against a local database in a separate process. Their order is reversed in every
+round. For each phase, the report shows the median over the rounds and the ratio to a baseline variant.
 """
 
 import asyncio
@@ -20,71 +20,71 @@ from shared.idempotency import Delivery
 
 MILLISECONDS = 1000
 _WARM_UP = 20
-"""Messages of a first round that is not counted."""
+"""The number of messages in the warm-up round, which is not measured."""
 
 
 class Phase(StrEnum):
-    """What is done with the messages of a round, one after the other."""
+    """Each round delivers the same messages once per phase, in this order."""
 
     NEW = "new"
-    """For the first time."""
+    """The first delivery."""
     HOT = "hot duplicate"
-    """Again at once, as a producer repeats them."""
+    """A copy sent to the same process, whose cache still holds the original."""
     REDELIVERED = "redelivered"
-    """Again where nothing is remembered, and the broker says that it has delivered them before."""
+    """A copy with a delivery count of 2, sent to a process with an empty cache."""
     COLD = "cold duplicate"
-    """Again where nothing is remembered, and the broker says nothing."""
+    """A copy with a delivery count of 1, sent to a process with an empty cache."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Way:
-    """One way to process messages."""
+class Variant:
+    """One implementation of message processing to be measured."""
 
     name: str
-    """In the table."""
+    """The label of its table row."""
     handle: Callable[[Any], Any]
-    """Processes one message to its end. A coroutine function; or with `threads` one that blocks."""
-    takes: Callable[[Delivery], Any] = lambda delivery: delivery
-    """What it takes, made of each delivery before the clock starts."""
-    forget: Callable[[], None] = lambda: None
-    """Drops whatever is remembered in the process."""
-    during: Callable[[], AbstractContextManager[Any]] = nullcontext
-    """Holds while it is measured: what the whole process shares, such as a log level."""
+    """Processes one message. It is a coroutine function, or a blocking function if `threads` is set."""
+    prepare: Callable[[Delivery], Any] = lambda delivery: delivery
+    """Converts a delivery into the argument of `handle`. The conversion is not timed."""
+    reset: Callable[[], None] = lambda: None
+    """Clears the variant's in-process cache."""
+    context: Callable[[], AbstractContextManager[Any]] = nullcontext
+    """Entered during the measurement, to set process-wide state such as a log level."""
     threads: bool = False
-    """Whether so many threads as messages at a time call it, as with a client that is not async."""
-    floor: str | None = None
-    """Name of the way that it is compared with; None for the first one."""
+    """Whether `handle` is blocking and needs one thread per concurrent message."""
+    baseline: str | None = None
+    """The name of the variant to compare with. None means the first variant."""
 
 
 @dataclass(slots=True)
-class Seen:
-    """One way in one phase at one concurrency, over all rounds."""
+class Samples:
+    """The measurements of one variant in one phase at one concurrency, over all rounds."""
 
     cpu: list[float] = field(default_factory=list)
-    """Processor seconds of this process for each message, by round."""
+    """CPU seconds of this process per message, with one entry per round."""
     seconds: list[float] = field(default_factory=list)
-    """From a message's start to its end, by message."""
+    """The latency of each message."""
     requests: int = 0
-    """That the database has answered."""
+    """The total number of database requests."""
     charge: float = 0.0
-    """Request units, by the local database's formula."""
+    """The total request units, as estimated by the local Cosmos DB stand-in."""
 
-    def times(self, floor: "Seen") -> float:
-        """CPU time over the floor's. The median of each round's ratio, since the machine's load varies."""
-        return statistics.median(own / base for own, base in zip(self.cpu, floor.cpu, strict=True))
+    def cpu_ratio(self, baseline: "Samples") -> float:
+        """Return CPU time relative to the baseline, as the median of per-round ratios because machine load varies."""
+        return statistics.median(own / base for own, base in zip(self.cpu, baseline.cpu, strict=True))
 
-    def percentile(self, hundredth: int) -> float:
-        """Seconds within which so many of a hundred messages end."""
-        return statistics.quantiles(self.seconds, n=100)[hundredth - 1]
+    def percentile(self, percent: int) -> float:
+        """Return a latency percentile in seconds."""
+        return statistics.quantiles(self.seconds, n=100)[percent - 1]
 
 
-type Results = dict[tuple[int, Phase], dict[str, Seen]]
-"""By concurrency and phase, then by the way's name."""
+type Results = dict[tuple[int, Phase], dict[str, Samples]]
+"""Samples by concurrency and phase, then by variant name."""
 
 
 async def measure(
     cosmos: Cosmos,
-    ways: Sequence[Way],
+    variants: Sequence[Variant],
     messages: Callable[[int], Sequence[Delivery]],
     *,
     count: int,
@@ -92,11 +92,11 @@ async def measure(
     concurrencies: Sequence[int] = (1,),
     phases: Sequence[Phase] = tuple(Phase),
 ) -> Results:
-    """Take all ways through all phases. `messages` makes so many that nobody has seen before."""
-    results: Results = {(at_once, phase): {} for at_once in concurrencies for phase in phases}
-    await _round(cosmos, ways, messages, _WARM_UP, (1,), {(1, phase): {} for phase in Phase})
+    """Run every variant through every phase. `messages(n)` must return n deliveries with new message ids."""
+    results: Results = {(concurrency, phase): {} for concurrency in concurrencies for phase in phases}
+    await _round(cosmos, variants, messages, _WARM_UP, (1,), {(1, phase): {} for phase in Phase})
     for number in range(rounds):
-        await _round(cosmos, ways if number % 2 else ways[::-1], messages, count, concurrencies, results)
+        await _round(cosmos, variants if number % 2 else variants[::-1], messages, count, concurrencies, results)
         print(".", end="", flush=True, file=sys.stderr)
     print(file=sys.stderr)
     return results
@@ -104,73 +104,74 @@ async def measure(
 
 async def _round(
     cosmos: Cosmos,
-    ways: Sequence[Way],
+    variants: Sequence[Variant],
     messages: Callable[[int], Sequence[Delivery]],
     count: int,
     concurrencies: Sequence[int],
     results: Results,
 ) -> None:
-    for at_once in concurrencies:
-        sent = {way.name: messages(count) for way in ways}
-        for phase in (each for each in Phase if (at_once, each) in results):
-            for way in ways:
+    for concurrency in concurrencies:
+        sent = {variant.name: messages(count) for variant in variants}
+        for phase in (each for each in Phase if (concurrency, each) in results):
+            for variant in variants:
                 if phase is not Phase.HOT:
-                    way.forget()
+                    variant.reset()
                 attempt = 2 if phase is Phase.REDELIVERED else 1
-                taken = [way.takes(replace(delivery, attempt=attempt)) for delivery in sent[way.name]]
-                seen = results[at_once, phase].setdefault(way.name, Seen())
+                prepared = [variant.prepare(replace(delivery, attempt=attempt)) for delivery in sent[variant.name]]
+                samples = results[concurrency, phase].setdefault(variant.name, Samples())
                 await cosmos.channel.call("DELETE", "/_local/requests")
-                with way.during():
+                with variant.context():
                     started = time.process_time()
-                    seen.seconds += await _run(way, taken, at_once)
-                    seen.cpu.append((time.process_time() - started) / count)
+                    samples.seconds += await _run(variant, prepared, concurrency)
+                    samples.cpu.append((time.process_time() - started) / count)
                 journal = (await cosmos.channel.call("GET", "/_local/requests"))["requests"]
-                seen.requests += len(journal)
-                seen.charge += sum(request["charge"] for request in journal)
+                samples.requests += len(journal)
+                samples.charge += sum(request["charge"] for request in journal)
 
 
-async def _run(way: Way, taken: Iterable[Any], at_once: int) -> list[float]:
-    """Process messages, so many at a time; the seconds that each took."""
-    waiting = iter(taken)
-    if way.threads:
-        with ThreadPoolExecutor(at_once) as pool:
+async def _run(variant: Variant, prepared: Iterable[Any], concurrency: int) -> list[float]:
+    """Process the messages with the given concurrency and return the latency of each in seconds."""
+    waiting = iter(prepared)
+    if variant.threads:
+        with ThreadPoolExecutor(concurrency) as pool:
             loop = asyncio.get_running_loop()
-            ends = [loop.run_in_executor(pool, _one_by_one, way, waiting) for _ in range(at_once)]
+            ends = [loop.run_in_executor(pool, _one_by_one, variant, waiting) for _ in range(concurrency)]
             return [seconds for end in ends for seconds in await end]
     seconds: list[float] = []
 
     async def one_by_one() -> None:
         for message in waiting:
             started = time.perf_counter()
-            await way.handle(message)
+            await variant.handle(message)
             seconds.append(time.perf_counter() - started)
 
-    await asyncio.gather(*(one_by_one() for _ in range(at_once)))
+    await asyncio.gather(*(one_by_one() for _ in range(concurrency)))
     return seconds
 
 
-def _one_by_one(way: Way, waiting: Iterator[Any]) -> list[float]:
+def _one_by_one(variant: Variant, waiting: Iterator[Any]) -> list[float]:
     seconds = []
     for message in waiting:
         started = time.perf_counter()
-        way.handle(message)
+        variant.handle(message)
         seconds.append(time.perf_counter() - started)
     return seconds
 
 
-def print_tables(ways: Sequence[Way], results: Results) -> None:
-    """One table for each phase and concurrency, as Markdown."""
-    floors = {way.name: way.floor or ways[0].name for way in ways}
-    for (at_once, phase), seen in results.items():
-        print(f"\n{phase}, {at_once} at a time\n")
-        print("| way | client CPU, ms | times the floor | requests | RU (local formula) | p50, ms | p99, ms |")
+def print_tables(variants: Sequence[Variant], results: Results) -> None:
+    """Print one Markdown table for each phase and concurrency."""
+    baselines = {variant.name: variant.baseline or variants[0].name for variant in variants}
+    for (concurrency, phase), samples in results.items():
+        print(f"\n{phase}, {concurrency} at a time\n")
+        print("| variant | client CPU, ms | times the baseline | requests | RU (local formula) | p50, ms | p99, ms |")
         print("|---|---|---|---|---|---|---|")
-        cpu = {name: statistics.median(each.cpu) for name, each in seen.items()}
-        for way in ways:
-            each = seen[way.name]
+        cpu = {name: statistics.median(each.cpu) for name, each in samples.items()}
+        for variant in variants:
+            each = samples[variant.name]
             count = len(each.seconds)
             print(
-                f"| {way.name} | {cpu[way.name] * MILLISECONDS:.3f} | {each.times(seen[floors[way.name]]):.2f}"
+                f"| {variant.name} | {cpu[variant.name] * MILLISECONDS:.3f}"
+                f" | {each.cpu_ratio(samples[baselines[variant.name]]):.2f}"
                 f" | {each.requests / count:.2f} | {each.charge / count:.1f}"
                 f" | {each.percentile(50) * MILLISECONDS:.2f} | {each.percentile(99) * MILLISECONDS:.2f} |"
             )

@@ -1,9 +1,9 @@
-"""What a consumer keeps in memory after many messages, whose results are small or large.
+"""Measure a consumer's memory after many messages, for small and large handler results.
 
     python -m bench.memory [--messages 100000]
 
-The consumer is the library's, with a marker cache as in `shared/app/consumers.py`. Its store keeps nothing, so that all
-that grows is the library's. Each size of results has a process of its own; told is the most memory that it ever had.
+The consumer has the same marker cache as in `shared/app/consumers.py`. Its store keeps nothing, so all growth comes
+from the library. Each result size runs in its own process, and the table shows peak resident memory in MiB.
 """
 
 import argparse
@@ -30,16 +30,16 @@ from shared.idempotency import (
 
 DAY = RetentionWindow(86_400)
 RESULTS = (0, 1_000, 10_000)
-"""Bytes that a handler gives back, to be kept in the marker."""
+"""Sizes in bytes of the handler's result, which is stored in the marker."""
 STOPS = (0, 1_000, 10_000, 30_000, 100_000, 300_000, 1_000_000)
-"""After so many messages memory is looked at."""
-_REMEMBERED = 10_000
-"""Markers, as in `shared/app/consumers.py`."""
+"""The message counts at which memory is measured."""
+_CACHE_SIZE = 10_000
+"""The number of cached markers, as in `shared/app/consumers.py`."""
 _MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
-"""In the unit of `ru_maxrss`."""
+"""One MiB in the unit of `ru_maxrss`, which is bytes on macOS and KiB on Linux."""
 
 
-class Forgetful:
+class NullStore:
     """A store that accepts everything and keeps nothing."""
 
     partition_property = "partition"
@@ -66,34 +66,34 @@ class Forgetful:
 def consumer(result_bytes: int) -> IdempotentConsumer[dict[str, Any]]:
     async def note(message: dict[str, Any], work: UnitOfWork) -> str:
         work.create({"id": "note"} | message)
-        return str(message["id"]).ljust(result_bytes, ".")  # a text of its own for each message
+        return str(message["id"]).ljust(result_bytes, ".")  # a distinct string per message, so that none is shared
 
     return IdempotentConsumer(
         name="note",
         parse=lambda delivery: dict(json.loads(delivery.body)),
         partition=lambda delivery: delivery.message_id,
         handler=note,
-        store=Forgetful(),
+        store=NullStore(),
         placement=InboxMarker(DAY),
-        cache=CompletedMarkers(_REMEMBERED, DAY.duration),
+        cache=CompletedMarkers(_CACHE_SIZE, DAY.duration),
     )
 
 
 def memory_after(result_bytes: int, stops: Sequence[int]) -> list[float]:
-    """Mebibytes at each stop, of a process that does nothing else."""
+    """Return the peak memory in MiB at each message count in `stops`. Call this in a fresh process."""
     return asyncio.run(_memory_after(consumer(result_bytes), stops))
 
 
 async def _memory_after(subject: IdempotentConsumer[dict[str, Any]], stops: Sequence[int]) -> list[float]:
-    seen = []
+    samples = []
     done = 0
     for stop in stops:
         for n in range(done, stop):
             await subject.consume(Delivery(source="notes", message_id=str(n), body=json.dumps({"id": str(n)}).encode()))
         done = stop
-        seen.append(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / _MEBIBYTE)
+        samples.append(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / _MEBIBYTE)
         print(".", end="", flush=True, file=sys.stderr)
-    return seen
+    return samples
 
 
 def run(messages: int) -> None:
@@ -105,13 +105,13 @@ def run(messages: int) -> None:
     print(file=sys.stderr)
     print("| bytes of a result |", " | ".join(f"{stop:,}" for stop in stops), "|")
     print("|---|" + "---|" * len(stops))
-    for result_bytes, seen in zip(RESULTS, rows, strict=True):
-        print(f"| {result_bytes:,} |", " | ".join(f"{mebibytes:.0f}" for mebibytes in seen), "|")
+    for result_bytes, samples in zip(RESULTS, rows, strict=True):
+        print(f"| {result_bytes:,} |", " | ".join(f"{mebibytes:.0f}" for mebibytes in samples), "|")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--messages", type=int, default=100_000, help="that each process handles (default 100000)")
+    parser.add_argument("--messages", type=int, default=100_000, help="messages per process (default 100000)")
     run(parser.parse_args().messages)
 
 

@@ -1,10 +1,10 @@
-"""What one message costs beside the bare SDK: a transactional batch of the same marker and document.
+"""Compare the cost of one message with a bare SDK call that writes the same marker and document.
 
     python -m bench.messages [--messages 100] [--rounds 15] [--at-once 1 32] [--new-only] [--profile]
 
-The database is the local one, in a process of its own, and Microsoft's SDK talks to it. The floor parses the message,
-builds its document, and sends both documents with the SDK, with nothing that makes a second delivery harmless; where a
-message comes again, it reads its marker. `measuring.py` has the method.
+Microsoft's SDK talks to the local Cosmos DB stand-in, which runs in a separate process. The baseline parses the message
+and sends its document and a prepared marker in one transactional batch, with no error handling. For a duplicate, it
+reads the marker. `measuring.py` describes the method.
 """
 
 import argparse
@@ -50,7 +50,7 @@ from shared.stores.late import LateStore, SearchedStore
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
 
-from .measuring import Phase, Way, measure, print_tables
+from .measuring import Phase, Variant, measure, print_tables
 from .profiling import print_profile
 
 DAY = RetentionWindow(86_400)
@@ -62,7 +62,7 @@ orders = app.container("orders", partition_key="/orderId")
 
 
 def placed_orders(count: int) -> list[Delivery]:
-    """Orders of some 250 bytes that nobody has seen before."""
+    """Return orders of about 250 bytes each, with new ids."""
     run = uuid.uuid4().hex[:8]
     return [_placed_order(f"{run}-{n}") for n in range(count)]
 
@@ -79,7 +79,7 @@ def _placed_order(order_id: str) -> Delivery:
 
 
 def order_document(order: PlaceOrder) -> dict[str, Any]:
-    """The one business document that an order causes here."""
+    """Return the one business document that the benchmarks write for an order."""
     return {
         "id": order.order_id,
         "type": "order",
@@ -92,13 +92,12 @@ def order_document(order: PlaceOrder) -> dict[str, Any]:
 
 @app.on_queue("orders", name="keep_order", container=orders, partition="order_id", parse=PlaceOrder.from_delivery)
 async def keep_order(order: PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
-    """The handler."""
     work.create(order_document(order))
     return {"orderId": order.order_id}
 
 
 def as_service_bus_message(delivery: Delivery) -> ServiceBusMessage:
-    """What the Functions worker hands to a trigger."""
+    """Convert a delivery to the object that the Functions worker passes to a Service Bus trigger."""
     return ServiceBusMessage(
         body=delivery.body,
         message_id=str(delivery.message_id),
@@ -111,12 +110,12 @@ def as_service_bus_message(delivery: Delivery) -> ServiceBusMessage:
 
 
 @dataclass(slots=True)
-class Floor:
-    """The SDK alone."""
+class Baseline:
+    """The minimum work with the SDK alone: one batch for a new message, and one point read for a duplicate."""
 
     container: ContainerProxy
     marker: dict[str, Any]
-    """Made beforehand; only its id and partition differ from message to message."""
+    """A prepared marker. Only its id and partition key change from message to message."""
     done: set[str] = field(default_factory=set)
 
     async def handle(self, delivery: Delivery) -> None:
@@ -133,30 +132,30 @@ class Floor:
 
 
 class Library:
-    """The decorated app over the same container."""
+    """Runs the `keep_order` consumer of this library against the given store."""
 
     def __init__(self, store: SearchedStore, telemetry: Telemetry | None = None) -> None:
         self._adapters = Adapters(store=lambda _: store, telemetry=telemetry, hook=None if telemetry else silent)
-        self.forget()
+        self.reset()
 
-    def forget(self) -> None:
-        """Start as a new worker: with an empty cache, and no recent duplicates."""
+    def reset(self) -> None:
+        """Start again like a new worker, with an empty cache and no history of duplicates."""
         runtime = Runtime(app, {}, self._adapters)
         self._consumer = runtime.consumers["keep_order"].consumer
         [function] = functions_for(runtime)
         self._function = function.build().get_user_function()
 
     async def consume(self, delivery: Delivery) -> None:
-        """The consumer alone, without trigger and telemetry."""
+        """Call the consumer directly, without the trigger function."""
         await self._consumer.consume(delivery)
 
     async def receive(self, message: ServiceBusMessage) -> None:
-        """The generated Azure function. Like the floor, it does not settle the message."""
+        """Call the generated Azure function. Like the baseline, it does not settle the message."""
         await self._function(message, None)
 
 
 async def example_marker() -> dict[str, Any]:
-    """A marker as the library writes it."""
+    """Return a marker document written by the library, so that the baseline can send one of the same size."""
     [order] = placed_orders(1)
     memory = MemoryStore(partition_property="orderId")
     await Library(memory).consume(order)
@@ -166,8 +165,8 @@ async def example_marker() -> dict[str, Any]:
     return dict(marker.body)
 
 
-class Discarded(SpanExporter, LogRecordExporter):
-    """Takes what is exported, as Azure Monitor's exporter would, and sends it nowhere."""
+class DiscardingExporter(SpanExporter, LogRecordExporter):
+    """An exporter that discards spans and logs. It replaces Azure Monitor's exporter."""
 
     def export(self, batch: Sequence[ReadableSpan] | Sequence[ReadableLogRecord]) -> Any:
         return SpanExportResult.SUCCESS if isinstance(batch[0], ReadableSpan) else LogRecordExportResult.SUCCESS
@@ -176,17 +175,17 @@ class Discarded(SpanExporter, LogRecordExporter):
         pass
 
 
-def listened_to(sampler: Sampler, *, log_every_event: bool) -> Telemetry:
-    """Telemetry that OpenTelemetry's SDK records."""
+def recording_telemetry(sampler: Sampler, *, log_every_event: bool) -> Telemetry:
+    """Return telemetry that the OpenTelemetry SDK records but does not send anywhere."""
     tracers = TracerProvider(sampler)
-    tracers.add_span_processor(BatchSpanProcessor(Discarded()))
+    tracers.add_span_processor(BatchSpanProcessor(DiscardingExporter()))
     meter = MeterProvider([InMemoryMetricReader()]).get_meter("bench")
     return Telemetry(meter, tracers.get_tracer("bench"), log_every_event=log_every_event)
 
 
 @contextmanager
 def info_logs(handler: logging.Handler) -> Iterator[None]:
-    """The library's lines go to a handler while the block runs."""
+    """Send the library's logs at level INFO and above to `handler` while the block runs."""
     logger = logging.getLogger("idempotency")
     logger.addHandler(handler)
     logger.setLevel(logging.INFO)
@@ -199,39 +198,39 @@ def info_logs(handler: logging.Handler) -> Iterator[None]:
 
 def with_telemetry(
     name: str, container: ContainerProxy, sampler: Sampler | None = None, *, log_every_event: bool = False
-) -> Way:
+) -> Variant:
     """The generated Azure function with telemetry. The default arguments match a deployed app's settings."""
     records = LoggerProvider()
-    records.add_log_record_processor(BatchLogRecordProcessor(Discarded()))
+    records.add_log_record_processor(BatchLogRecordProcessor(DiscardingExporter()))
     handler = LoggingHandler(logger_provider=records)
-    telemetry = listened_to(sampler or RateLimitedSampler(TRACES_PER_SECOND), log_every_event=log_every_event)
+    telemetry = recording_telemetry(sampler or RateLimitedSampler(TRACES_PER_SECOND), log_every_event=log_every_event)
 
     async def open_store() -> CosmosStore:
         return CosmosStore(container=container, partition_property="orderId", hook=telemetry.hook)
 
     library = Library(LateStore(open_store, "orderId"), telemetry)
-    return Way(
+    return Variant(
         name=name,
         handle=library.receive,
-        takes=as_service_bus_message,
-        forget=library.forget,
-        during=lambda: info_logs(handler),
+        prepare=as_service_bus_message,
+        reset=library.reset,
+        context=lambda: info_logs(handler),
     )
 
 
-def ways(container: ContainerProxy, as_it_comes: ContainerProxy, marker: dict[str, Any]) -> list[Way]:
-    """The floor, and the library with more and more around it.
+def variants(container: ContainerProxy, default_container: ContainerProxy, marker: dict[str, Any]) -> list[Variant]:
+    """Return the baseline and the library with different telemetry settings.
 
-    `as_it_comes`: the same container, of a client with the SDK's own settings.
+    `default_container` is the same container, opened by a client with the SDK's default settings.
     """
     bare = Library(CosmosStore(container=container, partition_property="orderId"))
     return [
-        Way(name="floor: the SDK alone, our client settings", handle=Floor(container, marker).handle),
+        Variant(name="baseline: the SDK alone, our client settings", handle=Baseline(container, marker).handle),
         with_telemetry("deployed defaults: 5 traces/s, no success logs", container),
-        Way(name="consumer alone, no telemetry", handle=bare.consume, forget=bare.forget),
+        Variant(name="consumer alone, no telemetry", handle=bare.consume, reset=bare.reset),
         with_telemetry("5 traces/s, success logs", container, log_every_event=True),
         with_telemetry("every trace, success logs", container, ALWAYS_ON, log_every_event=True),
-        Way(name="the SDK alone, its default settings", handle=Floor(as_it_comes, marker).handle),
+        Variant(name="the SDK alone, its default settings", handle=Baseline(default_container, marker).handle),
     ]
 
 
@@ -241,29 +240,35 @@ async def run(count: int, rounds: int, at_once: Sequence[int], phases: Sequence[
         async with (
             Stack.running(host=False, logs=Path(logs)) as stack,
             open_client(Account.from_connection_string(stack.cosmos.connection_string)) as client,
-            CosmosClient.from_connection_string(stack.cosmos.connection_string) as another,
+            CosmosClient.from_connection_string(stack.cosmos.connection_string) as default_client,
         ):
             container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
-            as_it_comes = another.get_database_client("retail").get_container_client("orders")
-            all_ways = ways(container, as_it_comes, marker)
+            default_container = default_client.get_database_client("retail").get_container_client("orders")
+            all_variants = variants(container, default_container, marker)
             results = await measure(
-                stack.cosmos, all_ways, placed_orders, count=count, rounds=rounds, concurrencies=at_once, phases=phases
+                stack.cosmos,
+                all_variants,
+                placed_orders,
+                count=count,
+                rounds=rounds,
+                concurrencies=at_once,
+                phases=phases,
             )
-            print_tables(all_ways, results)
+            print_tables(all_variants, results)
             if profile:
-                await print_profile(all_ways[1], placed_orders(count * rounds))
+                await print_profile(all_variants[1], placed_orders(count * rounds))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=100, help="messages in each measurement (default 100)")
-    parser.add_argument("--rounds", type=int, default=15, help="how often everything is measured (default 15)")
+    parser.add_argument("--rounds", type=int, default=15, help="number of rounds (default 15)")
     parser.add_argument("--at-once", type=int, nargs="+", default=[1, 32], help="concurrent messages (default 1 32)")
     parser.add_argument("--new-only", action="store_true", help="measure no duplicates")
     parser.add_argument("--profile", action="store_true", help="profile a new message with the deployed defaults")
-    given = parser.parse_args()
-    phases = [Phase.NEW] if given.new_only else list(Phase)
-    asyncio.run(run(given.messages, given.rounds, given.at_once, phases, profile=given.profile))
+    args = parser.parse_args()
+    phases = [Phase.NEW] if args.new_only else list(Phase)
+    asyncio.run(run(args.messages, args.rounds, args.at_once, phases, profile=args.profile))
 
 
 if __name__ == "__main__":

@@ -1,10 +1,10 @@
-"""What one message costs with other people's libraries, and by hand, on the same database.
+"""Compare the cost of one message with hand-written code and other libraries, on the same database.
 
     python -m bench.peers [--messages 100] [--rounds 15] [--keep]
 
-Powertools for AWS Lambda and idemkit do the work of `messages.py` through the places that they have for a database of
-one's own (`adapters/`). Powertools is not async, so it has a floor of its own: the same batch over a blocking client.
-`make bench` installs what `requirements-peers.txt` lists.
+Every variant does the same work as in `messages.py`. `adapters/` has the hand-written variants and the Cosmos DB
+backends for Powertools for AWS Lambda and idemkit. Powertools is synchronous, so its baseline is the same batch sent
+with the synchronous client. `make bench` installs the libraries from `requirements-peers.txt`.
 """
 
 import argparse
@@ -32,15 +32,15 @@ from .adapters.by_hand import ByHand
 from .adapters.idemkit_on_cosmos import Idemkit, check
 from .adapters.order import document_of
 from .adapters.powertools_on_cosmos import Powertools
-from .measuring import Way, measure, print_tables
-from .messages import DAY, Floor, Library, example_marker, placed_orders, with_telemetry
+from .measuring import Variant, measure, print_tables
+from .messages import DAY, Baseline, Library, example_marker, placed_orders, with_telemetry
 
-BLOCKING_FLOOR = "floor: the SDK's blocking client"
+BLOCKING_BASELINE = "baseline: the SDK's blocking client"
 
 
 @dataclass(slots=True)
-class BlockingFloor:
-    """`messages.Floor` over the client that is not async."""
+class BlockingBaseline:
+    """The same as `messages.Baseline`, but with the synchronous client."""
 
     container: BlockingContainer
     marker: dict[str, Any]
@@ -59,7 +59,7 @@ class BlockingFloor:
 
 @contextmanager
 def blocking(connection_string: str) -> Iterator[BlockingContainer]:
-    """The container of orders over a client with the settings of `open_client`."""
+    """Open the orders container with a synchronous client that has the same settings as `open_client`."""
     with BlockingClient.from_connection_string(
         connection_string,
         transport=RequestsTransport(use_env_settings=False),
@@ -72,24 +72,29 @@ def blocking(connection_string: str) -> Iterator[BlockingContainer]:
         yield client.get_database_client("retail").get_container_client("orders")
 
 
-def ways(container: ContainerProxy, blocked: BlockingContainer, marker: dict[str, Any]) -> list[Way]:
+def variants(container: ContainerProxy, blocking_container: BlockingContainer, marker: dict[str, Any]) -> list[Variant]:
     library = Library(CosmosStore(container=container, partition_property="orderId"))
-    by_hand, idemkit, powertools = ByHand(container), Idemkit(container), Powertools(blocked)
+    by_hand, idemkit, powertools = ByHand(container), Idemkit(container), Powertools(blocking_container)
     return [
-        Way(name="floor: the SDK alone", handle=Floor(container, marker).handle),
+        Variant(name="baseline: the SDK alone", handle=Baseline(container, marker).handle),
         with_telemetry("this library, default telemetry", container),
-        Way(name="this library, no telemetry", handle=library.consume, forget=library.forget),
-        Way(name="by hand: transactional batch", handle=by_hand.transactional_batch),
-        Way(name="by hand: create, then write", handle=by_hand.create_then_write),
-        Way(name="by hand: read, then write", handle=by_hand.read_then_write),
-        Way(name="idemkit", handle=idemkit.consume, forget=idemkit.forget),
-        Way(name=BLOCKING_FLOOR, handle=BlockingFloor(blocked, marker).handle, threads=True, floor=BLOCKING_FLOOR),
-        Way(
+        Variant(name="this library, no telemetry", handle=library.consume, reset=library.reset),
+        Variant(name="by hand: transactional batch", handle=by_hand.transactional_batch),
+        Variant(name="by hand: create, then write", handle=by_hand.create_then_write),
+        Variant(name="by hand: read, then write", handle=by_hand.read_then_write),
+        Variant(name="idemkit", handle=idemkit.consume, reset=idemkit.reset),
+        Variant(
+            name=BLOCKING_BASELINE,
+            handle=BlockingBaseline(blocking_container, marker).handle,
+            threads=True,
+            baseline=BLOCKING_BASELINE,
+        ),
+        Variant(
             name="Powertools for AWS Lambda",
             handle=powertools.consume,
-            forget=powertools.forget,
+            reset=powertools.reset,
             threads=True,
-            floor=BLOCKING_FLOOR,
+            baseline=BLOCKING_BASELINE,
         ),
     ]
 
@@ -102,8 +107,8 @@ async def run(count: int, rounds: int, *, keep: bool) -> None:
             async with open_client(Account.from_connection_string(address)) as client:
                 container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
                 await check(container)
-                with blocking(address) as blocked:
-                    compared = ways(container, blocked, marker)
+                with blocking(address) as blocking_container:
+                    compared = variants(container, blocking_container, marker)
                     results = await measure(
                         stack.cosmos, compared, placed_orders, count=count, rounds=rounds, concurrencies=(1,)
                     )
@@ -117,10 +122,12 @@ async def run(count: int, rounds: int, *, keep: bool) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=100, help="messages in each measurement (default 100)")
-    parser.add_argument("--rounds", type=int, default=15, help="how often everything is measured (default 15)")
-    parser.add_argument("--keep", action="store_true", help="show the numbers in the READMEs and their picture")
-    given = parser.parse_args()
-    asyncio.run(run(given.messages, given.rounds, keep=given.keep))
+    parser.add_argument("--rounds", type=int, default=15, help="number of rounds (default 15)")
+    parser.add_argument(
+        "--keep", action="store_true", help="write the results to cost.json, the READMEs and the charts"
+    )
+    args = parser.parse_args()
+    asyncio.run(run(args.messages, args.rounds, keep=args.keep))
 
 
 if __name__ == "__main__":

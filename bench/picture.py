@@ -1,4 +1,4 @@
-"""Draws `cost.json` for README, once for light pages and once for dark ones: `python -m bench.picture`."""
+"""Draws the README chart from `cost.json`, in a light and a dark version: `python -m bench.picture`."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,12 +14,12 @@ from .measuring import Phase
 OURS = "this library"
 """Rows whose name starts with this are highlighted."""
 _INCHES = (8.6, 3.2)
-"""As wide as GitHub shows a README."""
+"""The figure's size. The width matches that of a README on GitHub."""
 
 
 @dataclass(frozen=True, slots=True)
 class Theme:
-    """Colours that people tell apart whatever colours they see; what matters is in bold, too."""
+    """The colours are safe for colour-blind readers, and highlighted rows are also set in bold."""
 
     file: Path
     ink: str
@@ -32,9 +32,9 @@ THEMES = (
     Theme(ROOT / "docs/cost-dark.svg", ink="#e6edf3", ours="#56b4e9", others="#6b737c"),
 )
 _STYLE = {
-    "svg.fonttype": "none",  # text stays text
-    "svg.hashsalt": "names inside the file are the same each time",
-    "font.sans-serif": ["DejaVu Sans", "Segoe UI", "Helvetica", "Arial"],  # the first comes with the library
+    "svg.fonttype": "none",  # write labels as text, not as paths
+    "svg.hashsalt": "names inside the file are the same each time",  # a fixed salt gives reproducible SVG ids
+    "font.sans-serif": ["DejaVu Sans", "Segoe UI", "Helvetica", "Arial"],  # the first ships with matplotlib
     "font.size": 10.5,
     "axes.titlesize": 10.5,
     "axes.titlelocation": "left",
@@ -47,7 +47,7 @@ _STYLE = {
 
 
 def draw(costs: Costs, theme: Theme) -> None:
-    """Write the picture: what a new message costs."""
+    """Write the chart of the cost of a new message."""
     new = {name: phases[Phase.NEW] for name, phases in costs.items()}
     with mpl.rc_context(_STYLE | dict.fromkeys(("text.color", "ytick.labelcolor"), theme.ink)):
         figure = Figure(figsize=_INCHES)
@@ -55,7 +55,7 @@ def draw(costs: Costs, theme: Theme) -> None:
         requests.set_title("New message: database requests")
         _bars(requests, theme, {name: cost.requests for name, cost in new.items()}, "{:.0f}")
         time.set_title("CPU time, one bare batch = 1")
-        _bars(time, theme, {name: cost.times_floor for name, cost in new.items()}, "{:.2f}")
+        _bars(time, theme, {name: cost.cpu_ratio for name, cost in new.items()}, "{:.2f}")
         time.axvline(1, color=theme.ink, linewidth=1, linestyle=":")
         time.tick_params(labelleft=False)
         figure.savefig(theme.file, transparent=True, metadata={"Date": None, "Creator": None})
@@ -65,15 +65,14 @@ def _bars(axes: Axes, theme: Theme, lengths: Mapping[str, float], form: str) -> 
     colours = [theme.ours if name.startswith(OURS) else theme.others for name in lengths]
     drawn = axes.barh(list(lengths), list(lengths.values()), color=colours, height=0.62)
     labels = axes.bar_label(drawn, fmt=form, padding=4)
-    axes.invert_yaxis()  # the first one on top
-    for name, of_bar, of_row in zip(lengths, labels, axes.get_yticklabels(), strict=True):
+    axes.invert_yaxis()  # put the first row at the top
+    for name, bar_label, row_label in zip(lengths, labels, axes.get_yticklabels(), strict=True):
         if name.startswith(OURS):
-            of_bar.set_fontweight("bold")
-            of_row.set_fontweight("bold")
+            bar_label.set_fontweight("bold")
+            row_label.set_fontweight("bold")
 
 
 def draw_all(costs: Costs) -> None:
-    """For light pages and for dark ones."""
     for theme in THEMES:
         draw(costs, theme)
 

@@ -10,13 +10,13 @@ from types import FrameType
 
 from shared.idempotency import Delivery
 
-from .measuring import Way
+from .measuring import Variant
 
 _INTERVAL = 0.001
 """CPU seconds between samples; the kernel rounds it up to its tick."""
-_FLOOR = "Cosmos DB SDK, HTTP, event loop"
+_BASELINE = "Cosmos DB SDK, HTTP, event loop"
 _COMPONENTS = {
-    "azure.cosmos": _FLOOR,
+    "azure.cosmos": _BASELINE,
     "shared.retail": "parsing and handler",
     "shared.app.json_reader": "parsing and handler",
     "shared.telemetry.metrics": "metrics",
@@ -26,22 +26,22 @@ _COMPONENTS = {
     "shared.stores": "store: validation, deadline, session",
     "shared": "trigger and decorator",
 }
-"""By module prefix. The innermost frame that matches decides, so OpenTelemetry counts for its caller."""
+"""Components by module prefix. The innermost matching frame decides, so OpenTelemetry's time goes to its caller."""
 
 
-async def print_profile(way: Way, deliveries: Sequence[Delivery]) -> None:
+async def print_profile(variant: Variant, deliveries: Sequence[Delivery]) -> None:
     """Process the deliveries one at a time and print each component's share."""
-    messages = [way.takes(delivery) for delivery in deliveries]
+    messages = [variant.prepare(delivery) for delivery in deliveries]
     samples: Counter[str] = Counter()
     signal.signal(signal.SIGPROF, lambda _, frame: samples.update([_component(frame)]))
     signal.setitimer(signal.ITIMER_PROF, _INTERVAL, _INTERVAL)
     try:
-        with way.during():
+        with variant.context():
             for message in messages:
-                await way.handle(message)
+                await variant.handle(message)
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
-    print(f"\n{way.name}: {samples.total()} samples\n\n| component | share of CPU |\n|---|---|")
+    print(f"\n{variant.name}: {samples.total()} samples\n\n| component | share of CPU |\n|---|---|")
     for component, count in samples.most_common():
         print(f"| {component} | {count / samples.total():.0%} |")
 
@@ -52,4 +52,4 @@ def _component(frame: FrameType | None) -> str:
             if frame.f_globals.get("__name__", "").startswith(prefix):
                 return component
         frame = frame.f_back
-    return _FLOOR
+    return _BASELINE

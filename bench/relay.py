@@ -1,10 +1,10 @@
-"""What it costs to send what was published: `OutboxRelay` over pages of one message, of ten and of a hundred.
+"""Measure the cost of sending outbox messages with `OutboxRelay`, for change feed pages of 1, 10 and 100 messages.
 
     python -m bench.relay [--messages 1000] [--rounds 3]
 
-Database and broker are the local ones, in processes of their own, and Microsoft's SDKs talk to them. The messages are
-committed before anything is measured. Counted are requests to the database and to the broker, which do not depend on
-the machine, and the processor time of this process alone: relay, store, sender and SDKs.
+Microsoft's SDKs talk to the local Cosmos DB and Service Bus stand-ins, which run in separate processes. The messages
+are committed before the measurement starts. The table shows this process's CPU time, and the requests to the database
+and the broker, which do not depend on the machine.
 """
 
 import argparse
@@ -48,21 +48,19 @@ BODY = (
     b'{"orderId": "1001", "customerId": "C-7", "currency": "EUR", "total": "59.97", "placedAt": "2026-01-31T12:00:00Z"}'
 )
 PAGES = ((1, 1), (10, 1), (100, 1), (100, 10), (100, 100))
-"""Messages in a page of the change feed, and how many of them share a partition."""
+"""Pairs of the change feed page size and the number of messages that share a partition."""
 
 
 @dataclass(slots=True)
 class Tally:
-    """What it took to send all messages once."""
+    """The total cost of sending all messages."""
 
     seconds: float = 0.0
-    """Of processor time."""
+    """CPU seconds."""
     to_database: int = 0
-    """Requests."""
     to_broker: int = 0
-    """Requests."""
 
-    def hear(self, event: Event) -> None:
+    def record(self, event: Event) -> None:
         if isinstance(event, StoreCall):
             self.to_database += 1
 
@@ -83,15 +81,15 @@ class CountedSender:
 
 
 @asynccontextmanager
-async def relay_over(stack: Stack, tally: Tally) -> AsyncIterator[OutboxRelay]:
-    """The app's relay between local database and broker, counted."""
+async def counted_relay(stack: Stack, tally: Tally) -> AsyncIterator[OutboxRelay]:
+    """Yield a relay from the local database to the local broker, with its requests counted in `tally`."""
     service_bus = ServiceBus(lambda: KeyedNamespace(stack.service_bus.connection_string))
     async with open_client(Account.from_connection_string(stack.cosmos.connection_string)) as client:
         container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
         relay = OutboxRelay(
             container="orders",
             partition_property="orderId",
-            store=CosmosStore(container=container, partition_property="orderId", hook=tally.hear),
+            store=CosmosStore(container=container, partition_property="orderId", hook=tally.record),
             outlets={EVENTS.name: Outlet(EVENTS, CountedSender(service_bus.sender(EVENTS), tally))},
         )
         try:
@@ -102,7 +100,7 @@ async def relay_over(stack: Stack, tally: Tally) -> AsyncIterator[OutboxRelay]:
 
 
 async def published(store: OutboxStore, count: int, together: int) -> list[Unsent]:
-    """So many new messages as the change feed brings them, so many of them in one commit."""
+    """Commit `count` outbox messages, `together` per commit, and return them as the change feed would deliver them."""
     entries: list[Unsent] = []
     while len(entries) < count:
         cause = Delivery(source="orders", message_id=str(uuid.uuid4()), body=b"")
@@ -120,10 +118,10 @@ async def published(store: OutboxStore, count: int, together: int) -> list[Unsen
 
 
 async def measure(stack: Stack, count: int, page: int, together: int) -> Tally:
-    """One way through `count` new messages."""
+    """Relay `count` new messages in pages of `page` messages."""
     tally = Tally()
-    async with relay_over(stack, tally) as relay:
-        await relay.relay(await published(relay.store, 1, 1))  # connections are open and modules loaded
+    async with counted_relay(stack, tally) as relay:
+        await relay.relay(await published(relay.store, 1, 1))  # warm up connections and imports
         entries = await published(relay.store, count, together)
         tally.to_database = tally.to_broker = 0
         started = time.process_time()
@@ -137,11 +135,11 @@ async def run(count: int, rounds: int) -> None:
     best: dict[tuple[int, int], Tally] = {}
     with tempfile.TemporaryDirectory() as logs:
         async with Stack.running(host=False, logs=Path(logs)) as stack:
-            for _ in range(rounds):  # in turn, so that a slow moment of the machine hits all alike
-                for way in PAGES:
-                    tally = await measure(stack, count, *way)
-                    if way not in best or tally.seconds < best[way].seconds:
-                        best[way] = tally
+            for _ in range(rounds):  # alternate, so that changes in machine load affect all variants
+                for variant in PAGES:
+                    tally = await measure(stack, count, *variant)
+                    if variant not in best or tally.seconds < best[variant].seconds:
+                        best[variant] = tally
                     print(".", end="", flush=True, file=sys.stderr)
     print(file=sys.stderr)
     print(f"{count} messages, best of {rounds} rounds\n")
@@ -161,9 +159,9 @@ async def run(count: int, rounds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=1000, help="messages in each measurement (default 1000)")
-    parser.add_argument("--rounds", type=int, default=3, help="how often everything is measured (default 3)")
-    given = parser.parse_args()
-    asyncio.run(run(given.messages, given.rounds))
+    parser.add_argument("--rounds", type=int, default=3, help="number of rounds (default 3)")
+    args = parser.parse_args()
+    asyncio.run(run(args.messages, args.rounds))
 
 
 if __name__ == "__main__":

@@ -30,15 +30,15 @@ from .relay_app.function_app import PATHS, app
 
 BENCH = Path(__file__).parent
 LONGEST_PAUSE = FEED_POLL_MILLISECONDS / 1000
-"""Seconds between two messages, at most: every moment between two looks at the feed is met."""
+"""The longest pause between messages, in seconds. Random pauses spread them over the change feed's polling interval."""
 ARRIVAL_SECONDS = 60.0
-"""Within so long every event has arrived, or something is wrong."""
+"""The timeout for all messages to arrive."""
 WARM_UP = 5
-"""Messages that are not counted: workers start, connections open."""
+"""The number of initial messages that are not measured, because workers are starting and connections are opening."""
 
 
 async def arrivals(stack: Stack, count: int) -> dict[str, list[float]]:
-    """Send `count` requests for each path. Returns when the copies of each outgoing message arrived."""
+    """Send `count` requests for each path. Return the arrival times of all copies of each outgoing message."""
     arrived: dict[str, list[float]] = {}
     all_arrived = asyncio.Event()
 
@@ -60,11 +60,11 @@ async def arrivals(stack: Stack, count: int) -> dict[str, list[float]]:
                 for path in PATHS:
                     id = f"{path}-{n}"
                     await sender.send_messages(ServiceBusMessage(json.dumps({"id": id, "path": path}), message_id=id))
-                    await asyncio.sleep(random.uniform(0, LONGEST_PAUSE))  # noqa: S311 - any moment will do
+                    await asyncio.sleep(random.uniform(0, LONGEST_PAUSE))  # noqa: S311 - only jitter
                 print(".", end="", flush=True, file=sys.stderr)
             async with asyncio.timeout(ARRIVAL_SECONDS):
                 await all_arrived.wait()
-            await asyncio.sleep(4 * LONGEST_PAUSE)  # for the last marks, and for copies
+            await asyncio.sleep(4 * LONGEST_PAUSE)  # let the relay finish and late duplicates arrive
         finally:
             for each in receivers:
                 each.cancel()
@@ -73,7 +73,7 @@ async def arrivals(stack: Stack, count: int) -> dict[str, list[float]]:
 
 
 async def commits(stack: Stack) -> dict[str, float]:
-    """When each request's commit started."""
+    """Return the time at which each request's commit started."""
     async with CosmosClient(stack.cosmos.endpoint, EMULATOR_KEY) as client:
         requests = client.get_database_client("bench").get_container_client("requests")
         found = requests.query_items("SELECT c.requestId, c.stagedAt FROM c WHERE c.type = 'outbox'")

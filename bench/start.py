@@ -1,9 +1,9 @@
-"""What a new instance does before it takes a message: the processor time of its imports, in a process of their own.
+"""Measure the CPU time of the imports that a new instance runs before its first message.
 
     python -m bench.start [--rounds 9]
 
-First comes what Microsoft's worker imports by itself, its library and Azure Monitor's distro, then the app; once with
-compiled files as the package has them, once without.
+A fresh process first imports what Microsoft's worker loads (its runtime library and Azure Monitor's exporter) and then
+the app. This is measured with compiled files, as in the deployment package, and without them.
 """
 
 import argparse
@@ -26,8 +26,8 @@ print(ready - before, time.process_time() - ready, loaded - known, len(sys.modul
 
 
 def imported(*options: str) -> list[float]:
-    """Processor seconds for the worker's part and for the app, then the modules of each."""
-    # Whoever forbids Python to write compiled files would measure none.
+    """Return the CPU seconds of the worker's imports and of the app's, followed by the module count of each."""
+    # With PYTHONDONTWRITEBYTECODE set, there would be no compiled files to measure.
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     command = (sys.executable, *options, "-c", PROGRAM)
     ran = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)  # noqa: S603
@@ -36,18 +36,18 @@ def imported(*options: str) -> list[float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=9, help="of each (default 9)")
+    parser.add_argument("--rounds", type=int, default=9, help="number of rounds (default 9)")
     rounds = parser.parse_args().rounds
-    imported()  # compiles what is not compiled yet
-    with tempfile.TemporaryDirectory() as nowhere:
-        ways = {"compiled": (), "not compiled": ("-B", "-X", f"pycache_prefix={nowhere}")}
-        seen: dict[str, list[list[float]]] = {name: [] for name in ways}
+    imported()  # write any missing .pyc files
+    with tempfile.TemporaryDirectory() as empty_cache:
+        variants = {"compiled": (), "not compiled": ("-B", "-X", f"pycache_prefix={empty_cache}")}
+        samples: dict[str, list[list[float]]] = {name: [] for name in variants}
         for _ in range(rounds):
-            for name, options in ways.items():
-                seen[name].append(imported(*options))
+            for name, options in variants.items():
+                samples[name].append(imported(*options))
     print("| files | worker and distro, s | the app, s | modules that the app adds |")
     print("|---|---|---|---|")
-    for name, found in seen.items():
+    for name, found in samples.items():
         worker, app, _, modules = (statistics.median(column) for column in zip(*found, strict=True))
         print(f"| {name} | {worker:.2f} | {app:.2f} | {modules:.0f} |")
 

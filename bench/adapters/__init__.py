@@ -1,1 +1,1 @@
-"""Other people's libraries on the database that is measured here, one file each. See `bench/peers.py`."""
+"""The alternatives that `bench/peers.py` compares with this library, all running on Cosmos DB."""

@@ -1,6 +1,7 @@
-"""idemkit on Azure Cosmos DB: its protocol for backends, fulfilled as its own backend for DynamoDB does.
+"""A Cosmos DB backend for idemkit, modelled on idemkit's own DynamoDB backend.
 
-One item a key, which a claim creates and a completion patches. `check` runs idemkit's own conformance suite on it.
+Each key has one item. Claiming the key creates the item, and completing it patches the item. `check` runs idemkit's
+conformance suite against this backend.
 """
 
 import asyncio
@@ -24,25 +25,25 @@ from idemkit.core.state import ClaimResult, ClaimResultType, State, StoredRecord
 from shared.idempotency import Delivery
 
 from ..messages import DAY
-from .order import REMEMBERED, document_of
+from .order import CACHE_SIZE, document_of
 
 _LOCK_SECONDS = 60.0
-"""For which the broker holds a message."""
+"""The duration of the broker's message lock."""
 _POLL_SECONDS = 0.05
 _GRACE_SECONDS = 60
-"""An item outlives its lease by so much: whoever reclaims it shall see that it was claimed."""
+"""An item's TTL exceeds its lease by this much, so that the next claim can tell that a lease expired."""
 
 
 @dataclass(frozen=True, slots=True)
 class CosmosBackend:
-    """Records in a container of orders, each in a partition of its own."""
+    """Stores each record in its own partition of the orders container."""
 
     container: ContainerProxy
 
     async def claim(
         self, effective_key: str, fingerprint: str, fingerprint_version: int, lease_ttl_seconds: float
     ) -> ClaimResult:
-        """A new record, or the one that is there; a record that has expired makes room."""
+        """Create a record, or return the existing one. An expired record is replaced."""
         while True:
             now = time.time()
             token = secrets.token_hex(16)
@@ -67,15 +68,15 @@ class CosmosBackend:
                 record = _record(found)
                 completed = record.state is State.COMPLETED
                 if now < record.lease_until:
-                    there = ClaimResultType.ALREADY_COMPLETED if completed else ClaimResultType.ALREADY_CLAIMED
-                    return ClaimResult(there, record)
+                    existing = ClaimResultType.ALREADY_COMPLETED if completed else ClaimResultType.ALREADY_CLAIMED
+                    return ClaimResult(existing, record)
                 await self.container.replace_item(
                     effective_key, item, etag=found["_etag"], match_condition=MatchConditions.IfNotModified
                 )
                 reclaimed = ClaimResultType.NEW_CLAIMED if completed else ClaimResultType.LEASE_RECLAIMED
                 return ClaimResult(reclaimed, _record(item), token)
             except (CosmosResourceNotFoundError, CosmosAccessConditionFailedError):
-                continue  # somebody else was faster
+                continue  # another consumer changed the record first
 
     async def complete(
         self,
@@ -86,7 +87,7 @@ class CosmosBackend:
         response_body: bytes,
         expires_after_seconds: float,
     ) -> bool:
-        """Keep the result, if the claim is still ours."""
+        """Store the result if the claim token still matches."""
         now = time.time()
         return await self._patch(
             effective_key,
@@ -101,7 +102,7 @@ class CosmosBackend:
         )
 
     async def release(self, effective_key: str, claim_token: str) -> bool:
-        """Forget the claim, if it is still ours."""
+        """Delete the record if the claim token still matches."""
         try:
             found = await self.container.read_item(effective_key, effective_key)
             if found["claim_token"] != claim_token or found["state"] != State.CLAIMED:
@@ -114,7 +115,7 @@ class CosmosBackend:
         return True
 
     async def renew(self, effective_key: str, claim_token: str, lease_ttl_seconds: float) -> bool:
-        """Hold the claim for longer, if it is still ours."""
+        """Extend the lease if the claim token still matches."""
         return await self._patch(
             effective_key,
             claim_token,
@@ -123,7 +124,7 @@ class CosmosBackend:
         )
 
     async def wait_for_completion(self, effective_key: str, timeout_seconds: float) -> StoredRecord | None:
-        """Look again and again until somebody else is done."""
+        """Poll until the record is completed. Return None if it is deleted or the timeout passes."""
         until = time.monotonic() + timeout_seconds
         while time.monotonic() < until:
             try:
@@ -165,23 +166,23 @@ def _record(item: dict[str, Any]) -> StoredRecord:
 
 
 async def check(container: ContainerProxy) -> None:
-    """Raises `AssertionError` unless the backend does all that idemkit asks of one."""
+    """Raise `AssertionError` if the backend fails idemkit's conformance suite."""
     report = await BackendConformance(CosmosBackend(container)).run()
     assert report.passed, report.report()
 
 
 @dataclass(slots=True)
 class Idemkit:
-    """idemkit's consumer for queues, over orders."""
+    """Processes orders with idemkit's queue consumer."""
 
     container: ContainerProxy
     consumer: IdempotentConsumer = field(init=False)
 
     def __post_init__(self) -> None:
-        self.forget()
+        self.reset()
 
-    def forget(self) -> None:
-        """Begin with an empty cache."""
+    def reset(self) -> None:
+        """Start again with an empty cache."""
         config = QueueConfig(
             dedup_id=lambda delivery: delivery.message_id,
             receive_count=lambda delivery: delivery.attempt,
@@ -190,7 +191,7 @@ class Idemkit:
             expires_after_seconds=DAY.seconds,
             cache_result=True,
             use_local_cache=True,
-            local_cache_max_items=REMEMBERED,
+            local_cache_max_items=CACHE_SIZE,
         )
         self.consumer = IdempotentConsumer(backend=CosmosBackend(self.container), config=config, handler=self._place)
 

@@ -1,4 +1,4 @@
-"""What every library here is given to do: read the order, and write the one document that it causes."""
+"""The work that every alternative does: parse an order and build one document from it."""
 
 from typing import Any
 
@@ -7,11 +7,11 @@ from shared.retail.orders import PlaceOrder
 
 from ..messages import order_document
 
-REMEMBERED = 10_000
-"""Results that each library keeps in the process, as ours does."""
+CACHE_SIZE = 10_000
+"""The size of each library's in-process cache, equal to that of this library."""
 
 
 def document_of(delivery: Delivery) -> dict[str, Any]:
-    """The document with the partition that it belongs to."""
+    """Parse the order and return its document, including the partition key."""
     order = PlaceOrder.from_delivery(delivery)
     return order_document(order) | {"orderId": order.order_id}

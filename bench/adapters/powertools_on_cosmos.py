@@ -1,6 +1,6 @@
-"""Powertools for AWS Lambda on Azure Cosmos DB: its persistence layer, fulfilled as its own one for DynamoDB does.
+"""A Cosmos DB persistence layer for Powertools for AWS Lambda, modelled on its own DynamoDB layer.
 
-One item a key, which is created in progress and replaced when the function has returned.
+Each key has one item. It is created with the status INPROGRESS and replaced when the function returns.
 """
 
 import time
@@ -25,11 +25,11 @@ from azure.cosmos.exceptions import (
 from shared.idempotency import Delivery
 
 from ..messages import DAY
-from .order import REMEMBERED, document_of
+from .order import CACHE_SIZE, document_of
 
 
 class CosmosPersistenceLayer(BasePersistenceLayer):
-    """Records in a container of orders, each in a partition of its own."""
+    """Stores each record in its own partition of the orders container."""
 
     def __init__(self, container: ContainerProxy) -> None:
         super().__init__()
@@ -45,17 +45,17 @@ class CosmosPersistenceLayer(BasePersistenceLayer):
             return
         except CosmosResourceExistsError:
             found = self._read(data_record.idempotency_key)
-        there = _record(found)
-        if not (there.is_expired or _was_given_up(there)):
-            self._validate_payload(data_record, there)
-            self._save_to_cache(there)
-            raise IdempotencyItemAlreadyExistsError(old_data_record=there)
+        existing = _record(found)
+        if not (existing.is_expired or _has_timed_out(existing)):
+            self._validate_payload(data_record, existing)
+            self._save_to_cache(existing)
+            raise IdempotencyItemAlreadyExistsError(old_data_record=existing)
         try:
             self.container.replace_item(
                 item["id"], item, etag=found["_etag"], match_condition=MatchConditions.IfNotModified
             )
         except CosmosAccessConditionFailedError:
-            raise IdempotencyItemAlreadyExistsError from None  # somebody else was faster
+            raise IdempotencyItemAlreadyExistsError from None  # another consumer changed the record first
 
     def _update_record(self, data_record: DataRecord) -> None:
         self.container.upsert_item(self._item(data_record))
@@ -95,19 +95,19 @@ def _record(item: dict[str, Any]) -> DataRecord:
     )
 
 
-def _was_given_up(record: DataRecord) -> bool:
-    """Whoever held it has had no time left for a while."""
+def _has_timed_out(record: DataRecord) -> bool:
+    """Whether the record is still in progress after the deadline of the invocation that created it."""
     until = record.in_progress_expiry_timestamp
     return record.status == STATUS_CONSTANTS["INPROGRESS"] and until is not None and until < time.time() * 1000
 
 
 def _id(key: str) -> str:
-    """Ids of Cosmos DB have no `#`."""
+    """Replace `#`, which Cosmos DB does not allow in an id."""
     return key.replace("#", ":")
 
 
-class _Invocation:
-    """What a function is told of the time that it has."""
+class _LambdaContext:
+    """A fake Lambda context. Powertools reads only the remaining time from it."""
 
     def get_remaining_time_in_millis(self) -> int:
         return 60_000
@@ -115,24 +115,24 @@ class _Invocation:
 
 @dataclass(slots=True)
 class Powertools:
-    """Its decorator for any function, over orders."""
+    """Processes orders with Powertools' `idempotent_function` decorator."""
 
     container: ContainerProxy
     place: Any = field(init=False)
 
     def __post_init__(self) -> None:
-        self.forget()
+        self.reset()
 
-    def forget(self) -> None:
-        """Begin with an empty cache."""
+    def reset(self) -> None:
+        """Start again with an empty cache."""
         config = IdempotencyConfig(
             event_key_jmespath="messageId",
             payload_validation_jmespath="body",
             raise_on_no_idempotency_key=True,
             expires_after_seconds=DAY.seconds,
             use_local_cache=True,
-            local_cache_max_items=REMEMBERED,
-            lambda_context=_Invocation(),
+            local_cache_max_items=CACHE_SIZE,
+            lambda_context=_LambdaContext(),
         )
         self.place = idempotent_function(
             self._place,
@@ -144,7 +144,7 @@ class Powertools:
     def consume(self, delivery: Delivery) -> None:
         self.place(record={"messageId": delivery.message_id, "body": delivery.body.decode()}, delivery=delivery)
 
-    def _place(self, record: dict[str, Any], delivery: Delivery) -> dict[str, str]:  # noqa: ARG002 - the key is of it
+    def _place(self, record: dict[str, Any], delivery: Delivery) -> dict[str, str]:  # noqa: ARG002 - used for the key
         document = document_of(delivery)
         self.container.create_item(document)
         return {"orderId": document["orderId"]}
