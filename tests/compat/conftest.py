@@ -9,7 +9,9 @@ import pytest_asyncio
 from shared import wiring
 from tests.compat import services
 from tests.compat.program import Program
-from tests.compat.record import ROOT, folder_of
+from tests.compat.recorded import ROOT, folder_of
+
+TOPOLOGY = (ROOT / "topology.json").read_text()
 
 
 @dataclass
@@ -20,15 +22,16 @@ class Upgraded:
 
     @property
     def sent(self):
-        """Effect keys and messages that the release sent to other systems."""
-        return json.loads((self.folder / "sent.json").read_text())
+        """Effect keys and messages that the release sent to other systems, and the messages that it rejected."""
+        file = self.folder / "sent.json"
+        return json.loads(file.read_text()) if file.exists() else {}
 
 
 def upgraded_from(release):
     @pytest_asyncio.fixture(scope="module", loop_scope="module")
     async def fixture(tmp_path_factory):
         folder = folder_of(release)
-        async with services.running(ROOT / "topology.json", tmp_path_factory.mktemp(release)) as settings:
+        async with services.running(TOPOLOGY, tmp_path_factory.mktemp(release)) as settings:
             await services.restore(settings, (folder / "stored.jsonl").read_text())
             app = wiring.App(settings)
             yield Upgraded(folder, settings, Program(app, "processed again"))
@@ -39,3 +42,4 @@ def upgraded_from(release):
 
 first = upgraded_from("ac9d40a")
 second = upgraded_from("69464a0")
+third = upgraded_from("cd1b625")

@@ -1,10 +1,11 @@
 """An application written against the released APIs. A release runs it to write the fixtures; the tests run it again.
 
-It imports nothing from the tests, and names that only the second release has are used lazily.
+It imports nothing from the tests, and names that only later releases have are used lazily.
 """
 
 import json
-from datetime import timedelta
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import azure.functions as func
@@ -89,6 +90,18 @@ PARKED = {
         [("small", b"x", {"p": b"\x00"}), ("body-blob", b"x" * 70_000, {}), ("message-blob", b"x", {"p": "y" * 40_000})]
     )
 }
+LARGE_VERSION = 2**53 + 1
+REQUEST_PARTS = {"system_properties": {"iothub-id": "d"}, "headers": {"x-event": "push"}, "query": {"to": ("a", "b")}}
+ORIGINAL = {"body": bytes(range(256)), "properties": {"p": 1}}
+REPLAY = """
+import runpy, sys
+from contextlib import suppress
+with suppress(ImportError):  # a journal applies to one target, whose name has the ports of the local services
+    from shared.operations.target import Target
+    Target.__str__ = lambda _: "target"
+sys.argv[1:] = "place_order", "orders.jsonl", "--journal", "replay.journal"
+runpy.run_module("ops.replay", run_name="__main__", alter_sys=True)
+"""
 URLS = ("http://localhost/api/pay?code=k", "http://localhost/api/pay?to=a&code=k")
 
 
@@ -181,14 +194,39 @@ class Program:
 
         return self.consumer("outbox", publish, publishes=[lib.Destination("t", lib.DestinationKind.TOPIC)])
 
-    def versioned(self, version):
-        return self.consumer("versions", versions=lib.Versions(lambda _: version))
+    def publishing_with_options(self):
+        async def publish(_, work):
+            options = {"reply_to": "replies", "time_to_live": timedelta(hours=1), "message_id": "own-id"}
+            work.publish(lib.OutboxMessage(destination="t", body=b"{}", **options))
 
-    def ordered(self, handler=nothing):
-        return self.consumer("line", handler, line=lib.Line(10))
+        destination = lib.Destination("t", lib.DestinationKind.TOPIC, when_refused=lib.WhenRefused.KEY_WAITS)
+        return self.consumer("outbox-options", publish, publishes=[destination])
 
-    def latest(self, version):
+    async def unsent(self, partition):
+        found = await self.store.unsent(datetime.fromtimestamp(0, UTC), datetime(2100, 1, 1, tzinfo=UTC))
+        return [lib.Unsent.read(each.body, partition=at, etag=each.etag) for at, each in found if at == partition]
+
+    def paying_each(self, performs):
+        async def pay(_, work):
+            return [await work.effect("pay", perform, key=item) for item, perform in performs.items()]
+
+        return replace(self.paying(nothing), handler=pay)
+
+    def creating(self):
+        async def create(_, work):
+            work.create({"id": "entity"})
+            return self.result
+
+        return self.consumer("create", create, placement=lib.EntityAsMarker(lambda _: "entity"))
+
+    def versioned(self, version, name="versions"):
+        return self.consumer(name, versions=lib.Versions(lambda _: version))
+
+    def ordered(self, handler=nothing, name="line"):
+        return self.consumer(name, handler, line=lib.Line(10))
+
+    def latest(self, version, name="latest"):
         state = lib.State({"id": "state"}, version)
         return lib.LatestStateConsumer(
-            name="latest", parse=lambda d: d, partition=lambda _: "latest", store=self.store, state=lambda _: state
+            name=name, parse=lambda d: d, partition=lambda _: name, store=self.store, state=lambda _: state
         )

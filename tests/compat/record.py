@@ -4,6 +4,7 @@ This needs the git history; the tests do not. Never edit a fixture by hand. For 
 """
 
 import asyncio
+import json
 import os
 import re
 import shutil
@@ -12,22 +13,39 @@ import tempfile
 from pathlib import Path
 
 from tests.compat import services
+from tests.compat.recorded import HERE, RELEASES, ROOT, folder_of
 
-RELEASES = ("ac9d40a", "69464a0")
-HERE = Path(__file__).parent
-ROOT = HERE.parents[1]
-
-
-def folder_of(release):
-    return HERE / "releases" / release
+_EDITED_BY_USERS = (
+    *("function_app.py", "topology.json"),
+    *("shared/topology.json", "shared/wiring.py", "shared/consumers.py", "shared/resources.py"),
+)
 
 
 async def run(*command, cwd, **settings):
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(cwd), **settings}
     child = await asyncio.create_subprocess_exec(*command, cwd=cwd, env=environment, stdout=asyncio.subprocess.PIPE)
     output, _ = await child.communicate()
-    assert child.returncode == 0, command
+    assert child.returncode == 0, (command, output)
     return output
+
+
+def sources(tree):
+    yield from ((name, (tree / name).read_text()) for name in _EDITED_BY_USERS if (tree / name).exists())
+    for page in (tree / "README.md", *sorted(tree.glob("docs/**/*.md"))):
+        for number, block in enumerate(re.findall(r"(?ms)^```python\n(.*?)^```$", page.read_text())):
+            yield f"{page.relative_to(tree)}#{number}", block
+    for number, block in enumerate(re.findall(r"(?ms)^```json\n(.*?)^```$", (tree / "README.md").read_text())):
+        yield f"README.md:json#{number}", block
+
+
+async def new_project(tree):
+    """The Bicep templates are left out: they read only topology.json, so the library cannot break them otherwise."""
+    if not (tree / "shared/cli/init.py").exists():
+        return {}
+    project = tree / "init"
+    await run(sys.executable, "-m", "ops", "init", project, "--source=https://example.invalid/library.whl", cwd=tree)
+    files = sorted(path for path in (*project.glob("*"), *project.glob("infra/hooks/*.py")) if path.is_file())
+    return {str(path.relative_to(tree)): path.read_text() for path in files}
 
 
 async def record(release, tree):
@@ -36,14 +54,10 @@ async def record(release, tree):
     folder = folder_of(release)
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
-    shutil.copy(next(tree.glob("**/topology.json")), folder)
-    shutil.copy(tree / "function_app.py", folder / "function_app.py.txt")
-    for page in (tree / "README.md", *tree.glob("docs/recipes.md")):
-        for number, block in enumerate(re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)):
-            if "func.FunctionApp()" in block or "async def record_payment(payment" in block:
-                (folder / f"{page.stem.lower()}-{number}.py.txt").write_text(block)
+    files = dict(sources(tree)) | await new_project(tree)
+    (folder / "files.json").write_text(json.dumps(files, indent=1) + "\n")
     (folder / "surface.json").write_bytes(await run(sys.executable, HERE / "surface.py", cwd=tree))
-    async with services.running(folder / "topology.json", tree) as settings:
+    async with services.running(files.get("topology.json") or files["shared/topology.json"], tree) as settings:
         await run(sys.executable, HERE / "write.py", folder, cwd=tree, **settings)
         (folder / "stored.jsonl").write_text(await services.dump(settings))
 

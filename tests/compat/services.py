@@ -18,14 +18,17 @@ from local.stack.launcher import Launcher
 
 _BROKER = "Endpoint=sb://127.0.0.1:1/;SharedAccessKeyName=app;SharedAccessKey=a2V5"
 _NEVER_CALLED = {"ServiceBusConnection": _BROKER, "EventHubConnection": _BROKER, "PaymentsUrl": "http://127.0.0.1:1"}
+_MORE_CONTAINERS = {"rooms": {"partitionKeyPath": "/hotelId:number"}, "users": {"partitionKeyPath": "/tenant,/user"}}
 
 
 @asynccontextmanager
-async def running(topology, logs):
-    """Yields the app settings of empty services."""
+async def running(topology_text, folder):
+    """Yields the app settings of empty services, which also have the containers of decorated.py."""
+    content, topology = json.loads(topology_text), folder / "services.json"
+    topology.write_text(json.dumps(content | {"containers": content["containers"] | _MORE_CONTAINERS}))
     async with AsyncExitStack() as exits:
         session = await exits.enter_async_context(aiohttp.ClientSession())
-        azurite = await start_azurite(Launcher(exits, session, logs), (0, 0, 0))
+        azurite = await start_azurite(Launcher(exits, session, folder), (0, 0, 0))
         cosmos = await exits.enter_async_context(Cosmos.serving(topology=topology))
         yield {
             "CosmosConnection": cosmos.connection_string,
@@ -47,7 +50,7 @@ async def dump(settings):
     """JSON lines of [service, container or table or blob name, content]."""
     records = []
     async with _clients(settings) as (database, tables, blobs):
-        for name in ("orders", "customers", "stock"):
+        for name in ("orders", "customers", "stock", *_MORE_CONTAINERS):
             async for item in database.get_container_client(name).read_all_items():
                 records.append(["cosmos", name, {key: item[key] for key in item if not key.startswith("_")}])
         async for table in tables.list_tables():

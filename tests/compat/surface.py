@@ -1,4 +1,4 @@
-"""Prints the public surface of the source tree in the working directory as JSON: names, signatures, flags and routes.
+"""Prints the public surface of the source tree in the working directory as JSON: names, flags, routes and parameters.
 
 It runs against a release to record it and against today's code to check it, so it imports nothing from the tests.
 """
@@ -130,11 +130,25 @@ def triggers():
             yield " ".join([trigger["type"], *source])
 
 
+def template():
+    """The parameters and outputs of the Bicep template, and the azd variables that set its parameters."""
+    text = Path("infra/main.bicep").read_text()
+    for kind, name, data_type, rest in re.findall(r"(?m)^(param|output) (\w+) (\S+)(.*)", text):
+        yield f"{kind} {name} {data_type}"
+        if kind == "param" and "=" not in rest:
+            yield f"required {name}"
+    variables = re.findall(r"\$\{(\w+)", Path("infra/main.parameters.json").read_text())
+    topology = json.loads(Path("topology.json").read_text()) if Path("topology.json").exists() else {}
+    variables += [each["variable"] for each in topology.get("deployment", {}).get("appSettings", {}).values()]
+    yield from (f"variable {name}" for name in variables)
+
+
 def surface(names, commands):
     return {
         "names": {name: describe(name) for name in names},
         "flags": [flag for command in commands for flag in flags(command)],
         "triggers": sorted(triggers()),
+        "template": list(template()),
         "make": re.findall(r"(?m)^([a-z-]+):", Path("Makefile").read_text()),
     }
 

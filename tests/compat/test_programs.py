@@ -1,8 +1,11 @@
 """Programs and files from the releases' own documentation run on today's code, unchanged."""
 
+import inspect
 import json
+import sys
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
+from types import ModuleType
 
 import azure.functions as func
 import pytest
@@ -14,13 +17,14 @@ from shared.stores.memory import MemoryStore
 from shared.topology import Topology
 from shared.transports import service_bus
 from tests.compat.program import INBOX, deliver, event, nothing, text, word
-from tests.compat.record import RELEASES, folder_of
+from tests.compat.record import run
+from tests.compat.recorded import RELEASES, ROOT, blocks_of, files_of, write_files
 from tests.examples import service_bus_message
 
 
 def load(release, name):
     module = {"__name__": "shared.retail.released", "__package__": "shared.retail"}
-    exec((folder_of(release) / f"{name}.py.txt").read_text(), module)  # noqa: S102
+    exec(compile(files_of(release)[name], ROOT / name, "exec"), module)  # noqa: S102
     return module
 
 
@@ -59,7 +63,7 @@ def late_store():
 
 
 @pytest.mark.parametrize("new_store", [FirstReleaseStore, SecondReleaseStore, late_store])
-@pytest.mark.parametrize("source", [("ac9d40a", "readme-0"), ("69464a0", "readme-1")])
+@pytest.mark.parametrize("source", [("ac9d40a", "README.md#0"), ("69464a0", "README.md#1")])
 async def test_readme_handler_on_a_custom_store(source, new_store):
     module, store = load(*source), new_store()
     for order in "12":
@@ -81,14 +85,15 @@ async def test_readme_handler_on_a_custom_store(source, new_store):
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_topology_file(release):
-    topology = Topology.read(folder_of(release) / "topology.json")
+    files = files_of(release)
+    topology = Topology.from_json(json.loads(files.get("topology.json") or files["shared/topology.json"]))
     assert topology.container("orders").partition_property == "orderId"
     assert topology.queue("orders").retention().duration == timedelta(days=28)
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_function_app_is_indexed(release):
-    functions = load(release, "function_app")["app"].get_functions()
+    functions = load(release, "function_app.py")["app"].get_functions()
     assert {"place_order", "record_movement", "health"} <= {each.get_function_name() for each in functions}
 
 
@@ -108,7 +113,7 @@ def wheel_app(tmp_path, monkeypatch):
 
 
 async def test_queue_app(wheel_app):
-    async with wheel_app("readme-7", "retail", "orders", "/orderId") as app:
+    async with wheel_app("README.md#7", "retail", "orders", "/orderId") as app:
         for _ in range(2):
             await app["keep_order"](service_bus_message(b'{"n": 1}', message_id="1/placed"))
         assert (await app["ORDERS"].consumer.store.read("1", "order")).body["order"] == {"n": 1}
@@ -118,21 +123,45 @@ async def test_http_app(wheel_app):
     request = func.HttpRequest(
         "POST", "/", headers={"Idempotency-Key": "k"}, route_params={"account": "a"}, body=b'{"amount": "2.50"}'
     )
-    async with wheel_app("recipes-0", "bank", "accounts", "/account") as app:
+    async with wheel_app("docs/recipes.md#0", "bank", "accounts", "/account") as app:
         assert [json.loads((await app["pay"](request)).get_body()) for _ in range(2)] == [{"balance": "2.50"}] * 2
 
 
 async def test_webhook_app(wheel_app):
     request = func.HttpRequest("POST", "/", body=text(event("e", data={"url": "u"})))
-    async with wheel_app("recipes-2", "archive", "files", "/event") as app:
+    async with wheel_app("docs/recipes.md#2", "archive", "files", "/event") as app:
         assert [(await app["note"](request)).status_code for _ in range(2)] == [204, 204]
         assert (await app["FILES"].consumer.store.read("e", "file")).body["url"] == "u"
 
 
 async def test_timer_app(wheel_app):
-    async with wheel_app("recipes-3", "plant", "reports", "/schedule") as app:
+    async with wheel_app("docs/recipes.md#3", "plant", "reports", "/schedule") as app:
         await app["daily"](None)
         assert await app["REPORTS"].read("daily", "last")
+
+
+PAGES = sorted({name.partition("#")[0] for name in files_of("cd1b625") if "#" in name})
+
+
+@pytest.mark.parametrize("page", PAGES)
+async def test_the_examples_of_a_page_run_and_their_tests_pass(page, monkeypatch, request):
+    module = ModuleType("released_page")
+    monkeypatch.setitem(sys.modules, module.__name__, module)  # pydantic resolves annotations there
+    exec("\n".join(blocks_of("cd1b625", page)), vars(module))  # noqa: S102
+    for name, value in list(vars(module).items()):
+        if isinstance(value, func.FunctionApp):
+            assert all(function.get_trigger() for function in value.get_functions())
+        elif name.startswith("test_"):
+            result = value(*map(request.getfixturevalue, inspect.signature(value).parameters))
+            if inspect.isawaitable(result):
+                await result
+
+
+async def test_a_project_from_init_passes_its_tests_and_its_provisioning_check(tmp_path):
+    write_files(tmp_path, {name: text for name, text in files_of("cd1b625").items() if name.startswith("init/")})
+    project = {"cwd": tmp_path / "init", "PYTHONPATH": f"{ROOT}:infra/hooks", "PIP_NO_INDEX": "1"}
+    assert b"2 passed" in await run(sys.executable, "-m", "pytest", **project)
+    assert b"up to date" in await run(sys.executable, "-c", "import preprovision as p; p.check_topology()", **project)
 
 
 async def test_first_release_call_forms():

@@ -1,4 +1,4 @@
-"""Every public name, parameter, flag, route and make target of a release still works."""
+"""Every public name, parameter, flag, route, template parameter and make target of a release still works."""
 
 import json
 import subprocess
@@ -7,7 +7,7 @@ from fnmatch import fnmatch
 
 import pytest
 
-from tests.compat.record import RELEASES, ROOT, folder_of
+from tests.compat.recorded import RELEASES, ROOT, folder_of
 
 INTERNAL = (
     # The steps of the flow. What applications use of them is exported by `shared.idempotency` and checked there.
@@ -68,10 +68,16 @@ def test_names_and_signatures(release, today):
     assert not broken, "Keep an alias, or give the new parameter a default:\n" + "\n".join(broken)
 
 
-@pytest.mark.parametrize("kind", ["flags", "triggers", "make"])
+@pytest.mark.parametrize("kind", ["flags", "triggers", "template", "make"])
 @pytest.mark.parametrize("release", RELEASES)
 def test_commands_and_routes(release, kind, today):
-    assert [entry for entry in recorded(release)[kind] if entry not in today[kind]] == []
+    missing = [entry for entry in recorded(release)[kind] if entry not in today[kind]]
+    assert [entry for entry in missing if not entry.startswith("required ")] == []
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_template_has_no_new_required_parameter(release, today):
+    assert {entry for entry in today["template"] if entry.startswith("required ")} <= set(recorded(release)["template"])
 
 
 @pytest.mark.parametrize("new", [None, "", "(b= a * c)", "(a b * c)", "(a b=)", "(a b= * c d)", "async (a b= * c)"])
