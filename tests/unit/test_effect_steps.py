@@ -5,10 +5,13 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 
 import pytest
+from pydantic import BaseModel
 
 from shared.idempotency import DeduplicationKey, NotPerformed, Processed, Refused, TransientFailure
+from shared.idempotency.warn_once import warn_once
 from shared.idempotency.work.effects import idempotency_key
 from tests.counter import delivery
 from tests.effect_bench import EffectBench, ending, virtual_time
@@ -47,6 +50,78 @@ async def test_a_loop_without_keys_fails_even_if_the_handler_catches_everything(
     with pytest.raises(ValueError, match="key=item"):
         await bench.running(pay).consume(delivery())
     assert bench.done == ["x"]
+
+
+class Charge(BaseModel):
+    cents: int
+
+
+def through_closure(call, cents):
+    return lambda key: call(cents, key)
+
+
+REBUILT = {
+    "partial": partial,
+    "closure": through_closure,
+    "model": lambda call, cents: partial(call, Charge(cents=cents)),
+    "beyond the 256 values that are flattened": lambda call, cents: partial(call, {"lines": [*range(300), cents]}),
+}
+
+
+@pytest.mark.parametrize("rebuild", REBUILT.values(), ids=REBUILT)
+@virtual_time
+async def test_a_retry_loop_can_rebuild_its_callable_and_keeps_one_idempotency_key(rebuild, caplog):
+    keys = []
+
+    async def charge(_, key):
+        keys.append(key)
+        if len(keys) == 1:
+            raise TransientFailure("The response was lost.")
+        return "receipt"
+
+    async def pay(_, work):
+        for _ in range(3):
+            with suppress(TransientFailure):
+                return await work.effect("charge", rebuild(charge, 100))
+        return None
+
+    warn_once.cache_clear()
+    assert await EffectBench().running(pay, keys_honoured_for=DAY).consume(delivery(), patience=0) == Processed(
+        "receipt"
+    )
+    assert keys == [keys[0]] * 2
+    assert not caplog.records
+
+
+@pytest.mark.parametrize("rebuild", REBUILT.values(), ids=REBUILT)
+@virtual_time
+async def test_a_rebuilt_callable_with_other_values_is_refused_with_advice_for_retries(rebuild):
+    async def charge(_, key):
+        return "receipt"
+
+    async def pay(_, work):
+        for cents in (100, 150):
+            await work.effect("charge", rebuild(charge, cents))
+
+    with pytest.raises(ValueError, match="If this is a retry, keep the key"):
+        await EffectBench().running(pay).consume(delivery(), patience=0)
+
+
+@virtual_time
+async def test_an_equal_request_after_a_success_gets_the_first_result_and_a_warning(caplog):
+    charged = []
+
+    async def charge(cents, key):
+        charged.append(cents)
+        return "receipt"
+
+    async def pay(_, work):
+        return [await work.effect("charge", partial(charge, cents)) for cents in (100, 100, 100)]
+
+    warn_once.cache_clear()
+    assert await EffectBench().running(pay).consume(delivery()) == Processed(["receipt"] * 3)
+    assert charged == [100]
+    assert ["key=item" in message for message in caplog.messages] == [True]
 
 
 @pytest.mark.parametrize("key", ["", "x" * 201, "a\n", "\ud800", 1.5, {"id": 1}])

@@ -7,12 +7,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from ..errors import TooLarge, Uncertain
 from ..outcome import Json
 from ..proof.claims import EffectRecord
+from ..warn_once import warn_once
 from ..work.effect_callables import EffectCallable, call_problem
 from ..work.effects import MAX_STEPS, Done, Effect, Perform, step_id
 from .attempts import MarkerConflict
 from .steps import Steps
 
 type _IsWanted = Callable[[], bool]
+_USE_KEYS = "If these are separate calls, give each its own key: work.effect(name, perform, key=item)."
 
 
 class EffectScope[M]:
@@ -31,6 +33,7 @@ class EffectScope[M]:
         self._declared = declared
         self._steps = steps
         self._callables: dict[str, EffectCallable] = {}
+        self._not_failed: set[str] = set()
         self._tasks: list[asyncio.Task[None]] = []
         self._awaited: set[asyncio.Task[None]] = set()
         self._one_by_one = asyncio.Lock()
@@ -62,7 +65,12 @@ class EffectScope[M]:
         first = self._callables.setdefault(step, given)
         if first is not given and not given.repeats(first):
             problem = f"Effect {name} was called twice with the same key and different callables or captured values."
-            raise self._fail(ValueError(f"{problem} Give each call its own key: work.effect(name, perform, key=item)."))
+            retry = "If this is a retry, keep the key and pass the same function with the same values."
+            raise self._fail(ValueError(f"{problem} {retry} {_USE_KEYS}"))
+        if step in self._not_failed and given.original != first.original:  # may be a loop over equal items
+            warn_once(
+                "%s requested effect %s twice with equal values; it runs once. %s", self._consumer, name, _USE_KEYS
+            )
 
         async def run(is_wanted: _IsWanted) -> None:
             claimed = await self._claim(step, key)
@@ -79,7 +87,12 @@ class EffectScope[M]:
                 finally:
                     first.record_call()
 
-        await self._in_turn(step, run)
+        self._not_failed.add(step)
+        try:
+            await self._in_turn(step, run)
+        except BaseException:
+            self._not_failed.discard(step)
+            raise
         if refusal := self._steps.records[step].refusal:
             raise refusal
         return self._receive(name, step)

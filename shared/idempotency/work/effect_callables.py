@@ -4,21 +4,16 @@ import inspect
 from collections.abc import Awaitable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import date, timedelta
 from functools import partial
 from itertools import chain, islice
-from numbers import Number
-from types import CellType, FunctionType, MethodType
+from types import CellType, FunctionType
 from typing import Any
-from uuid import UUID
 
 from ..outcome import Json
 from .effects import Perform
 
 _MAX_CAPTURED = 256
 """Values compared per callable, outermost first. Bounds the cost of a closure over a large message."""
-_VALUES = (str, bytes, Number, date, timedelta, UUID, MethodType)
-_CONTAINERS = (dict, list, tuple, set, frozenset)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -42,8 +37,8 @@ class EffectCallable:
         self.captured.append(_snapshot(self.original))
 
     def repeats(self, first: "EffectCallable") -> bool:
-        """Whether this is the same callable with the same captured values."""
-        return self.original == first.original and any(_same(self.captured[0], each) for each in first.captured)
+        """Whether this calls the same function with the same captured values, even if it is a new object."""
+        return any(_same(self.captured[0], each) for each in first.captured)
 
 
 def unwrap(perform: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
@@ -74,21 +69,26 @@ def call_problem(perform: object) -> str | None:
 
 
 def _snapshot(perform: object) -> list[object]:
+    """Flatten the captured values, breadth first, so that a later change inside a container is detected."""
     found = [perform]
-    for value in found:  # grows, breadth first
-        if len(found) < _MAX_CAPTURED:
-            found.extend(islice(_members(value), _MAX_CAPTURED - len(found)))
-    return [type(each) if isinstance(each, _CONTAINERS) else each for each in found[1:]]
+    for index, value in enumerate(found):  # grows while it is read
+        room = _MAX_CAPTURED - len(found)
+        if room > 0 and (members := _members(value)) is not None:
+            found.extend(islice(members, room))
+            if len(found) < _MAX_CAPTURED:  # a container that did not fit stays, and is compared as a whole
+                found[index] = getattr(value, "__code__", type(value))
+    return found
 
 
-def _members(value: object) -> Iterable[object]:
-    """Other objects count by identity: the state of a shared client changes with every message."""
+def _members(value: object) -> Iterable[object] | None:
+    """Other objects are not opened, because the state of a shared client changes with every message."""
     match value:
         case FunctionType():
             return (*(value.__closure__ or ()), value.__defaults__, value.__kwdefaults__)
         case CellType():
             with suppress(ValueError):  # the variable is not assigned yet
                 return [value.cell_contents]
+            return ()
         case partial():
             return unwrap(value)
         case dict():
@@ -97,10 +97,10 @@ def _members(value: object) -> Iterable[object]:
             return chain([len(value)], value)
         case _ if hasattr(type(value), "model_dump"):
             return [getattr(value, "__dict__", None)]
-    return ()
+    return None
 
 
 def _same(one: list[object], other: list[object]) -> bool:
     return len(one) == len(other) and all(
-        a is b or (type(a) is type(b) and isinstance(a, _VALUES) and a == b) for a, b in zip(one, other, strict=True)
+        a is b or (type(a) is type(b) and (a == b) is True) for a, b in zip(one, other, strict=True)
     )
