@@ -28,6 +28,8 @@ def to_json(value: Any) -> Any:
             return [to_json(item) for item in value]
         case Enum():
             return to_json(value.value)
+        case int():
+            return int(value)
         case float():
             return float(value)
         case Decimal() if value.is_finite():

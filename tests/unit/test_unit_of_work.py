@@ -1,10 +1,13 @@
 """What a handler stages is what is committed: one operation a document, in order."""
 
 import asyncio
+from copy import deepcopy
 
 import pytest
+from pydantic import BaseModel
 
 from shared.idempotency import Create, Delete, PreconditionFailed, Replace, UnitOfWork, Upsert
+from shared.idempotency.warn_once import warn_once
 from shared.stores.memory import MemoryStore
 from tests.faulty_store import FaultyStore
 
@@ -207,3 +210,36 @@ async def test_an_id_that_a_store_cannot_keep_is_refused_before_anything_is_sent
     """Characters that create but cannot be read, ids too long, and ids of markers are the handler's fault."""
     with pytest.raises(ValueError, match=r"[Dd]ocument"):
         work_on(store).create({"id": id})
+
+
+class Cart(BaseModel, extra="allow"):
+    id: str
+
+
+@pytest.mark.parametrize(
+    ("copy", "ttl"),
+    [
+        (lambda cart: cart | {"id": "order"}, None),
+        (lambda cart: {**cart, "id": "order"}, None),
+        (lambda cart: dict(cart, id="order"), None),
+        (lambda cart: cart.update(id="order") or cart, None),
+        (lambda cart: deepcopy(cart) | {"id": "order"}, None),
+        (lambda cart: {name: value for name, value in cart.items() if name != "id"} | {"id": "order"}, None),
+        (lambda cart: Cart(**cart).model_copy(update={"id": "order"}), None),
+        (lambda cart: cart | {"id": "order", "ttl": 900}, 900),
+        (lambda cart: cart | {"id": "order", "ttl": cart["ttl"]}, 900),
+        (lambda cart: {"id": "order", "ttl": cart.get("ttl")}, 900),
+        (lambda cart: {"id": "order", "ttl": cart.pop("ttl")}, 900),
+    ],
+)
+@pytest.mark.parametrize("read", ["get", "find"])
+async def test_a_copy_under_another_id_expires_only_if_the_handler_sets_its_ttl(store, read, copy, ttl, caplog):
+    await store.commit("1", [Create("cart", {"cents": 5}, ttl=900)])
+    work = work_on(store)
+    cart = await work.get("cart") if read == "get" else (await work.find({"cents": 5}))[0]
+    warn_once.cache_clear()
+    work.replace(cart)
+    work.create(copy(cart))
+    await store.commit("1", work.operations)
+    assert [(await store.read("1", id)).ttl for id in ("cart", "order")] == [900, ttl]
+    assert ("does not inherit the ttl" in caplog.text) == (ttl is None)

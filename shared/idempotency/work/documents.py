@@ -12,7 +12,9 @@ from ..proof.marker import FIELD
 from ..proof.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
 from ..serialization import to_json
 from ..store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
+from ..warn_once import warn_once
 from .awaits import Awaits, Pending
+from .expiry import has_inherited_ttl, with_ttl_tied_to_id
 from .filters import check_filter, matches
 from .reads import Reads
 
@@ -225,9 +227,16 @@ def _body_of(document: object) -> tuple[str, dict[str, Any]]:
         raise TypeError(f"A document is a dict, a dataclass or a pydantic model, not {type(document).__name__}.")
     if FIELD in body:
         raise ValueError(f"Field {FIELD!r} of a document belongs to the library. Rename your field.")
-    return document_id(body.get("id")), body
+    id = document_id(body.get("id"))
+    if has_inherited_ttl(document, id):
+        del body[TTL]
+        warn_once(
+            "A document with a ttl was copied to another id. The copy does not inherit the ttl. "
+            'Give the copy "ttl": original["ttl"] to make it expire, or "ttl": None to remove this warning.'
+        )
+    return id, body
 
 
 def _without_marker(body: Body) -> dict[str, Any]:
     """The handler's own deep copy of a document."""
-    return {name: to_json(value) for name, value in body.items() if name != FIELD}
+    return with_ttl_tied_to_id({name: to_json(value) for name, value in body.items() if name != FIELD})
