@@ -10,8 +10,9 @@ from typing import Any
 from ..app import Declared
 from ..idempotency import Delivery, IdempotentConsumer, Property
 from ..transports.cloud_events import deliveries_in, in_binary
+from ..transports.resubmission import LEGACY
 from .errors import InvalidRequest
-from .identification import deliveries_of, reads_of
+from .identification import deliveries_of, reads_of, trusts_original_id
 
 _MAX_DIFF_LINES = 5_000
 """The number of lines of each body that are compared. Comparing takes quadratic time."""
@@ -67,6 +68,9 @@ class Edit:
             )
         if not message.meaning and (events := deliveries_in(message, len(message.body))) and events[0].meaning:
             return in_binary(replace(events[0], message_id=self.new_id))
+        if trusts_original_id(declared):  # `originalMessageId` would override the new id
+            kept = {name: value for name, value in message.properties.items() if name not in LEGACY.values()}
+            message = replace(message, properties=kept)
         return replace(message, message_id=self.new_id)
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from ..app import Declared
 from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Property
 from ..idempotency.identity.named import named_partition
+from ..idempotency.identity.resend import identified
 from ..idempotency.partition_key import PartitionKey
 from ..transports.cloud_events import deliveries_in, in_binary
 from ..transports.event_hubs import StreamConsumer
@@ -24,6 +25,11 @@ def entity_of(declared: Declared) -> str | None:
     return None
 
 
+def trusts_original_id(declared: Declared) -> bool:
+    """Whether the consumer identifies a message by its `originalMessageId` property."""
+    return bool(getattr(declared.consumer, "trust_original_message_id", None))
+
+
 def as_broker_message(message: Delivery) -> Delivery:
     """A parked CloudEvent has no envelope, so it is sent in binary mode, with its attributes as properties."""
     return in_binary(message) if message.meaning else message
@@ -34,7 +40,9 @@ def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
     if isinstance(declared, WebhookConsumer):
         return parked_deliveries(declared, message)
     if entity_of(declared):
-        return deliveries_in(as_broker_message(message), declared.consumer.max_body_bytes)
+        consumer = declared.consumer
+        deliveries = deliveries_in(as_broker_message(message), consumer.max_body_bytes)
+        return tuple(identified(each, consumer.name, trusts_original_id(declared)) for each in deliveries)
     return (message,)
 
 

@@ -8,10 +8,13 @@ import pytest
 from shared.app import IdempotentApp
 from shared.idempotency import Delivery, DeliveryEnded, Replace, State, UnitOfWork
 from shared.idempotency.warn_once import warn_once
+from shared.operations.edits import Edit
+from shared.operations.identification import deliveries_of
 from shared.operations.prediction import Advice, predict
 from shared.testing import Harness
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent, producer_properties, sent_again
+from shared.transports.service_bus import QueueConsumer
 from tests.receiver import Receiver, event
 
 RESEND = {"originalMessageId": "d1"}
@@ -135,3 +138,11 @@ async def test_every_broker_decorator_has_the_option(decorator, source, latest_s
     outcomes = [await harness.send("in", {}, message_id=id, properties=RESEND) for id in ("r1", "r2")]
     assert [type(each).__name__ for each in outcomes] == ["Processed", "Stale" if latest_state else "Duplicate"]
     assert await harness.get("c", "p", "doc-d1")
+
+
+@pytest.mark.parametrize(("trusted", "message_id"), [(None, "r1"), (True, "d1"), (False, "r1")])
+def test_operator_commands_see_the_same_id_as_the_consumer_and_can_replace_it(trusted, message_id):
+    queue = QueueConsumer("q", Receiver(trust_original_message_id=trusted).consumer)
+    dead = Delivery(source="q", message_id="r1", body=b"{}", properties=RESEND)
+    assert deliveries_of(queue, dead)[0].message_id == message_id
+    assert deliveries_of(queue, Edit(new_id="new").apply(queue, dead))[0].message_id == "new"
