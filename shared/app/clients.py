@@ -14,7 +14,7 @@ from ..parking.storage_account import KeyedAccount, KeylessAccount
 from ..relay.brokers import Brokers
 from ..relay.namespace import KeyedNamespace, KeylessNamespace, Namespace
 from ..stores.cosmos import CosmosStore
-from ..stores.cosmos_account import Account, check_contents, open_client, open_container
+from ..stores.cosmos_account import Account, check_container, check_contents, open_client
 from .declarations import Declarations
 from .errors import SettingsError
 from .handles import Container, Table
@@ -83,7 +83,8 @@ class AzureClients:
         """Check a container's configuration and return it as a store. Raises `ContainerUnusable`."""
         database = self._declarations.topology.database
         key = container.partition_key
-        proxy = await open_container(await self.cosmos(), database, container.name, partition_key_path=key)
+        proxy = (await self.cosmos()).get_database_client(database).get_container_client(container.name)
+        await check_container(proxy, key)
         consumers = [each for each in self._declarations.consumers.values() if each.container == container]
         await check_contents(proxy, key, library_documents=any(map(stores_library_documents, consumers)))
         return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook)

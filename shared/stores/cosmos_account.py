@@ -1,8 +1,8 @@
 """Opens a Cosmos DB client with its credential, timeouts and retry settings, and validates containers."""
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -13,6 +13,7 @@ from azure.cosmos.documents import DatabaseAccount
 from azure.identity.aio import DefaultAzureCredential, ManagedIdentityCredential
 
 from ..idempotency.partition_key import PartitionKey, field_at
+from ..idempotency.warn_once import warn_once
 from .cosmos_errors import read_failure, status_of
 from .errors import ContainerUnusable as ContainerUnusable
 
@@ -104,6 +105,7 @@ async def open_container(
     """Return a container after validating it with `check_container`, whose exceptions propagate."""
     proxy = client.get_database_client(database).get_container_client(container)
     await check_container(proxy, partition_key_path)
+    await _warn_of_key_type(proxy, partition_key_path)
     return proxy
 
 
@@ -127,8 +129,7 @@ async def check_contents(container: ContainerProxy, partition_key_path: str, *, 
     """
     async with _startup_step(container.container_link):
         properties = await container.read()
-        page = await anext(container.read_all_items(max_item_count=_SAMPLE).by_page(), None)
-        sample = [] if page is None else [item async for item in page]
+        sample = await _sample(container)
     faults = []
     for unique in (properties.get("uniqueKeyPolicy") or {}).get("uniqueKeys", []):
         if library_documents and "/id" not in unique["paths"]:
@@ -136,13 +137,38 @@ async def check_contents(container: ContainerProxy, partition_key_path: str, *, 
                 f"Its unique key {', '.join(unique['paths'])} allows one document without those fields in a partition,"
                 " and markers do not have them. Use a container without unique keys, or the entity as the marker."
             )
+    faults += _key_type_faults(sample, partition_key_path)
+    if faults:
+        raise ContainerUnusable(f"{container.container_link}: " + " ".join(faults))
+
+
+async def _warn_of_key_type(container: ContainerProxy, partition_key_path: str) -> None:
+    """Log a warning if existing documents store the partition key with another type than the declared one."""
+    with suppress(AzureError, OSError):  # only advice: a failed read must not keep the container from opening
+        async with asyncio.timeout(_START_SECONDS):
+            sample = await _sample(container)
+        for fault in _key_type_faults(sample, partition_key_path):
+            warn_once(
+                "Container %s: %s Do so in partition_key_path and in the store's partition_property. Cosmos DB treats "
+                '7 and "7" as different partitions, so this app misses the existing documents and writes second ones.',
+                container.container_link,
+                fault,
+            )
+
+
+async def _sample(container: ContainerProxy) -> list[dict[str, Any]]:
+    page = await anext(container.read_all_items(max_item_count=_SAMPLE).by_page(), None)
+    return [] if page is None else [item async for item in page]
+
+
+def _key_type_faults(sample: Sequence[Mapping[str, Any]], partition_key_path: str) -> list[str]:
+    faults = []
     for level in PartitionKey.parse(partition_key_path).levels:
         types = {type(field_at(item, level.names)) for item in sample} & {str, int, float}
         if types and all((kind is str) == level.numeric for kind in types):
             stored, suffix = ("strings", "") if level.numeric else ("numbers", ":number")
             faults.append(f'Its documents store {stored} at {level.path}. Declare that path as "{level.path}{suffix}".')
-    if faults:
-        raise ContainerUnusable(f"{container.container_link}: " + " ".join(faults))
+    return faults
 
 
 def _identity(account: Account) -> ManagedIdentityCredential | DefaultAzureCredential:
