@@ -29,9 +29,11 @@ from shared.idempotency import (
     RetentionWindow,
     TransientFailure,
     UnitOfWork,
+    read_claim,
     reconcile,
     resolve,
 )
+from shared.idempotency.proof.claims import CLAIMED_UNTIL
 from shared.idempotency.work.effects import idempotency_key
 from shared.stores.memory import MemoryStore
 from shared.testing.loop import Loop
@@ -278,11 +280,20 @@ class Effects(RuleBasedStateMachine):
                     assert result == [self.provider.receipt(key) for key in keys]
                     return True
                 case Rejected(Reason.REFUSED):
-                    assert self.provider.declined.intersection(keys)
+                    assert keys[0] in self.provider.declined
+                    assert not set(keys) & set(self.provider.books), "a completed call was forgotten"
+                    return False
+                case Rejected(Reason.UNACCOUNTED):
+                    assert keys[0] in self.provider.books
+                    assert keys[1] in self.provider.declined
+                    stored = self.result(read_claim(self.workers[0], "1", f"marker-{message}"))
+                    assert CLAIMED_UNTIL in stored.document.body, "the completed call is not listed for an operator"
                     return False
                 case Rejected(Reason.UNCERTAIN):
                     assert not self.provider.can_be_asked, "somebody could have been asked"
-                    assert not self.provider.honours_keys or self.time.seconds > DAY / 2, "its key was honoured"
+                    # A declined repetition does not prove that the first call failed.
+                    can_repeat = self.provider.honours_keys and self.time.seconds <= DAY / 2
+                    assert not can_repeat or self.provider.declined.intersection(keys), "its key was honoured"
                     self.ask_a_person(message, keys)
                     self.ends[id].clear()
             self.deliver(id, worker=1, patience=60, pause=0)
@@ -315,6 +326,16 @@ class Effects(RuleBasedStateMachine):
 
 async def _no_trouble() -> None:
     """The write goes through."""
+
+
+def test_a_decline_after_a_completed_effect_is_unaccounted():
+    machine = Effects()
+    machine.begin(honours_keys=False, can_be_asked=False)
+    machine.deliver("m1", worker=0, patience=0, pause=0)
+    for response in ("answer", "decline"):
+        machine.meet(machine.provider.requests[0], response)
+    assert machine.end("m1").reason is Reason.UNACCOUNTED
+    machine.teardown()
 
 
 TestEffects = Effects.TestCase
