@@ -5,6 +5,7 @@ DUPLICATES ?= 0.3
 CRASHES ?= 2
 EVENTS ?= 2000
 SEED ?= 1
+MINUTES ?= 5
 JOBS := 4
 
 BIN := .venv/bin
@@ -14,31 +15,38 @@ DOCS_READY := build/docs-venv/.ready
 AZURITE_READY := local/azurite/node_modules/.ready
 KUSTO_READY := tests/kusto/node_modules/.ready
 TESTS_COMPILED := .venv/.tests-compiled
-PYTEST := $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder
+SEEDED_PYTHON := PYTHONHASHSEED=0 $(BIN)/python
+PYTEST := $(SEEDED_PYTHON) -m pytest --dist loadfile --no-loadscope-reorder
 UNIT_TESTS := tests/app $(filter-out %_in_worker.py,$(wildcard tests/unit/test_*.py))
+# `make test-slow` runs these, and `make test` runs all others.
+SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/acceptance/test_*.py)) \
+	$(wildcard tests/simulation/test_*.py tests/retail/test_function_app.py tests/retail/deployment/test_package.py) \
+	$(wildcard tests/compat/test_forks.py) tests/distribution tests/local
 SETTINGS := local/.run/settings.json
 
-# Both are set up side by side.
+# Installs the Python packages and Azurite in parallel.
 MAKEFLAGS += -j2
 
-# Announces a check and says which one failed: $(call check,name,command)
+# Prints a heading, runs a check, and names the check if it fails: $(call check,name,command)
 check = @printf '\n── %s\n' '$(1)'; $(2) || { printf '\nmake stopped: %s failed\n' '$(1)' >&2; exit 1; }
 
-# Hundreds of processes start here. None of them compiles again what another has compiled.
+# The tests start hundreds of Python processes. Allowing .pyc files saves each of them from compiling its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-# A name in small letters would be ignored without a word.
-$(foreach name,orders duplicates crashes events seed jobs verbose free_ports again,$(if $(filter command%,$(origin $(name))), \
+# Make would silently ignore a parameter in lowercase, such as orders=10.
+$(foreach name,orders duplicates crashes events seed minutes jobs verbose free_ports again,$(if $(filter command%,$(origin $(name))), \
 	$(error $(name)=$($(name)): write the parameter name in uppercase)))
 
-.PHONY: help run lint types check test test-oldest bench docs up services func send console clean prerequisites
+.PHONY: help run lint types check test test-slow explore test-oldest bench docs up services func send console clean prerequisites old-topology
 
 help:
 	@echo 'make run          Run the sample with duplicates and crashes; verify the results'
 	@echo '                  [ORDERS=$(ORDERS) DUPLICATES=$(DUPLICATES) CRASHES=$(CRASHES) EVENTS=$(EVENTS) SEED=$(SEED)]'
 	@echo '                  [VERBOSE=1 prints the full tables]'
 	@echo 'make check        Lint, type check and run the unit tests of the library'
-	@echo 'make test         Lint, type check and run all tests [JOBS=$(JOBS) processes]'
+	@echo 'make test         Lint, type check and run the quick tests [JOBS=$(JOBS) processes]'
+	@echo 'make test-slow    Run the other tests: end-to-end, long simulations, packaging, local services'
+	@echo 'make explore      Run the property tests and simulations with new seeds [MINUTES=$(MINUTES)]'
 	@echo 'make test-oldest  Test on Python 3.12 with the oldest supported dependencies'
 	@echo 'make bench        Run the benchmarks (minutes; use an idle machine)'
 	@echo 'make docs         Build the documentation site; fails on a broken link'
@@ -67,10 +75,15 @@ types: $(PYTHON_READY)
 check: types lint
 	$(call check,unit tests,$(PYTEST) -n 2 $(UNIT_TESTS))
 
-# More processes than the two cores of a CI runner, because many tests wait. tests/scheduling.py divides the files.
+# JOBS exceeds the two cores of a CI runner because many tests wait for I/O. tests/scheduling.py distributes the files.
 test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY) types lint $(TESTS_COMPILED)
-	$(call check,pytest,$(PYTEST) -n $(JOBS))
-	@command -v bicep >/dev/null || echo 'The templates were not compiled: there is no `bicep` on the PATH (https://aka.ms/bicep-install).'
+	$(call check,pytest,$(PYTEST) -n $(JOBS) $(addprefix --ignore=,$(SLOW_TESTS)))
+
+test-slow: $(PYTHON_READY) $(AZURITE_READY) $(TESTS_COMPILED)
+	$(call check,slow tests,$(PYTEST) -n $(JOBS) $(SLOW_TESTS))
+
+explore: $(PYTHON_READY) $(AZURITE_READY)
+	@$(SEEDED_PYTHON) -m tests.explore --minutes $(MINUTES)
 
 test-oldest: $(AZURITE_READY)
 	@bash .ci/oldest
@@ -105,7 +118,12 @@ clean:
 	rm -rf build/docs build/docs-venv docs/site/node_modules
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# What is missing is said before anything is installed.
+# A fork of version 0.1 keeps its entities in shared/topology.json, but the local services read topology.json.
+run up services func: $(if $(wildcard shared/topology.json),old-topology)
+old-topology: $(PYTHON_READY)
+	@$(BIN)/python -m ops topology
+
+# Reports a missing Python or Node before anything is installed.
 prerequisites:
 	@PYTHON='$(PYTHON)' sh local/prepare.sh check '$(PYTHON_READY)' '$(AZURITE_READY)'
 

@@ -1,21 +1,32 @@
-"""What all tests share: the Hypothesis profile, the schedule of parallel runs, and savings in start-up time."""
+"""Configures every test run: seeds, the order of parallel tests, the summary of skips, and faster start-up."""
 
 import gc
 import os
+import random
 import ssl
 import sys
+from collections import Counter
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from .scheduling import GroupScheduling, rank
 
-# A shared two-core machine may be slow without the code being wrong: no deadlines. A pipeline must fail for its change
-# and not by chance: there the search is the same each time; on a desk it is random.
+# The seed is in pyproject.toml. The parent is named because Hypothesis picks another one when CI is set.
+# There are no deadlines, because a shared machine can be slow although the code is correct.
 settings.register_profile(
-    "project", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize="CI" in os.environ
+    "project",
+    settings.get_profile("default"),
+    deadline=None,
+    database=None,
+    suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("project")
+
+# Hypothesis also draws constants from every imported module, so a seed's examples would depend on the earlier tests.
+# It has no setting to turn that off.
+providers._get_local_constants = lambda: providers._local_constants
 
 # At the default of 2,000 allocations, a collection interrupts every simulated schedule and promotes its objects.
 gc.set_threshold(50_000)
@@ -34,11 +45,24 @@ def pytest_collection_modifyitems(config, items):
 def pytest_collection_finish():
     gc.freeze()  # modules and test items live until the end; later collections skip them
 
-    # A host in this process would apply it anyway. Applied here, it does not depend on the order of the tests.
+    # A local host in this process would patch the SDKs anyway. Patching now keeps tests independent of their order.
     if {"azure.servicebus", "azure.eventhub"} & sys.modules.keys():
         from local.host.listeners import sdk_tuning  # slow to import
 
         sdk_tuning.apply()
+
+
+def pytest_runtest_setup(item):
+    random.seed(item.nodeid)  # retry jitter comes from the global generator
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Print each reason for a skip once. Every reason says how to run the skipped tests."""
+    reasons = Counter(
+        report.longrepr[2].removeprefix("Skipped: ") for report in terminalreporter.stats.get("skipped", ())
+    )
+    for reason, count in reasons.most_common():
+        terminalreporter.write_line(f"{count} skipped: {reason}", yellow=True)
 
 
 @pytest.fixture(scope="session", autouse=True)

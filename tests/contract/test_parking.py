@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-import os
+import random
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -105,7 +105,7 @@ async def test_a_reused_id_with_another_position_or_body_gets_its_own_row(bench:
 @pytest.mark.parametrize("size", [64 * 1024 + 1, 1024 * 1024])
 async def test_a_body_over_the_property_limit_is_stored_in_a_blob(bench: ParkingBench, size: int) -> None:
     """The sizes are one byte over the limit and the largest possible event. Parking twice creates one blob."""
-    body = os.urandom(size)
+    body = random.randbytes(size)  # noqa: S311
     for _ in range(2):
         await bench.park(body=body)
     [row] = await bench.rows()

@@ -1,4 +1,4 @@
-"""Search further than `make test` does, or replay what was found."""
+"""Search further than the tests do, or replay what was found."""
 
 import argparse
 import sys

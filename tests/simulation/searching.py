@@ -1,4 +1,4 @@
-"""The searches that are a part of `make test`: some 20,000 schedules, in pieces that take seconds each."""
+"""The searches that are a part of `make test-slow`: some 20,000 schedules, in pieces that take seconds each."""
 
 from .explore import Search, story
 from .shares import SHARES, missing

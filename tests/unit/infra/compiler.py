@@ -16,7 +16,7 @@ _NEWER_API_VERSION = "Warning BCP081"
 def compile_bicep(path: Path) -> dict:
     """Return the ARM template. Errors and warnings fail the test; a missing compiler skips it, except in CI."""
     if not (bicep := shutil.which("bicep")):
-        (pytest.fail if os.environ.get("CI") else pytest.skip)("There is no `bicep` on the PATH.")
+        (pytest.fail if os.environ.get("CI") else pytest.skip)("Put `bicep` on the PATH: https://aka.ms/bicep-install")
     result = subprocess.run(  # noqa: S603
         [bicep, "build", "--no-restore", "--stdout", path],
         env={"DOTNET_ROLL_FORWARD": "Major", **os.environ},

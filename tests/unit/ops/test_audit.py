@@ -3,7 +3,7 @@
 import asyncio
 import json
 import logging
-import os
+import random
 import sys
 
 import pytest
@@ -50,7 +50,7 @@ async def test_an_edit_is_previewed_and_recorded_with_its_original(hotel, tmp_pa
 
 
 async def test_a_large_original_is_kept_whole(hotel, tmp_path) -> None:
-    name = await hotel.park(body := os.urandom(200_000), "e1")
+    name = await hotel.park(body := random.randbytes(200_000), "e1")  # noqa: S311
     await hotel.cli.json("parked", "discard", name, *WHY)
     await hotel.cli.json("audit", "show", name, "--save-body", tmp_path / "body")
     assert (tmp_path / "body").read_bytes() == body

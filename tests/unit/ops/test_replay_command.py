@@ -115,7 +115,7 @@ def avro(data, codec="deflate", size=None, schema=SCHEMA):
     return header.getvalue() + long(1) + long(size or len(data)) + data + b"S" * 16
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs ulimit -v")
+@pytest.mark.skipif(sys.platform != "linux", reason="Run on Linux: the memory limit needs `ulimit -v`")
 def test_oversized_input_is_refused_within_one_gibibyte(write, tmp_path):
     deflate = zlib.compressobj(wbits=-15)
     mebibyte = deflate.compress(bytes(2**20)) + deflate.flush(zlib.Z_FULL_FLUSH)
