@@ -9,7 +9,7 @@ from .app.settings import (
     StorageConnectionString,
     StorageSettings,
 )
-from .retail.compat import PaymentsSettings, Settings
+from .retail.settings import PaymentsSettings, Settings
 
 __all__ = [
     "ConnectionString",

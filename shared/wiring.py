@@ -1,6 +1,6 @@
 """Alias of a released import path."""
 
-from .retail.compat import TOPOLOGY, App, app, by_name, text
+from .retail.compat import FILE, TOPOLOGY, App, app, by_name, text
 
 __all__ = [
     "OPENAPI",
@@ -18,7 +18,7 @@ __all__ = [
     "webhook_consumer",
 ]
 
-OPENAPI = text()
+OPENAPI = FILE.read_text(encoding="utf-8") if app().declarations.hand_wired else text()
 consumer = app().consumer
 subscription_consumer = app().subscription_consumer
 stream_consumer = app().stream_consumer

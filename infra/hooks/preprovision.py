@@ -18,7 +18,7 @@ _PROBE = "import idempotent_consumers.cli.topology"
 
 
 def python_with_cli() -> str:
-    """Return this Python if it has the command line. In a fresh clone or a pipeline, install it aside."""
+    """Return this Python if it has the command line. Otherwise, as in a pipeline, install it in a new environment."""
     if subprocess.run([sys.executable, "-c", _PROBE], capture_output=True).returncode == 0:
         return sys.executable
     print(f"Installing requirements-dev.txt into {_TOOLS} to check topology.json.", flush=True)
@@ -35,18 +35,25 @@ def python_with_cli() -> str:
 
 
 def check_topology() -> None:
-    """Stop if the app declares anything that would not be provisioned."""
+    """Stop if the app declares anything that would not be provisioned.
+
+    A fork of version 0.1 keeps its entities in shared/topology.json. They are copied to topology.json first.
+    """
     script = "import sys; from idempotent_consumers.cli.main import main; sys.exit(main())"
-    if code := subprocess.run([python_with_cli(), "-c", script, "topology", "--check"]).returncode:
+    check = [] if Path("shared/topology.json").exists() else ["--check"]
+    if code := subprocess.run([python_with_cli(), "-c", script, "topology", *check]).returncode:
         sys.exit(code)
 
 
 def app_variables() -> str:
-    """Return the app settings that azd variables provide. In base64, as azd pastes it into a JSON file."""
+    """Return the app settings that azd variables provide. They are base64-encoded, because azd does not escape JSON."""
     settings = azd.deployment().get("appSettings", {})
     values = {name: azd.value(setting["variable"]) for name, setting in settings.items() if "variable" in setting}
     if unset := [settings[name]["variable"] for name in values if not values[name] and "default" not in settings[name]]:
-        sys.exit(f"Set {', '.join(unset)} with `azd env set`, or add a default to appSettings in topology.json.")
+        sys.exit(
+            f"Set {', '.join(unset)} with `azd env set`. To make a setting optional, give it a `default`"
+            " under appSettings in topology.json, and list the functions that need a real value in `requiredBy`."
+        )
     return base64.b64encode(json.dumps({name: value for name, value in values.items() if value}).encode()).decode()
 
 

@@ -16,6 +16,7 @@ from .declarations import Declarations
 from .decorators import ConsumerApi
 from .discovery import GENERATED, default_topology_file
 from .errors import DeclarationError
+from .old_topology import old_file_conflict
 from .runtime import Runtime
 from .settings import Connections, Service
 from .topology import Topology
@@ -87,6 +88,8 @@ class _Registry(ConsumerApi):
                 " Run `idempotent-consumers topology` to add them, and provision again.",
                 ", ".join(declarations.drift),
             )
+        if conflict := old_file_conflict(declarations):
+            _logger.warning("%s", conflict)
         functions = functions_for(self.runtime, qualify_timers=qualify_timers)
         GENERATED.update(dict.fromkeys(functions, declarations))
         return functions

@@ -1,7 +1,7 @@
 """An app's declarations as plain data, for the runtime, the test harness and the command line."""
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property
@@ -125,6 +125,8 @@ class Declarations:
     settings: Mapping[str, Setting] = field(default_factory=dict)
     endpoints: Mapping[str, Endpoint] = field(default_factory=dict)
     """By function name: `health` and `openapi`."""
+    hand_wired: Callable[..., Iterable[Any]] | None = None
+    """Builds the consumers of an app from version 0.1. `consumers` then only describes them."""
 
     def merged(self, other: "Declarations") -> Self:
         """Return the union with `other`. Raises `DeclarationError` if the two conflict."""

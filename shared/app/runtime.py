@@ -84,9 +84,10 @@ class Runtime:
         stores = self.stores
         if check_all and declarations.settings and adapters.store is None:
             stores = {name: self._requiring_settings(store) for name, store in stores.items()}
+        scope = Scope(stores, environment, self.on_close, adapters.settings_advice, dict(adapters.dependencies))
         self._factory = ConsumerFactory(
             topology=self.topology,
-            scope=Scope(stores, environment, self.on_close, adapters.settings_advice, dict(adapters.dependencies)),
+            scope=scope,
             parking=self.parking,
             telemetry=self._telemetry,
             hook=self._hook,
@@ -94,7 +95,11 @@ class Runtime:
             random=adapters.random,
         )
         self.relays = {name: self._relay(declarations.containers[name]) for name in declarations.relay_functions}
-        self.consumers = {name: self._consumer(each) for name, each in declarations.consumers.items()}
+        self.consumers: dict[str, Declared] = (
+            {each.consumer.name: each for each in declarations.hand_wired(scope, self.parking, self._telemetry)}
+            if declarations.hand_wired
+            else {name: self._consumer(each) for name, each in declarations.consumers.items()}
+        )
         self.resources = {
             name: HttpResource(
                 each.route,
@@ -143,9 +148,9 @@ class Runtime:
     async def reconcile(self) -> None:
         """Resolve in-doubt calls. A failing container does not stop the others."""
         claiming: dict[str, list[IdempotentConsumer[Any]]] = {}
-        for each in self.consumers.values():
-            if isinstance(each.consumer, IdempotentConsumer) and each.consumer.effects:
-                claiming.setdefault(self.container_of(each), []).append(each.consumer)
+        for name, each in self.declarations.consumers.items():
+            if isinstance(consumer := self.consumers[name].consumer, IdempotentConsumer) and consumer.effects:
+                claiming.setdefault(each.container.name, []).append(consumer)
         await _run_all(reconcile(self.stores[name], consumers) for name, consumers in claiming.items())
 
     async def purge(self) -> None:
@@ -218,7 +223,7 @@ class Runtime:
             raise DeclarationError(f"{declaration.function_name}: {error}") from error
 
     def _relay(self, container: Container) -> OutboxRelay:
-        consumers = [each for each in self.declarations.consumers.values() if each.container == container]
+        consumers = [each for each in self.declarations.consumers.values() if each.container.name == container.name]
         destinations = {to.name: self._factory.destination(to) for each in consumers for to in each.publishes}
         sender = self._adapters.sender or self.clients.brokers.sender
         relay = OutboxRelay(

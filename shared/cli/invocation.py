@@ -75,7 +75,7 @@ class Invocation:
         apps = {each for each in vars(module).values() if isinstance(each, func.FunctionRegister)}
         if len(apps) != 1:
             raise InvalidRequest(f"Module {name} defines {len(apps)} function apps. Pass --app {name}:ATTRIBUTE.")
-        return apps.pop()
+        return _with_hand_wired_consumers(apps.pop(), getattr(module, "wiring", None))
 
     @contextmanager
     def exported_settings(self) -> Iterator[None]:
@@ -116,6 +116,18 @@ class Invocation:
         if (path / f"{_DEFAULT_MODULE}.py").exists() or not all(map(str.isidentifier, place.split("."))):
             return path, _DEFAULT_MODULE, attribute
         return Path.cwd(), place, attribute
+
+
+def _with_hand_wired_consumers(app: object, wiring: Any) -> object:
+    """A fork of version 0.1 has a plain `FunctionApp`, whose triggers get their consumers from `shared.wiring`."""
+    from ..app import DeclarationError, declarations_of
+
+    package = __package__.rpartition(".")[0]
+    if wiring is None or wiring is not sys.modules.get(f"{package}.wiring"):
+        return app
+    with suppress(DeclarationError):
+        return declarations_of(app)
+    return import_module(f"{package}.retail.hand_wired").declarations_behind(wiring)
 
 
 def _error_location(error: Exception, folder: Path) -> str:

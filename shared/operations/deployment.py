@@ -11,6 +11,7 @@ from pydantic.alias_generators import to_camel, to_snake
 from ..app.declarations import Declarations, Trigger
 from ..app.settings import Service
 from .errors import InvalidRequest
+from .sample_deployment import sample_entries
 
 VERSION = 1
 
@@ -35,9 +36,11 @@ class _UserEntries(_Section):
     smoke_test: _SmokeTest | None = None
 
 
-def deployment_section(declarations: Declarations) -> dict[str, Any]:
-    """The section as it should be: derived entries replaced, the user's kept. Raises `InvalidRequest`."""
-    written = declarations.topology.deployment
+def deployment_section(declarations: Declarations, written: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Return the `written` section with its derived entries updated and the user's kept. Raises `InvalidRequest`."""
+    written = declarations.topology.deployment if written is None else written
+    if "version" not in written:
+        written = sample_entries(declarations) | written
     if written.get("version", VERSION) != VERSION:
         raise InvalidRequest(
             f"topology.json has deployment.version {written['version']!r}; this release reads {VERSION}."

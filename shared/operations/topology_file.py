@@ -10,16 +10,18 @@ from typing import Any
 
 from ..app import DeclarationError, declarations_of
 from ..app.declarations import Declarations
+from ..app.old_topology import OLD_FILE, old_file_conflict
 from ..app.topology import Topology
 from .deployment import deployment_section
 from .errors import InvalidRequest
+from .sample_deployment import SAMPLE_ENTRIES
 
 FILE_NAME = "topology.json"
 
 
 @dataclass(frozen=True, slots=True)
 class TopologyUpdate:
-    """The file as it should be."""
+    """The new content of topology.json, and how it differs from the current one."""
 
     path: Path
     text: str
@@ -48,14 +50,17 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
     before = path.read_bytes() if path.exists() else b"{}"
     encoding = json.detect_encoding(before)
     content = json.loads(before)
-    wanted = declarations.topology.to_json()
-    wanted.pop("deployment", None)
-    changes = list(_add_missing(content, wanted))
-    for name, hub in declarations.topology.event_hubs.items():
-        if content["eventHubs"][name]["messageRetention"] != (days := f"P{hub.message_retention.days}D"):
-            content["eventHubs"][name]["messageRetention"] = days  # PT48H: the templates read only days
-            changes.append(f"write eventHubs.{name}.messageRetention as {days}")
-    written, content["deployment"] = content.get("deployment", {}), deployment_section(declarations)
+    written = kept = content.get("deployment", {})
+    if declarations.topology_file == OLD_FILE:
+        # The worker computes retention from the old file, so the broker must get exactly that file's settings.
+        previous, content = content, json.loads(OLD_FILE.read_bytes())
+        _complete(content, declarations.topology)
+        sections = sorted((previous.keys() | content.keys()) - {"deployment"})
+        changes = [f"copy {key} from shared/{FILE_NAME}" for key in sections if previous.get(key) != content.get(key)]
+        kept = {key: value for key, value in written.items() if key != "version" and SAMPLE_ENTRIES.get(key) != value}
+    else:
+        changes = _complete(content, declarations.topology)
+    content["deployment"] = deployment_section(declarations, kept)
     changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
     if not encoding.startswith("utf-8"):
         changes.append("convert to UTF-8, which Bicep reads")
@@ -64,16 +69,32 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
     return TopologyUpdate(path, _formatted_like(before.decode(encoding), content), changes, undeclared)
 
 
+def _complete(content: dict[str, Any], topology: Topology) -> list[str]:
+    """Add the entities and settings that `content` lacks, and list the changes."""
+    wanted = topology.to_json()
+    wanted.pop("deployment", None)
+    changes = list(_add_missing(content, wanted))
+    for name, hub in topology.event_hubs.items():
+        if content["eventHubs"][name]["messageRetention"] != (days := f"P{hub.message_retention.days}D"):
+            content["eventHubs"][name]["messageRetention"] = days  # the templates read P2D, but not PT48H
+            changes.append(f"write eventHubs.{name}.messageRetention as {days}")
+    return changes
+
+
 def _with_file(app: object, path: Path) -> Declarations:
     try:
         declarations = declarations_of(app)
-        used = declarations.topology_file
-        if declarations.configured and (used is None or used.resolve() != path.resolve()):
+        used, configured = declarations.topology_file, Topology.read(path) if path.exists() else None
+        if conflict := old_file_conflict(declarations):
+            raise InvalidRequest(conflict)
+        if used == OLD_FILE:
+            configured = declarations.configured
+        elif declarations.configured and (used is None or used.resolve() != path.resolve()):
             raise InvalidRequest(
                 f"The app takes its topology from {used or 'code'}, but the templates read {path}. "
                 "Move the settings there and remove topology=."
             )
-        declarations = replace(declarations, configured=Topology.read(path) if path.exists() else None)
+        declarations = replace(declarations, configured=configured)
         _ = declarations.topology  # raises if file and code contradict each other
     except (DeclarationError, ValueError) as error:
         raise InvalidRequest(" ".join(str(error).split())) from error

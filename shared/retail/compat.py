@@ -3,17 +3,25 @@
 import functools
 import json
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, cast
+from typing import TYPE_CHECKING, Any, cast
 
-from pydantic import BaseModel, ConfigDict, Field, field_validator
-
-from ..app import Adapters, Connections, Declared, IdempotentApp, Runtime, Topology, openapi_document, triggers
-from ..app.connection_strings import is_url
-from ..app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings, read_all
-from ..idempotency import IndexedStore, Store
+from ..app import (
+    Adapters,
+    Declarations,
+    Declared,
+    IdempotentApp,
+    Runtime,
+    SettingsError,
+    Topology,
+    openapi_document,
+    triggers,
+)
+from ..app.context import Scope
+from ..idempotency import IndexedStore, Store, TransientFailure
 from ..parking.storage_account import Clients
 from ..relay.relay import OutboxRelay
 from ..stores.late import SearchedStore
@@ -26,22 +34,56 @@ from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..transports.timer import CatchUpConsumer
 from ..transports.webhooks import WebhookConsumer
 from . import payments
+from .hand_wired import TOPOLOGY as TOPOLOGY
+from .hand_wired import TOPOLOGY_FILE, describe
+from .payment_client import HttpPayments
+from .settings import PaymentsSettings as PaymentsSettings
+from .settings import Settings as Settings
 from .shop import shop
 
 if TYPE_CHECKING:
     from ..desk import Desk
 
-_SHARED = Path(__file__).parents[1]
-_OLD_TOPOLOGY = _SHARED / "topology.json"
-TOPOLOGY = Topology.read(_OLD_TOPOLOGY if _OLD_TOPOLOGY.exists() else _SHARED.with_name("topology.json"))
-FILE = _SHARED / "openapi.json"
+FILE = Path(__file__).parents[1] / "openapi.json"
+
+
+def _editable(module: str, function: str) -> Any:
+    """Version 0.1 told users to edit these modules, so their functions can differ from the ones defined here."""
+    return getattr(import_module(f"..{module}", __package__), function)
+
+
+@functools.cache
+def declarations() -> Declarations:
+    """The consumers of shared/consumers.py, which are the sample's unless the user has edited that file."""
+    users_declared = _editable("consumers", "declared")
+    if users_declared is declared:
+        return replace(shop.declarations, configured=TOPOLOGY, topology_file=TOPOLOGY_FILE)
+
+    def build(scope: Scope, parking: ParkingLot, telemetry: Telemetry) -> Iterable[Declared]:
+        def url() -> str:
+            try:
+                return payments.provider_url.read(scope.environment)
+            except SettingsError as error:
+                raise TransientFailure(str(error)) from error
+
+        provider = HttpPayments(url)
+        scope.on_close(provider.close)
+        return by_name(users_declared(TOPOLOGY, scope.stores, parking, provider, telemetry)).values()
+
+    found, sample = describe(build), shop.declarations
+    # Today's handlers query index paths that an older topology file lacks.
+    indexed = {
+        name: replace(each, indexed=sample.containers.get(name, each).indexed)
+        for name, each in found.containers.items()
+    }
+    return replace(found, containers=indexed, settings=sample.settings)
 
 
 class App(Runtime):
     """The sample's runtime, with typed look-ups that raise `LookupError`."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
-        super().__init__(replace(shop.declarations, configured=TOPOLOGY), environment, check_all=True)
+        super().__init__(declarations(), environment, check_all=True)
 
     def consumer(self, name: str) -> QueueConsumer[Any]:
         return self._find(QueueConsumer, name)
@@ -62,8 +104,11 @@ class App(Runtime):
         return self._find(CatchUpConsumer, name)
 
     def resource(self, name: str) -> HttpResource:
-        route = resources(self.stores)[name].route
-        return next(each for each in self.resources.values() if each.route == route)
+        users_resources = _editable("resources", "resources")
+        found: HttpResource = users_resources(self.stores)[name]
+        if users_resources is not resources:
+            return found
+        return next((each for each in self.resources.values() if each.route == found.route), found)
 
     def relay(self, container: str) -> OutboxRelay:
         if container not in self.relays:
@@ -86,7 +131,7 @@ class App(Runtime):
         if isinstance(found := self.consumers.get(name), kind):
             return found
         names = sorted(name for name, each in self.consumers.items() if isinstance(each, kind))
-        raise LookupError(f"The sample declares no {kind.__name__} {name!r}, only {names}.")
+        raise LookupError(f"shared/consumers.py declares no {kind.__name__} {name!r}, only {names}.")
 
 
 @functools.cache
@@ -160,44 +205,3 @@ def entry_point_attribute(entry_point: IdempotentApp, name: str) -> object:
         if name in known:
             return known[name]
     raise AttributeError(f"module 'function_app' has no attribute {name!r}")
-
-
-class PaymentsSettings(BaseModel):
-    """The address of the payment provider."""
-
-    model_config = ConfigDict(frozen=True)
-
-    url: str = Field(alias="PaymentsUrl")
-
-    @field_validator("url")
-    @classmethod
-    def _usable(cls, url: str) -> str:
-        if not is_url(url):
-            raise ValueError(f"Expected {payments.provider_url.expected}")
-        return url
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """All settings of the sample."""
-
-    cosmos: CosmosSettings
-    storage: StorageSettings
-    service_bus: ServiceBusSettings | None = None
-    event_hubs: EventHubsSettings | None = None
-    payments: PaymentsSettings | None = None
-
-    @classmethod
-    def read(cls, environment: Mapping[str, str], storage_clients: Callable[[str], object] | None = None) -> Self:
-        """Raises `SettingsError`. Without `storage_clients`, only Cosmos DB and storage are read."""
-        if storage_clients is None:
-            return cls(*read_all(lambda: CosmosSettings.read(environment), lambda: StorageSettings.read(environment)))
-        return cls(
-            *read_all(
-                lambda: CosmosSettings.read(environment),
-                lambda: StorageSettings.read(environment).accepted_by(storage_clients, Connections().storage),
-                lambda: ServiceBusSettings.read(environment),
-                lambda: EventHubsSettings.read(environment),
-                lambda: PaymentsSettings(PaymentsUrl=payments.provider_url.read(environment)),
-            )
-        )

@@ -7,7 +7,7 @@ from pydantic import Field
 from ..app import IdempotentBlueprint
 from ..idempotency import Delivery, IdentityMismatch, NoStableKey, UnitOfWork
 from .entities import customer_events, customers
-from .events import customer_registered
+from .events import customer_registered, publish
 from .messages import ID, Id, Message, Moment
 
 blueprint = IdempotentBlueprint()
@@ -61,7 +61,7 @@ def customer_id_of(delivery: Delivery) -> str:
 async def register_customer(customer: RegisterCustomer, work: UnitOfWork) -> dict[str, Any]:
     """Create the customer document and publish `CustomerRegistered`."""
     work.create(customer_document(customer.customer_id, customer))
-    work.publish(customer_registered(customer.customer_id, customer.registered_at))
+    publish(work, customer_registered(customer.customer_id, customer.registered_at))
     return {"customerId": customer.customer_id}
 
 

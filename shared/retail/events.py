@@ -6,7 +6,7 @@ from typing import Annotated, Self
 
 from pydantic import Field
 
-from ..idempotency import Delivery, IdentityMismatch, NoStableKey, OutboxMessage
+from ..idempotency import Delivery, IdentityMismatch, NoStableKey, OutboxMessage, UnitOfWork
 from .messages import ID, Exact, Id, Message, Moment
 
 ORDER_EVENTS = "order-events"
@@ -119,3 +119,9 @@ def _order_event_message(order_id: str, event: Message) -> OutboxMessage:
 def _serialize(event: Message) -> bytes:
     """Encode the event as JSON. Amounts become strings, because most JSON parsers turn numbers into floats."""
     return event.model_dump_json(by_alias=True).encode()
+
+
+def publish(work: UnitOfWork, event: OutboxMessage) -> None:
+    """Publish the event. A consumer from the first release has no outbox, so it only writes its documents."""
+    if work.destinations:
+        work.publish(event)

@@ -12,7 +12,7 @@ from pydantic import Field
 from ..app import IdempotentBlueprint, created
 from ..idempotency import DeduplicationKey, Delivery, IdentityMismatch, NoStableKey, UnitOfWork
 from .entities import order_events, orders
-from .events import order_placed
+from .events import order_placed, publish
 from .messages import ID, Exact, Id, Items, Message, Moment
 
 _MESSAGE_ID_SUFFIX = "/placed"
@@ -148,7 +148,7 @@ async def place_order(order: PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
     work.create(_order_document(order))
     for number, line in enumerate(order.lines, 1):
         work.create(_line_document(order, number, line))
-    work.publish(order_placed(order.order_id, order.customer_id, order.currency, order.total, order.placed_at))
+    publish(work, order_placed(order.order_id, order.customer_id, order.currency, order.total, order.placed_at))
     return {"orderId": order.order_id, "total": _amount(order.total)}
 
 

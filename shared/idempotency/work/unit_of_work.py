@@ -58,6 +58,11 @@ class UnitOfWork(Documents):
         """Set the message being processed. Called by the consumer."""
         self._origin, self.published = origin, []
 
+    @property
+    def destinations(self) -> Sequence[str]:
+        """The names of the entities that the consumer declares in `publishes`."""
+        return tuple(self._publishes)
+
     def publish(self, message: OutboxMessage) -> str:
         """Stage a message, to be sent only if the commit succeeds. Returns its id.
 

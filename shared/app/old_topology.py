@@ -1,0 +1,38 @@
+"""Detects settings in shared/topology.json, where version 0.1 kept the topology, that the app does not use."""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from .declarations import Declarations
+from .topology import Topology
+
+OLD_FILE = Path(__file__).resolve().parents[1] / "topology.json"
+"""It can exist only in a copy of the repository. The wheel never has it."""
+
+
+def old_file_conflict(declarations: Declarations) -> str | None:
+    """Describe the settings of the old file that the root topology.json lacks, if the app reads the root file."""
+    used = declarations.topology_file
+    if not (used and used.resolve().parent == OLD_FILE.parents[1] and OLD_FILE.exists()):
+        return None
+    try:
+        ignored = list(_missing(Topology.read(OLD_FILE).to_json(), declarations.topology.to_json()))
+    except ValueError:
+        ignored = ["its content is not a valid topology"]
+    if not ignored:
+        return None
+    return (
+        f"shared/topology.json is not used, and differs from topology.json: {', '.join(ignored)}. "
+        "Move it to the project root to keep its settings, or delete it if it is obsolete."
+    )
+
+
+def _missing(old: Mapping[str, Any], current: Mapping[str, Any], prefix: str = "") -> Iterator[str]:
+    for key, value in old.items():
+        if key not in current:
+            yield prefix + key
+        elif isinstance(value, dict):
+            yield from _missing(value, current[key], f"{prefix}{key}.")
+        elif any(item not in current[key] for item in value) if isinstance(value, list) else value != current[key]:
+            yield prefix + key

@@ -1,0 +1,94 @@
+"""Declarations for consumers that are built by hand, as the READMEs of version 0.1 taught.
+
+They let the runtime, the relays and the commands treat those consumers like decorated ones. This module imports nothing
+from the sample, whose files the user may have replaced.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from types import ModuleType
+from typing import Any, NoReturn
+
+from ..app import ConsumerDeclaration, Container, Declarations, Declared, Topology, Trigger
+from ..app.context import Scope
+from ..app.old_topology import OLD_FILE
+from ..parking.table import TableParkingLot
+from ..stores.late import LateStore
+from ..telemetry import Telemetry
+from ..transports.event_hubs import StreamConsumer
+from ..transports.http import HttpConsumer
+from ..transports.parking import ParkingLot
+from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
+from ..transports.webhooks import WebhookConsumer
+
+TOPOLOGY_FILE: Path = OLD_FILE if OLD_FILE.exists() else OLD_FILE.parents[1] / OLD_FILE.name
+TOPOLOGY = Topology.read(TOPOLOGY_FILE)
+
+
+def declarations_behind(wiring: ModuleType) -> Declarations:
+    """Return the declarations of an app whose triggers get their consumers from `shared.wiring`."""
+    if not hasattr(wiring, "_stream_consumers"):
+        from .compat import declarations
+
+        return declarations()
+
+    def build(scope: Scope, parking: ParkingLot, telemetry: Telemetry) -> Iterator[Declared]:
+        """The first release declared its consumers in wiring.py itself."""
+        yield from wiring._consumers(scope.stores, telemetry).values()
+        yield from wiring._stream_consumers(scope.stores, parking, telemetry).values()
+
+    return describe(build)
+
+
+def describe(build: Callable[[Scope, ParkingLot, Telemetry], Iterable[Declared]]) -> Declarations:
+    """Build the consumers once on stores that cannot be opened, to learn what each of them reads and writes."""
+    containers = {name: Container(name, each.partition_key_path) for name, each in TOPOLOGY.containers.items()}
+    stores = {name: LateStore(_not_opened, each.partition_property) for name, each in containers.items()}
+    scope = Scope(stores, environment={}, on_close=lambda _: None, settings_advice="")
+    consumers = {
+        each.consumer.name: _declaration(each, containers[name])
+        for each in build(scope, TableParkingLot(_not_opened), Telemetry.of_process())
+        for name, store in stores.items()
+        if each.consumer.store is store
+    }
+    return Declarations(
+        configured=TOPOLOGY, topology_file=TOPOLOGY_FILE, containers=containers, consumers=consumers, hand_wired=build
+    )
+
+
+def _declaration(declared: Declared, container: Container) -> ConsumerDeclaration:
+    consumer: Any = declared.consumer
+    trigger, source, group = _source(declared)
+    return ConsumerDeclaration(
+        name=consumer.name,
+        function_name=consumer.name,
+        trigger=trigger,
+        source=source,
+        group=group,
+        container=container,
+        handler=getattr(consumer, "handler", None) or consumer.state,
+        message_type=Any,
+        result_type=Any,
+        options={name: getattr(consumer, name) for name in ("publishes", "effects") if hasattr(consumer, name)},
+    )
+
+
+def _source(declared: Declared) -> tuple[Trigger, str, str]:
+    match declared:
+        case QueueConsumer():
+            return Trigger.QUEUE, declared.queue, ""
+        case SubscriptionConsumer():
+            return Trigger.SUBSCRIPTION, declared.topic, declared.subscription
+        case StreamConsumer():
+            # Only the trigger knows its consumer group. Naming one that exists adds nothing to the topology.
+            groups = TOPOLOGY.event_hub(declared.hub).consumer_groups
+            return Trigger.EVENT_HUB, declared.hub, next(iter(groups), "$Default")
+        case HttpConsumer():
+            return Trigger.HTTP, declared.route, ""
+        case WebhookConsumer():
+            return Trigger.WEBHOOK, declared.route, ""
+    return Trigger.TIMER, "", ""
+
+
+def _not_opened() -> NoReturn:
+    raise RuntimeError("A store cannot be used while consumers are being declared.")

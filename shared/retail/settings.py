@@ -1,0 +1,59 @@
+"""The `Settings` class of version 0.1, which `shared.settings` exports.
+
+`payments` is imported late, because the first README told users to write a module of their own with that name.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Self
+
+from pydantic import BaseModel, ConfigDict, Field, field_validator
+
+from ..app import Connections
+from ..app.connection_strings import is_url
+from ..app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings, read_all
+
+
+class PaymentsSettings(BaseModel):
+    """The address of the payment provider."""
+
+    model_config = ConfigDict(frozen=True)
+
+    url: str = Field(alias="PaymentsUrl")
+
+    @field_validator("url")
+    @classmethod
+    def _usable(cls, url: str) -> str:
+        from .payments import provider_url
+
+        if not is_url(url):
+            raise ValueError(f"Expected {provider_url.expected}")
+        return url
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """All settings of the sample."""
+
+    cosmos: CosmosSettings
+    storage: StorageSettings
+    service_bus: ServiceBusSettings | None = None
+    event_hubs: EventHubsSettings | None = None
+    payments: PaymentsSettings | None = None
+
+    @classmethod
+    def read(cls, environment: Mapping[str, str], storage_clients: Callable[[str], object] | None = None) -> Self:
+        """Raises `SettingsError`. Without `storage_clients`, only Cosmos DB and storage are read."""
+        if storage_clients is None:
+            return cls(*read_all(lambda: CosmosSettings.read(environment), lambda: StorageSettings.read(environment)))
+        from .payments import provider_url
+
+        return cls(
+            *read_all(
+                lambda: CosmosSettings.read(environment),
+                lambda: StorageSettings.read(environment).accepted_by(storage_clients, Connections().storage),
+                lambda: ServiceBusSettings.read(environment),
+                lambda: EventHubsSettings.read(environment),
+                lambda: PaymentsSettings(PaymentsUrl=provider_url.read(environment)),
+            )
+        )

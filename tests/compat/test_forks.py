@@ -1,0 +1,204 @@
+"""Forks of the repository that followed the READMEs of version 0.1 keep working with today's other files."""
+
+import asyncio
+import json
+import shutil
+import sys
+
+import pytest
+from azure.cosmos.aio import CosmosClient
+from azure.eventhub import EventData
+from azure.eventhub.aio import EventHubProducerClient
+from azure.servicebus import ServiceBusMessage
+from azure.servicebus.aio import ServiceBusClient
+
+from local.stack import Stack
+from tests.compat.program import SAMPLE
+from tests.compat.recorded import ROOT, blocks_of, files_of, write_files
+
+OLD_TOPOLOGY = "shared/topology.json"
+PAYMENTS = json.loads(files_of("69464a0")["README.md:json#0"])["queues"]
+HOOK = "import sys; sys.path.append('infra/hooks'); import preprovision; preprovision.check_topology()"
+RETENTION = (
+    "import function_app as f; f.app.get_functions(); print(f.PLACE_ORDER.consumer.placement.retention.duration.days)"
+)
+
+
+def edited_topology(release):
+    topology = json.loads(files_of(release)[OLD_TOPOLOGY])
+    topology["queues"]["orders"]["defaultMessageTimeToLive"] = "P30D"
+    return topology
+
+
+def first_recipe():
+    files, topology = files_of("ac9d40a"), edited_topology("ac9d40a")
+    handler, declaration, trigger = blocks_of("ac9d40a", "README.md")
+    topology["queues"] |= PAYMENTS
+    imports = "from .retail.payments import RecordPayment, paid_order, record_payment\n"
+    return {
+        OLD_TOPOLOGY: json.dumps(topology),
+        "shared/retail/payments.py": handler,
+        "shared/wiring.py": imports + files["shared/wiring.py"].replace("return {\n", f"return {{\n{declaration}", 1),
+        "function_app.py": files["function_app.py"] + trigger,
+    }
+
+
+def second_recipe():
+    files, topology = files_of("69464a0"), edited_topology("69464a0")
+    _, receipts, queue, queue_trigger, sightings, stream, stream_trigger, _ = blocks_of("69464a0", "README.md")
+    topology["queues"] |= PAYMENTS
+    topology["eventHubs"]["stock-movements"] |= json.loads(files["README.md:json#1"])["eventHubs"]["stock-movements"]
+    imports, declarations = zip(*(block.split("\n\n", 1) for block in (queue, stream)), strict=True)
+    return {
+        OLD_TOPOLOGY: json.dumps(topology),
+        "shared/retail/receipts.py": receipts,
+        "shared/retail/sightings.py": sightings,
+        "shared/consumers.py": "\n".join([*imports, files["shared/consumers.py"], *declarations]),
+        "function_app.py": files["function_app.py"] + queue_trigger + stream_trigger,
+    }
+
+
+def second_recipe_with_old_wiring():
+    return second_recipe() | {name: files_of("69464a0")[name] for name in ("shared/wiring.py", "shared/resources.py")}
+
+
+@pytest.fixture
+def fork(tmp_path):
+    """Today's files. A test writes the files that the user had edited over them."""
+    folder = tmp_path / "fork"
+    for name in ("shared", "ops", "infra/hooks"):
+        shutil.copytree(ROOT / name, folder / name)
+    for name in ("function_app.py", "idempotent_consumers.py", "host.json", "topology.json"):
+        shutil.copy(ROOT / name, folder)
+    return folder
+
+
+async def python(folder, *arguments, code=0, **settings):
+    pipes = {"stdout": asyncio.subprocess.PIPE, "stderr": asyncio.subprocess.STDOUT}
+    child = await asyncio.create_subprocess_exec(sys.executable, *arguments, cwd=folder, env=settings, **pipes)
+    output = (await child.communicate())[0].decode()
+    assert child.returncode == code, output
+    return output
+
+
+def provisioned(folder):
+    return json.loads((folder / "topology.json").read_text())
+
+
+async def eventually(read):
+    async with asyncio.timeout(120):
+        while not (value := await read()):  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+    return value
+
+
+@pytest.mark.parametrize("recipe", [first_recipe, second_recipe, second_recipe_with_old_wiring])
+async def test_a_readme_recipe_is_provisioned_and_runs_under_the_worker(fork, recipe):
+    write_files(fork, recipe())
+    await python(fork, "-c", HOOK)
+    await python(fork, "-m", "ops", "topology", "--check")
+    topology = provisioned(fork)
+    assert topology["queues"]["orders"]["defaultMessageTimeToLive"] == "P30D"
+    assert topology["deployment"]["serviceBusConsumers"]["record_payment"] == {"queue": "payments"}
+    assert bool(topology["deployment"]["relays"]) == (recipe is not first_recipe)
+
+    async with (
+        Stack.running(app_dir=fork, topology=fork / "topology.json", logs=fork / "logs", azurite=True) as stack,
+        ServiceBusClient.from_connection_string(stack.services.settings()["ServiceBusConnection"]) as bus,
+        CosmosClient.from_connection_string(stack.services.settings()["CosmosConnection"]) as cosmos,
+    ):
+
+        async def send(queue, id, body):
+            async def settled():
+                counts = (await stack.service_bus.statistics())[queue]
+                return counts.completed + counts.dead_letter
+
+            async def has_settled():
+                return await settled() > before
+
+            before = await settled()
+            await bus.get_queue_sender(queue).send_messages(ServiceBusMessage(json.dumps(body), message_id=id))
+            await eventually(has_settled)
+
+        async def documents(container, id):
+            items = cosmos.get_database_client("retail").get_container_client(container).read_all_items()
+            return [item async for item in items if item["id"] == id]
+
+        await send("orders", *SAMPLE["place_order"])
+        for _ in range(2):
+            await send("payments", "1/a", {"orderId": "1", "amount": 5})
+            await stack.service_bus.advance_clock(601)  # past the broker's duplicate detection window
+        assert [order["paid"] for order in await documents("orders", "1")] == ["5"]
+
+        await send("payments", "1/bad", {"orderId": "1"})
+        listed = await python(fork, "-m", "ops", "dead-letters", "list", "--json", **stack.services.settings())
+        assert all(part in listed for part in ("record_payment", "1/bad", "Malformed"))
+
+        if recipe is not first_recipe:
+            id, movement = SAMPLE["record_movement"]
+            event = EventData(json.dumps(movement))
+            event.message_id = id
+            connection = stack.services.settings()["EventHubConnection"]
+            async with EventHubProducerClient.from_connection_string(
+                connection, eventhub_name="stock-movements"
+            ) as hub:
+                await hub.send_batch([event], partition_key="A")
+            await eventually(lambda: documents("stock", "last-movement"))
+            await eventually(lambda: documents("orders", "1-payment"))  # through the relay and the payment provider
+            await python(fork, "-m", "ops", "claims", "list", **stack.services.settings())
+
+
+async def test_edits_to_existing_declarations_and_resources_take_effect(fork):
+    files = files_of("69464a0")
+    edited = {
+        "shared/consumers.py": files["shared/consumers.py"].replace("_LARGEST_MOVEMENT = 64", "_LARGEST_MOVEMENT = 1"),
+        "shared/resources.py": files["shared/resources.py"].replace('"orders/{id}"', '"purchases/{id}"'),
+        "shared/openapi.json": "{}",
+        "function_app.py": files["function_app.py"],
+    }
+    write_files(fork, edited)
+    values = "f.RECORD_MOVEMENT.consumer.max_body_bytes, f.ORDERS.route, f.wiring.OPENAPI"
+    assert await python(fork, "-c", f"import function_app as f; print({values})") == "1024 purchases/{id} {}\n"
+
+
+async def test_the_unchanged_entry_point_passes_the_provisioning_check(fork):
+    write_files(fork, {"function_app.py": files_of("69464a0")["function_app.py"]})
+    assert "up to date" in await python(fork, "-c", HOOK)
+
+
+async def test_an_unused_old_topology_is_reported_until_it_is_moved_and_then_deploys_as_before(fork):
+    write_files(fork, {OLD_TOPOLOGY: json.dumps(edited_topology("69464a0"))})
+    setting = "queues.orders.defaultMessageTimeToLive"
+    assert setting in await python(fork, "-c", RETENTION)
+    assert setting in await python(fork, "-c", HOOK, code=2)
+    assert provisioned(fork) == provisioned(ROOT)
+
+    (fork / OLD_TOPOLOGY).replace(fork / "topology.json")
+    await python(fork, "-m", "ops", "topology")
+    assert await python(fork, "-c", RETENTION) == "74\n"
+    assert provisioned(fork)["deployment"] == provisioned(ROOT)["deployment"]
+
+
+async def test_a_git_merge_cannot_move_a_forks_topology_into_another_file(tmp_path):
+    async def git(*arguments):
+        identity = "-c", "user.name=test", "-c", "user.email=test@example.invalid", "-c", "commit.gpgsign=false"
+        child = await asyncio.create_subprocess_exec("git", *identity, *arguments, cwd=tmp_path)
+        return await child.wait()
+
+    async def commit():
+        assert await git("add", "--all") == await git("commit", "--quiet", "--message=step") == 0
+
+    released = files_of("69464a0")[OLD_TOPOLOGY]
+    await git("init", "--quiet", "--initial-branch=fork")
+    write_files(tmp_path, {OLD_TOPOLOGY: released})
+    await commit()
+    await git("switch", "--quiet", "--create", "upstream")
+    (tmp_path / OLD_TOPOLOGY).unlink()
+    shutil.copy(ROOT / "topology.json", tmp_path)
+    shutil.copytree(ROOT / "tests/compat/releases", tmp_path / "releases")
+    await commit()
+    await git("switch", "--quiet", "fork")
+    write_files(tmp_path, {OLD_TOPOLOGY: released.replace("P7D", "P31D", 1)})
+    await commit()
+    assert await git("merge", "--no-edit", "upstream") == 1
+    assert any("P31D" in file.read_text() for file in (*tmp_path.glob("*.json"), *tmp_path.glob("shared/*.json")))
