@@ -28,15 +28,15 @@ def raising(*errors):
     return handler
 
 
-async def until_done(consumer, batch):
-    """Run a batch as a stream's retry policy does. Returns the outcomes, if any within two hours, and the seconds."""
+async def until_done(consumer, batch, hours=2):
+    """Run a batch as a stream's retry policy does. Returns the outcomes, if any within `hours`, and the seconds."""
     clock = consumer.clock
     began = clock.monotonic()
-    while clock.monotonic() - began < 2 * HOUR:
+    while clock.monotonic() - began < hours * HOUR:
         with suppress(Exception):
             return await consumer.consume_all(batch, patience=0), clock.monotonic() - began
         clock.advance(300)
-    return None, 2 * HOUR
+    return None, hours * HOUR
 
 
 @pytest.mark.parametrize("failures", [1, 8])
@@ -110,6 +110,26 @@ async def test_a_handlers_wait_is_bounded(inbox):
     ends, seconds = await until_done(inbox.consumer(handler=raising(TransientFailure("secret"))), many(3))
     assert (kinds(ends), seconds) == ([Rejected] * 3, HOUR)
     assert "secret" not in ends[0].description
+
+
+@pytest.mark.parametrize(("first", "second"), [(KeyError, TransientFailure), (TransientFailure, KeyError)])
+@pytest.mark.parametrize(("failures", "outcome", "most_hours"), [(1, Processed, 1.1), (1000, Rejected, 2)])
+async def test_waiting_behind_another_kind_of_failure_uses_none_of_a_messages_own_time(
+    inbox, first, second, failures, outcome, most_hours
+):
+    clock = inbox.consumer().clock
+    recovers_at = clock.monotonic() + HOUR + failures * 300
+
+    async def handler(message, work):
+        if message["amount"] == 1:
+            raise first("broken")
+        if clock.monotonic() < recovers_at:
+            raise second("down")
+        return await add(message, work)
+
+    ends, seconds = await until_done(inbox.consumer(handler=handler), numbered(1, 2, 3), hours=3)
+    assert kinds(ends) == [Rejected, outcome, outcome]
+    assert HOUR < seconds <= most_hours * HOUR
 
 
 @pytest.mark.parametrize("call", ["on_read", "on_commit"])

@@ -5,7 +5,7 @@ import sys
 import traceback
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ..clock import Clock
 from ..errors import TransientFailure
@@ -25,7 +25,9 @@ class Record:
     """What is known of a message that fails."""
 
     since: float
-    """When it first failed, or waited behind a failure, in this process; on the clock's monotonic scale."""
+    """When it first failed, or first waited behind the same kind of failure, in this process. Monotonic seconds."""
+    waiting_since: dict[bool, float] | None = field(default_factory=dict)
+    """When it first waited behind a transient (True) or an unexpected (False) failure. None once it fails itself."""
     first_try: int | None = None
     """The number of its first failed try."""
     calls: int = 0
@@ -74,7 +76,14 @@ class Failures:
         """The record of a failing message; created on first use."""
         error = course.own_failure
         name = (error.waits_for if isinstance(error, TransientFailure) else None) or _name(course.delivery)
-        record = self._records.setdefault(name, Record(self._clock.monotonic()))
+        now = self._clock.monotonic()
+        record = self._records.setdefault(name, Record(now))
+        if record.waiting_since is not None:
+            # Messages that probably share a cause share the time limit, so that one fault stalls a stream only once.
+            is_transient = isinstance((course.behind or course).own_failure, TransientFailure)
+            record.since = record.waiting_since.setdefault(is_transient, now)
+            if error:
+                record.waiting_since = None
         self._records.move_to_end(name)
         if len(self._records) > _MOST_RECORDS:
             self._records.popitem(last=False)
