@@ -1,15 +1,50 @@
-"""The retail sample. Its consumers are declared beside their handlers in shared/retail/."""
+"""A retail app that processes each order and each stock movement once, however often the broker delivers it.
+
+A handler stages its writes in `work`. The deduplication module (shared/idempotency/) then commits them together with a
+marker, in one Cosmos DB transactional batch. The marker's id is a hash of the consumer's name, the source and the
+message id, so a second copy conflicts with it and changes nothing. Markers expire by TTL.
+"""
+
+from typing import Any
 
 from shared.app import IdempotentApp
-from shared.retail.shop import shop
+from shared.idempotency import UnitOfWork
+from shared.retail import entities, orders, stock
+from shared.retail.entry_point import released_attributes
+from shared.retail.other_consumers import other_consumers
 
-app = IdempotentApp(strict_topology=True)
-app.register_functions(shop)
+app = IdempotentApp(strict_topology=True)  # topology.json, which Bicep also reads, must list every entity
+
+
+@app.on_queue(
+    "orders",  # a Service Bus queue; message ids look like "1001/placed"
+    name="place_order",  # part of the deduplication key: after a rename, old messages are processed again
+    function_name="place_order",
+    parse=orders.PlaceOrder.from_delivery,
+    container=entities.orders,
+    partition=orders.order_id_of,  # "1001": the marker and the documents share this Cosmos DB partition
+    publishes=[entities.order_events],
+)
+async def on_order(order: orders.PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
+    """Create a document for the order and one for each line, and publish `OrderPlaced` after the commit."""
+    return await orders.place_order(order, work)
+
+
+@app.on_event_hub(
+    "stock-movements",  # an event hub; each event's message id is its movement id
+    name="record_movement",
+    function_name="record_movement",
+    parse=stock.StockMovement.from_delivery,
+    container=entities.stock,
+    partition=stock.sku_of,  # the event's partition key, which is the article's SKU
+    max_body_bytes=stock.MAX_EVENT_BYTES,
+)
+async def on_stock_movement(movement: stock.StockMovement, work: UnitOfWork) -> dict[str, Any]:
+    """Create a document for the movement, and add its quantity to the article's stock level."""
+    return await stock.record_movement(movement, work)
+
+
+app.register_functions(other_consumers)  # customers, payments, shipping, prices, the HTTP API and the daily summary
 app.health()
 
-
-def __getattr__(name: str) -> object:
-    """Keeps the functions and constants of version 0.1 importable from this module. A new app does not need it."""
-    from shared.retail.compat import entry_point_attribute
-
-    return entry_point_attribute(app, name)
+__getattr__ = released_attributes(app)  # for programs that import names of version 0.1; a new app does not need it

@@ -21,7 +21,7 @@ LEVEL_ID = "level"
 """The id of the stock level document. Each article has its own partition, so all articles can use the same id."""
 _MOVEMENT_ID_PREFIX = "movement-"
 """Keeps the id of a movement document from colliding with `LEVEL_ID`."""
-_MAX_EVENT_BYTES = 64 * 1024
+MAX_EVENT_BYTES = 64 * 1024
 """A typical movement takes about 300 bytes."""
 
 blueprint = IdempotentBlueprint()
@@ -82,7 +82,7 @@ def sku_of(delivery: Delivery) -> str:
     container=stock,
     partition=sku_of,
     parse=StockMovement.from_delivery,
-    max_body_bytes=_MAX_EVENT_BYTES,
+    max_body_bytes=MAX_EVENT_BYTES,
 )
 async def record_movement(movement: StockMovement, work: UnitOfWork) -> dict[str, Any]:
     """Store the movement and update the article's stock level."""

@@ -161,6 +161,27 @@ async def test_edits_to_existing_declarations_and_resources_take_effect(fork):
     assert await python(fork, "-c", f"import function_app as f; print({values})") == "1024 purchases/{id} {}\n"
 
 
+async def test_edits_that_todays_entry_point_does_not_use_are_reported(fork):
+    orders = (fork / "shared/retail/orders.py").read_text().replace('name="place_order"', 'name="renamed"')
+    write_files(
+        fork, {"shared/consumers.py": files_of("69464a0")["shared/consumers.py"], "shared/retail/orders.py": orders}
+    )
+    output = await python(fork, "-c", "import function_app")
+    assert "does not use the declarations in shared/consumers.py" in output
+    assert "declare place_order differently" in output
+
+
+async def test_a_consumer_that_was_added_to_the_shop_still_runs(fork):
+    added = """
+@shop.on_queue("returns", container=entities.orders, partition="order")
+async def accept_return(message: dict, work): ...
+"""
+    write_files(fork, {"shared/retail/shop.py": (fork / "shared/retail/shop.py").read_text() + added})
+    await python(fork, "-m", "ops", "topology")
+    names = "import function_app as f; print(*(each.get_function_name() for each in f.app.get_functions()))"
+    assert "accept_return" in await python(fork, "-c", names)
+
+
 async def test_the_unchanged_entry_point_passes_the_provisioning_check(fork):
     write_files(fork, {"function_app.py": files_of("69464a0")["function_app.py"]})
     assert "up to date" in await python(fork, "-c", HOOK)

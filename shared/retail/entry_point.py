@@ -1,0 +1,48 @@
+"""Keeps function_app.py compatible with programs and forks of earlier releases."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from ..app import ConsumerDeclaration, IdempotentApp
+from ..idempotency.warn_once import warn_once
+from .other_consumers import DECLARED_IN_FUNCTION_APP
+from .shop import shop
+
+_HAND_WIRED = {"consumers.py": b"def declared(", "resources.py": b"def resources(", "wiring.py": b"def _consumers("}
+"""The modules in shared/ that version 0.1 told users to edit, and a definition that only such an old copy contains."""
+
+
+def released_attributes(app: IdempotentApp) -> Callable[[str], object]:
+    """Return a module `__getattr__` for the functions and constants that function_app.py had in version 0.1.
+
+    It also logs a warning for each declaration elsewhere in a fork that `app` does not use.
+    """
+    _warn_about_unused_declarations(app)
+
+    def attribute(name: str) -> object:
+        from .compat import entry_point_attribute  # the worker does not need this module
+
+        return entry_point_attribute(app, name)
+
+    return attribute
+
+
+def _warn_about_unused_declarations(app: IdempotentApp) -> None:
+    for name, definition in _HAND_WIRED.items():
+        if (file := Path(__file__).parents[1] / name).exists() and definition in file.read_bytes():
+            warn_once(
+                "function_app.py does not use the declarations in shared/%s. "
+                "Restore your earlier function_app.py, or apply your changes to the decorators.",
+                name,
+            )
+    used = [_settings(each) for each in app.declarations.consumers.values()]
+    for each in shop.declarations.consumers.values():
+        if each.function_name in DECLARED_IN_FUNCTION_APP and _settings(each) not in used:
+            warn_once(
+                "function_app.py and shared/retail/ declare %s differently. The one in function_app.py applies.",
+                each.function_name,
+            )
+
+
+def _settings(consumer: ConsumerDeclaration) -> object:
+    return consumer.source, consumer.group, {**consumer.options, "function_name": consumer.function_name}
