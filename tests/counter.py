@@ -1,4 +1,4 @@
-"""The smallest consumer there is, for tests of the flow: it counts, so that every lost or doubled effect shows."""
+"""A minimal consumer for tests. It keeps a total per account, so a lost or repeated message gives a wrong total."""
 
 import json
 from dataclasses import dataclass, field
@@ -33,7 +33,7 @@ def delivery(
     raw: bytes | None = None,
     account: str = "1",
 ) -> Delivery:
-    """A delivery whose body adds `amount` to an account."""
+    """Return a delivery for `account`. The default body adds 5 to the account's total."""
     data = raw if raw is not None else json.dumps({"amount": 5} if body is None else body).encode()
     return Delivery(source="accounts", message_id=message_id, body=data, attempt=attempt, partition_key=account)
 
@@ -46,7 +46,7 @@ def parse(delivery: Delivery) -> dict[str, Any]:
 
 
 async def add(message: dict[str, Any], work: UnitOfWork) -> dict[str, Any]:
-    """Keep a sum, and a document for every message."""
+    """Add the message's amount to the account's total, and create one entry document for the message."""
     account = await work.get("account")
     total = (account["total"] if account else 0) + message["amount"]
     if account is None:
@@ -58,14 +58,14 @@ async def add(message: dict[str, Any], work: UnitOfWork) -> dict[str, Any]:
 
 
 async def open_entity(message: dict[str, Any], work: UnitOfWork) -> dict[str, Any]:
-    """Create the entity that carries its own marker."""
+    """Create the business document that also serves as the deduplication marker (see `EntityAsMarker`)."""
     work.create({"id": "m1", "amount": message["amount"]})
     return {"total": message["amount"]}
 
 
 @dataclass
 class Bench:
-    """A consumer with its store, clock and everything it told its hook."""
+    """Builds test consumers that share an in-memory store and a manual clock. `events` collects their hook events."""
 
     placement: Placement = field(default_factory=lambda: InboxMarker(DAY))
     handler: Any = add
@@ -91,22 +91,22 @@ class Bench:
         return IdempotentConsumer(**(parts | changes))
 
     async def total(self, account: str = "1") -> int:
-        """What an account holds now; 0 when nothing was ever added."""
+        """Return the account's current total, or 0 if the account does not exist."""
         found = await self.memory.read(account, "account")
         return found.body["total"] if found else 0
 
 
 def entity_bench() -> Bench:
-    """The same flow with the business entity as its own marker."""
+    """Return a `Bench` that uses the business document as the marker, instead of a separate marker document."""
     return Bench(placement=EntityAsMarker(lambda delivery: str(delivery.message_id)), handler=open_entity)
 
 
 FIVE = Processed({"total": 5})
-"""The end of the first delivery of `delivery()`."""
+"""The outcome of processing the default `delivery()` for the first time."""
 
 
 def many(count: int, *, account: str = "1", amount: int = 1, attempt: int = 1) -> list[Delivery]:
-    """So many different messages for one account."""
+    """Return `count` deliveries with different message IDs, all for the same account."""
     return [
         delivery({"amount": amount}, message_id=f"{account}-{n}", attempt=attempt, account=account)
         for n in range(count)
@@ -114,10 +114,10 @@ def many(count: int, *, account: str = "1", amount: int = 1, attempt: int = 1) -
 
 
 def spread(count: int, *, attempt: int = 1) -> list[Delivery]:
-    """One message for each of so many accounts."""
+    """Return `count` deliveries, each for a different account."""
     return [delivery({"amount": 1}, message_id="m", attempt=attempt, account=str(n)) for n in range(count)]
 
 
 def kinds(outcomes: list[Outcome]) -> list[type]:
-    """What became of deliveries, without the details."""
+    """Return the class of each outcome, such as `Processed` or `Duplicate`."""
     return [type(outcome) for outcome in outcomes]

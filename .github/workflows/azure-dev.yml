@@ -1,6 +1,7 @@
-# Signs in by OpenID Connect: GitHub vouches for this repository and stage, Entra ID trusts it (a federated credential),
-# and no secret is kept anywhere. `azd pipeline config` finds this file by its name and sets the variables up:
-# docs/deploying.md. A pull request that touches infra/ shows what it would change.
+# Deploys the app to Azure when started manually. For a pull request that changes the infrastructure, it only previews
+# the changes. It signs in with OpenID Connect, using an Entra ID federated credential for this repository and stage,
+# so no secret is stored. `azd pipeline config` finds this file by its name and sets the variables.
+# See docs/deploying.md.
 name: azure-dev
 
 on:
@@ -18,13 +19,13 @@ permissions:
   contents: read
   id-token: write
 
-# Two deployments of one stage at once would undo each other. A pull request has a queue of its own: a newer run takes the
-# place of one that waits, and a look must not take that of a deployment.
+# Deployments to the same stage run one at a time, so that they do not overwrite each other. Each pull request has its own
+# concurrency group, because a new run cancels the pending run in its group and a preview must not cancel a deployment.
 concurrency: deploy-${{ inputs.stage || github.ref }}
 
 jobs:
   deploy:
-    # To look it has to sign in: not before `azd pipeline config` has made somebody to sign in as, and not from a fork.
+    # A preview must sign in to Azure, so it is skipped for forks and until `azd pipeline config` has created the identity.
     if: inputs.stage || (vars.AZURE_CLIENT_ID && github.event.pull_request.head.repo.full_name == github.repository)
     runs-on: ubuntu-latest
     timeout-minutes: 60
@@ -48,7 +49,7 @@ jobs:
       ALERT_EMAIL: ${{ vars.ALERT_EMAIL }}
       MONTHLY_BUDGET: ${{ vars.MONTHLY_BUDGET || '0' }}
       BUDGET_START: ${{ vars.BUDGET_START }}
-      # The variables that deployment.appSettings in topology.json names.
+      # List here each variable that is named under deployment.appSettings in topology.json.
       PAYMENTS_URL: ${{ vars.PAYMENTS_URL }}
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
@@ -76,7 +77,7 @@ jobs:
         run: |
           uri=$(azd env get-value SERVICE_API_URI)
           curl --fail --silent --show-error --retry 20 --retry-delay 15 --retry-all-errors "$uri/api/health"
-      # Not into a private network: this machine is outside of it.
+      # This step is skipped with private networking, because the runner cannot reach the private endpoints.
       - name: A message sent twice is processed
         if: github.event_name == 'workflow_dispatch' && env.PRIVATE_NETWORKING != 'true'
         run: |

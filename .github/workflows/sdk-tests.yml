@@ -1,5 +1,6 @@
-# The tests that the authors of the SDKs run against Azure, against the stand-ins: a download and, for the brokers, hours
-# of sleep, so not with every push. What is expected of each file is in local/sdk_tests/expectations.
+# Runs the Azure SDKs' own test suites against the local stand-ins for Azure in local/. The suites must be downloaded,
+# and the Service Bus and Event Hubs tests spend hours waiting, so this runs weekly instead of on every push.
+# The expected results for each test file are in local/sdk_tests/expectations.
 name: sdk-tests
 
 on:

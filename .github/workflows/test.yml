@@ -1,5 +1,5 @@
-# The same command that people run; the Bicep compiler, which not every developer's machine has; and the package as it is
-# deployed, built from the registry.
+# Runs the same tests that developers run locally, and tests the oldest supported dependencies. It also builds the docs,
+# builds the deployment package from PyPI, and runs the Bicep compiler, which not every developer has installed.
 name: test
 
 on:
@@ -67,8 +67,8 @@ jobs:
     timeout-minutes: 10
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
-      - run: az bicep install --version v0.45.15 # as azd does; it knows every API version that we use
-      # Rules of the linter are errors in infra/bicepconfig.json; whatever else is warned of fails here.
+      - run: az bicep install --version v0.45.15 # Like azd's Bicep, this version knows every API version that we use.
+      # infra/bicepconfig.json makes linter rules errors. The build step after the linter also fails on any other warning.
       - run: az bicep lint --file infra/main.bicep
       - run: |
           az bicep build --file infra/main.bicep --stdout 2> warnings.txt > /dev/null

@@ -1,4 +1,4 @@
-"""Before provisioning: check topology.json against the app, and set the azd variables that are computed."""
+"""The azd preprovision hook. It checks topology.json against the app and sets the computed azd variables."""
 
 import base64
 import json
@@ -12,30 +12,33 @@ from urllib.error import HTTPError
 
 import azd
 
-_BUDGET = "Microsoft.Consumption/budgets/monthly?api-version=2023-11-01"
-_TOOLS = Path(".idempotent-consumers/provision")
-_PROBE = "import idempotent_consumers.cli.topology"
+_BUDGET_RESOURCE = "Microsoft.Consumption/budgets/monthly?api-version=2023-11-01"
+_CLI_VENV = Path(".idempotent-consumers/provision")
+_IMPORT_CLI = "import idempotent_consumers.cli.topology"
 
 
 def python_with_cli() -> str:
-    """Return this Python if it has the command line. Otherwise, as in a pipeline, install it in a new environment."""
-    if subprocess.run([sys.executable, "-c", _PROBE], capture_output=True).returncode == 0:
+    """Return the path of a Python interpreter that has the idempotent-consumers CLI.
+
+    If the current interpreter lacks the CLI, as is usual in a pipeline, it is installed in a new virtual environment.
+    """
+    if subprocess.run([sys.executable, "-c", _IMPORT_CLI], capture_output=True).returncode == 0:
         return sys.executable
-    print(f"Installing requirements-dev.txt into {_TOOLS} to check topology.json.", flush=True)
+    print(f"Installing requirements-dev.txt into {_CLI_VENV} to check topology.json.", flush=True)
     builder = venv.EnvBuilder(with_pip=True, symlinks=sys.platform != "win32")
-    builder.create(_TOOLS)
-    python: str = builder.ensure_directories(_TOOLS).env_exe
+    builder.create(_CLI_VENV)
+    python: str = builder.ensure_directories(_CLI_VENV).env_exe
     install = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
     install += ["--requirement=requirements.txt", "--requirement=requirements-dev.txt"]
     if Path("constraints.txt").exists():
         install += ["--constraint=constraints.txt"]
-    if subprocess.run(install).returncode or subprocess.run([python, "-c", _PROBE]).returncode:
+    if subprocess.run(install).returncode or subprocess.run([python, "-c", _IMPORT_CLI]).returncode:
         sys.exit("Cannot check topology.json: requirements-dev.txt must install idempotent-consumers[cli].")
     return python
 
 
 def check_topology() -> None:
-    """Stop if the app declares anything that would not be provisioned.
+    """Exit with an error if the app declares anything that would not be provisioned.
 
     A fork of version 0.1 keeps its entities in shared/topology.json. They are copied to topology.json first.
     """
@@ -46,7 +49,10 @@ def check_topology() -> None:
 
 
 def app_variables() -> str:
-    """Return the app settings that azd variables provide. They are base64-encoded, because azd does not escape JSON."""
+    """Return the app settings whose values come from azd variables, as base64-encoded JSON.
+
+    The encoding is needed because azd does not escape the values that it inserts into the JSON parameters file.
+    """
     settings = azd.deployment().get("appSettings", {})
     values = {name: azd.value(setting["variable"]) for name, setting in settings.items() if "variable" in setting}
     if unset := [settings[name]["variable"] for name in values if not values[name] and "default" not in settings[name]]:
@@ -58,14 +64,15 @@ def app_variables() -> str:
 
 
 def budget_start(today: date) -> str:
-    """Return the start of the existing budget, which cannot be changed, or this month for a new one.
+    """Return the start date of the existing budget, or the first day of this month if there is no budget yet.
 
-    It is looked up each time because a pipeline starts with an empty azd environment.
+    Azure does not allow a budget's start date to change. The date is read from Azure each time, because a pipeline
+    starts with an empty azd environment.
     """
     this_month = today.replace(day=1).isoformat()
     if azd.value("AZURE_SUBSCRIPTION_ID"):
         try:
-            budget = azd.resource(f"rg-{azd.value('AZURE_ENV_NAME')}", _BUDGET)
+            budget = azd.resource(f"rg-{azd.value('AZURE_ENV_NAME')}", _BUDGET_RESOURCE)
             return str(budget["timePeriod"]["startDate"]).partition("T")[0]
         except OSError as error:
             if isinstance(error, HTTPError) and error.code == HTTPStatus.NOT_FOUND:

@@ -1,4 +1,4 @@
-"""`IdempotentApp` and `IdempotentBlueprint`: collect declarations and hand the generated functions to the worker."""
+"""`IdempotentApp` and `IdempotentBlueprint`, which collect declarations and generate Azure functions from them."""
 
 import logging
 import os
@@ -29,20 +29,19 @@ _logger = logging.getLogger("idempotency.app")
 
 class _Registry(ConsumerApi):
     declarations: Declarations
-    """Everything declared so far."""
     _function_builders: list[FunctionBuilder]
-    _closed: str | None = None
-    """Why further declarations would never run."""
+    _closed_reason: str | None = None
+    """The error message for a declaration that comes too late to run. None while declarations are accepted."""
 
     def _configure(
         self, database: str | None, topology: Topology | Path | str | None, connections: Connections | None
     ) -> None:
-        quiet_sdks()  # the exporter logs each export, which would be exported in turn
+        quiet_sdks()  # Otherwise the telemetry exporter logs each export, and then exports that log entry too.
         file = None if isinstance(topology, Topology) else Path(topology) if topology else self._default_file()
         self.declarations = Declarations(
             database=database,
             connections=connections or Connections(),
-            configured=topology if isinstance(topology, Topology) else _read(file),
+            configured=topology if isinstance(topology, Topology) else _read_topology(file),
             topology_file=file,
         )
 
@@ -51,33 +50,33 @@ class _Registry(ConsumerApi):
 
     @cached_property
     def runtime(self) -> Runtime:
-        """The worker's runtime, configured from the process environment."""
-        self._closed = (
-            self._closed or "The app has already started. Declare consumers while function_app.py is imported."
+        """The worker's runtime, configured from environment variables. Once it exists, new declarations are refused."""
+        self._closed_reason = (
+            self._closed_reason or "The app has already started. Declare consumers while function_app.py is imported."
         )
         return Runtime(self.declarations, os.environ, check_all=True)
 
     def register_functions(self, function_container: DecoratorApi) -> None:
-        """Add a blueprint's consumers and ordinary functions. Register it after its last declaration."""
+        """Add a blueprint's consumers and ordinary functions. Call this after the blueprint's last declaration."""
         if isinstance(function_container, func.FunctionRegister):
             raise TypeError("An app cannot be registered on another app. Use an IdempotentBlueprint.")
         if isinstance(function_container, IdempotentBlueprint):
             self._declare(function_container.declarations)
-            function_container._closed = _REGISTERED
+            function_container._closed_reason = _ALREADY_REGISTERED
         self._function_builders.extend(function_container._function_builders.copy())
 
     register_blueprint = register_functions
 
     def _declare(self, addition: Declarations) -> None:
-        if self._closed:
-            raise DeclarationError(self._closed)
+        if self._closed_reason:
+            raise DeclarationError(self._closed_reason)
         merged = self.declarations.merged(addition)
         check_distinct(merged.consumers.values())
         self._check(merged)
         self.declarations = merged
 
     def _check(self, declarations: Declarations) -> None:
-        """Run the checks that need the whole app's topology."""
+        """Do nothing by default. `IdempotentApp` overrides this with the checks that need the whole app's topology."""
 
     def _generate(self, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
         declarations = self.declarations
@@ -127,7 +126,7 @@ class IdempotentApp(_Registry, func.FunctionApp):
         if not self._indexed:
             self._function_builders.extend(self._generate())
             self._indexed = True
-        self.functions_bindings = None  # otherwise the SDK takes a second call's functions for duplicates
+        self.functions_bindings = None  # Otherwise a second call makes the SDK report duplicate function names.
         return super().get_functions()
 
     def _default_file(self) -> Path | None:
@@ -140,8 +139,8 @@ class IdempotentApp(_Registry, func.FunctionApp):
 class IdempotentBlueprint(_Registry, func.Blueprint):
     """A `Blueprint` with the decorators and arguments of `IdempotentApp`.
 
-    On an `IdempotentApp` or another blueprint it shares the parent's configuration. On a plain `FunctionApp` it has its
-    own connections, relays and timers.
+    When registered on an `IdempotentApp` or another blueprint, it shares the parent's configuration. When registered on
+    a plain `FunctionApp`, it has its own connections, outbox relays and timers.
     """
 
     def __init__(
@@ -157,19 +156,24 @@ class IdempotentBlueprint(_Registry, func.Blueprint):
 
     def _standalone_functions(self) -> list[FunctionBuilder]:
         if self.declarations.configured is None and (file := default_topology_file()):
-            self.declarations = self.declarations.merged(Declarations(configured=_read(file), topology_file=file))
-        self._closed = _REGISTERED
+            self.declarations = self.declarations.merged(
+                Declarations(configured=_read_topology(file), topology_file=file)
+            )
+        self._closed_reason = _ALREADY_REGISTERED
         return self._generate(qualify_timers=True)
 
 
-_REGISTERED = (
+_ALREADY_REGISTERED = (
     "This blueprint is already registered, so a later declaration would never run. "
     "Call register_functions(blueprint) after its last declaration."
 )
 
 
 class _Builders(list[Any]):
-    """A plain `FunctionApp` registers a blueprint by iterating over this list. The SDK offers no other hook."""
+    """A list of function builders that also yields the generated functions when it is iterated.
+
+    A plain `FunctionApp` registers a blueprint by iterating over this list. The SDK offers no other hook.
+    """
 
     def __init__(self, generate: Callable[[], list[FunctionBuilder]]) -> None:
         super().__init__()
@@ -179,7 +183,7 @@ class _Builders(list[Any]):
         return iter(self.copy() + self._generate())
 
 
-def _read(file: Path | None) -> Topology | None:
+def _read_topology(file: Path | None) -> Topology | None:
     try:
         return Topology.read(file) if file else None
     except ValidationError as error:
@@ -191,4 +195,4 @@ def _read(file: Path | None) -> Topology | None:
 def _check_complete(declarations: Declarations) -> None:
     if Service.COSMOS in declarations.services and not declarations.topology.database:
         raise DeclarationError('No Cosmos DB database is set. Pass database="..." to the app or blueprint.')
-    Runtime(declarations, {})  # runs the consumers' own checks, and opens nothing
+    Runtime(declarations, {})  # Building a runtime validates every consumer without opening a connection.

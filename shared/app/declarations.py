@@ -18,15 +18,15 @@ from .topology import Topology
 from .topology_merge import TopologyMerge
 
 OUTBOX_PATHS = ("/unsent/?", "/parked/at/?")
-"""Queried by the sweep and by the operator commands."""
+"""The Cosmos DB index paths that the outbox sweep and the operator commands need for their queries."""
 CLAIM_PATHS = ("/claimedUntil/?",)
-"""Queried by reconciliation."""
+"""The Cosmos DB index paths that reconciliation needs to find external calls with an unknown outcome."""
 ROUTE_PARAMETER = re.compile(r"\{\**(\w+)(?:[^{}]|\{\{|\}\})*\}")
-"""An ASP.NET route parameter, with any constraints."""
+"""Matches an ASP.NET route parameter with any constraints, such as `{id:int}`, and captures its name."""
 
 
 class Trigger(StrEnum):
-    """The source of a consumer's messages. The decorator is named `on_<value>`."""
+    """The source of a consumer's messages. Each value has a decorator named `on_<value>`, such as `on_queue`."""
 
     QUEUE = "queue"
     SUBSCRIPTION = "subscription"
@@ -41,13 +41,13 @@ SOURCE_KINDS = {
     Trigger.SUBSCRIPTION: DestinationKind.TOPIC,
     Trigger.EVENT_HUB: DestinationKind.EVENT_HUB,
 }
-_PARKING = frozenset({Trigger.EVENT_HUB, Trigger.WEBHOOK})
-"""Triggers without a dead-letter queue."""
+_PARKING_TRIGGERS = frozenset({Trigger.EVENT_HUB, Trigger.WEBHOOK})
+"""These triggers have no dead-letter queue, so their rejected messages are parked in Azure Storage."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class ConsumerDeclaration:
-    """One decorated handler."""
+    """A handler, together with the arguments of its `on_*` decorator."""
 
     name: str
     function_name: str
@@ -84,7 +84,10 @@ class ConsumerDeclaration:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class ResourceDeclaration:
-    """Documents served with GET and, if `read` is set, replaced with PUT. The functions are those of `HttpResource`."""
+    """An HTTP route that serves documents with GET and, if `read` is set, replaces them with PUT.
+
+    `is_name`, `show` and `read` are passed to `HttpResource`, which describes them.
+    """
 
     name: str
     route: str
@@ -99,7 +102,7 @@ class ResourceDeclaration:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """The health check or the OpenAPI document."""
+    """The HTTP endpoint of the health check or of the OpenAPI document."""
 
     route: str
     auth_level: func.AuthLevel | None
@@ -120,22 +123,28 @@ class Declarations:
     containers: Mapping[str, Container] = field(default_factory=dict)
     """Cosmos DB containers and tables."""
     entities: Mapping[str, Destination] = field(default_factory=dict)
-    """Declared with `queue`, `topic` or `event_hub`. `topology` also has those that only a trigger names."""
+    """The entities declared with `app.queue`, `app.topic` or `app.event_hub`.
+
+    An entity that is named only in a trigger decorator is not listed here, but it is in `topology`.
+    """
     resources: Mapping[str, ResourceDeclaration] = field(default_factory=dict)
     settings: Mapping[str, Setting] = field(default_factory=dict)
     endpoints: Mapping[str, Endpoint] = field(default_factory=dict)
-    """By function name: `health` and `openapi`."""
+    """The built-in endpoints, keyed by function name (`health` or `openapi`)."""
     hand_wired: Callable[..., Iterable[Any]] | None = None
-    """Builds the consumers of an app from version 0.1. `consumers` then only describes them."""
+    """For an app written for version 0.1, the function that builds its consumers without decorators.
+
+    If it is set, the runtime calls it instead of building the consumers from `consumers`.
+    """
 
     def merged(self, other: "Declarations") -> Self:
         """Return the union with `other`. Raises `DeclarationError` if the two conflict."""
         default = Connections()
         connections = [each.connections for each in (self, other) if each.connections != default]
         return type(self)(
-            database=_agreed("database", self.database, other.database),
-            connections=_agreed("connections", *connections) or default,
-            configured=_agreed("topology", self.configured, other.configured),
+            database=_common_value("database", self.database, other.database),
+            connections=_common_value("connections", *connections) or default,
+            configured=_common_value("topology", self.configured, other.configured),
             topology_file=self.topology_file or other.topology_file,
             consumers=_union("consumer", self.consumers, other.consumers, "Give one of them another name=."),
             containers=_union("container", self.containers, other.containers),
@@ -158,7 +167,7 @@ class Declarations:
         kinds |= {destination.kind for each in self.consumers.values() for destination in each.publishes}
         used = {
             Service.COSMOS: self.containers.keys() - self.tables.keys(),
-            Service.STORAGE: triggers & _PARKING or self.tables,
+            Service.STORAGE: triggers & _PARKING_TRIGGERS or self.tables,
             Service.SERVICE_BUS: kinds & {DestinationKind.QUEUE, DestinationKind.TOPIC},
             Service.EVENT_HUBS: DestinationKind.EVENT_HUB in kinds,
         }
@@ -172,7 +181,7 @@ class Declarations:
 
     @cached_property
     def topology(self) -> Topology:
-        """The effective topology: the file's settings, plus defaults for whatever is only declared."""
+        """The effective topology: the file's settings, plus defaults for declared entities that the file lacks."""
         return self._merge.result()
 
     @property
@@ -200,7 +209,7 @@ class Declarations:
         return merge
 
 
-def _agreed[T](argument: str, *values: T | None) -> T | None:
+def _common_value[T](argument: str, *values: T | None) -> T | None:
     given = [value for value in values if value is not None]
     if any(value != given[0] for value in given):
         raise DeclarationError(f"The app and its blueprints set different values for {argument}=. Set it in one place.")

@@ -9,7 +9,10 @@ from .declarations import Declarations
 from .errors import DeclarationError
 
 GENERATED: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
-"""The origin of each generated function: a plain `FunctionApp` keeps only the functions of its blueprints."""
+"""Maps each generated function to the declarations that it was generated from.
+
+A plain `FunctionApp` keeps a blueprint's functions but not the blueprint, so its declarations are looked up here.
+"""
 
 
 def declarations_of(app: object) -> Declarations:
@@ -30,7 +33,7 @@ def default_topology_file() -> Path | None:
     callers = []
     frame = inspect.currentframe()
     while frame:
-        # The SDK has a function_app.py of its own.
+        # Skip this package, and also the Functions SDK, which has its own file named function_app.py.
         if frame.f_globals.get("__package__") not in (__package__, "azure.functions.decorators"):
             callers.append(frame.f_code.co_filename)
         frame = frame.f_back

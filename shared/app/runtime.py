@@ -1,4 +1,4 @@
-"""The composition root: connects an app's declarations to stores, brokers and telemetry."""
+"""Builds an app's consumers from its declarations, and connects them to stores, brokers and telemetry."""
 
 import asyncio
 import logging
@@ -33,27 +33,27 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger("idempotency.app")
 _HEALTH_TIMEOUT = 10.0
-"""Seconds. A probe should get its 503 before it gives up."""
+"""The health check's timeout in seconds. It is short so that the caller gets a 503 before its own timeout."""
 _process_telemetry = cache(Telemetry.of_process)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Adapters:
-    """Replacements for a runtime's parts, mainly for tests. The defaults use Azure and the system clock."""
+    """Replacements for a runtime's dependencies, mainly for tests. The defaults use Azure and the system clock."""
 
     store: Callable[[Container], SearchedStore] | None = None
     sender: Callable[[Destination], Sender] | None = None
     parking: ParkingLot | None = None
     telemetry: Telemetry | None = None
     hook: Hook | None = None
-    """Receives events instead of `telemetry`."""
+    """If set, the library's events are reported to this hook instead of to `telemetry`."""
     clock: Clock = field(default_factory=SystemClock)
     random: Callable[[], float] = random.random
     dependencies: Mapping[Dependency[Any], object] = field(default_factory=dict)
     customize: Callable[[ConsumerDeclaration, Consumer], Consumer] | None = None
     """Receives each consumer and returns the one to use."""
     settings_advice: str = "Set it in the function app's settings, or in local.settings.json."
-    """Ends the error for a missing or invalid `app.setting`."""
+    """The advice that is appended to the error message for a missing or invalid `app.setting`."""
 
 
 class Runtime:
@@ -65,7 +65,7 @@ class Runtime:
         """`app` is anything that `declarations_of` accepts.
 
         With `check_all`, the first message validates every setting, so a worker reports a bad deployment at once.
-        Relays and maintenance timers need only the connections.
+        Outbox relays and maintenance timers still require only the connection settings.
         """
         self.declarations = declarations = declarations_of(app)
         self.topology = declarations.topology
@@ -83,7 +83,7 @@ class Runtime:
         }
         stores = self.stores
         if check_all and declarations.settings and adapters.store is None:
-            stores = {name: self._requiring_settings(store) for name, store in stores.items()}
+            stores = {name: self._with_settings_check(store) for name, store in stores.items()}
         scope = Scope(stores, environment, self.on_close, adapters.settings_advice, dict(adapters.dependencies))
         self._factory = ConsumerFactory(
             topology=self.topology,
@@ -107,7 +107,7 @@ class Runtime:
                 each.is_name,
                 each.show,
                 each.read,
-                created_by=self._creator(each),
+                created_by=self._creating_consumer(each),
             )
             for name, each in declarations.resources.items()
         }
@@ -128,7 +128,7 @@ class Runtime:
         """Return the name of a consumer's container."""
         return self.declarations.consumers[declared.consumer.name].container.name
 
-    def _creator(self, resource: ResourceDeclaration) -> Subscribed[Any] | None:
+    def _creating_consumer(self, resource: ResourceDeclaration) -> Subscribed[Any] | None:
         if resource.created_by is None:
             return None
         found = self.consumers.get(resource.created_by)
@@ -146,7 +146,7 @@ class Runtime:
         await _run_all(relay.sweep() for relay in self.relays.values())
 
     async def reconcile(self) -> None:
-        """Resolve in-doubt calls. A failing container does not stop the others."""
+        """Resolve external calls whose outcome is unknown. A failing container does not stop the others."""
         claiming: dict[str, list[IdempotentConsumer[Any]]] = {}
         for name, each in self.declarations.consumers.items():
             if isinstance(consumer := self.consumers[name].consumer, IdempotentConsumer) and consumer.effects:
@@ -173,21 +173,25 @@ class Runtime:
         return None
 
     def on_close(self, callback: Callable[[], Awaitable[object]]) -> None:
-        """Run `callback` in `close`, before the callbacks registered earlier."""
+        """Register a callback for `close` to run. Callbacks run in reverse order of registration."""
         self._opened.push_async_callback(callback)
 
     async def close(self) -> None:
-        """Close everything that was opened."""
+        """Close all clients and run the `on_close` callbacks."""
         await self._opened.aclose()
 
     async def _probe(self, container: Container) -> None:
         partition = PartitionKey.parse(container.partition_key).placeholder("health")
         await self.stores[container.name].read(partition, "health")
 
-    aclose = close  # for `contextlib.aclosing`
+    aclose = close  # `contextlib.aclosing` requires this name.
 
-    def _requiring_settings(self, store: SearchedStore) -> SearchedStore:
-        """For consumers: a setting that is found missing inside an effect would leave the call in doubt."""
+    def _with_settings_check(self, store: SearchedStore) -> SearchedStore:
+        """Wrap a consumer's store so that all settings are validated before its first use.
+
+        Otherwise a missing setting could raise an error inside an external call, and the outcome of that call would be
+        recorded as unknown.
+        """
 
         async def checked() -> SearchedStore:
             try:
@@ -241,7 +245,7 @@ class Runtime:
 
 
 def _safe_cause(failure: Exception) -> str:
-    """Only the library's own messages are logged: an SDK's may quote a secret."""
+    """Return a description that is safe to log. An SDK's error message is never used: it may contain a secret."""
     if isinstance(failure, TransientFailure | SettingsError):
         return str(failure)
     if isinstance(failure, TimeoutError):

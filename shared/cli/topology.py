@@ -13,7 +13,7 @@ from .invocation import ExitCode, Invocation, common_options
 def command(invocation: Invocation, check: bool) -> ExitCode:
     """Add the app's entities and index paths to topology.json, which the Bicep templates read.
 
-    Your values are kept, and no entity is removed.
+    Values that are already in the file are kept, and no entity is removed.
     """
     output = invocation.output
     update = plan_update(invocation.load_app(), invocation.folder)

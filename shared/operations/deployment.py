@@ -1,4 +1,4 @@
-"""The `deployment` section of topology.json: what the templates need to know about the app besides its entities."""
+"""Builds the `deployment` section of topology.json, which describes the app's functions and settings for Bicep."""
 
 import re
 from collections.abc import Iterator
@@ -37,7 +37,11 @@ class _UserEntries(_Section):
 
 
 def deployment_section(declarations: Declarations, written: dict[str, Any] | None = None) -> dict[str, Any]:
-    """Return the `written` section with its derived entries updated and the user's kept. Raises `InvalidRequest`."""
+    """Return an updated copy of `written`, the current `deployment` section.
+
+    Entries that are derived from the declarations are recomputed, and the user's entries are kept.
+    Raises `InvalidRequest` if the result could not be deployed.
+    """
     written = declarations.topology.deployment if written is None else written
     if "version" not in written:
         written = sample_entries(declarations) | written
@@ -45,25 +49,25 @@ def deployment_section(declarations: Declarations, written: dict[str, Any] | Non
         raise InvalidRequest(
             f"topology.json has deployment.version {written['version']!r}; this release reads {VERSION}."
         )
-    derived = _derived(declarations)
+    derived = _derived_entries(declarations)
     own = {key: value for key, value in written.items() if key not in derived}
     try:
-        faults = list(_faults(_UserEntries.model_validate(own), declarations))
+        errors = list(_validation_errors(_UserEntries.model_validate(own), declarations))
     except ValidationError as error:
-        faults = [f"deployment.{'.'.join(map(str, each['loc']))}: {each['msg']}." for each in error.errors()]
-    if faults:
-        raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(faults)}")
+        errors = [f"deployment.{'.'.join(map(str, each['loc']))}: {each['msg']}." for each in error.errors()]
+    if errors:
+        raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(errors)}")
     settings = own.get("appSettings", {})
     if missing := [name for name in declarations.settings if name not in settings]:
-        own["appSettings"] = settings | {name: {"variable": _variable(name)} for name in missing}
+        own["appSettings"] = settings | {name: {"variable": _azd_variable_name(name)} for name in missing}
     return derived | own
 
 
-def _variable(setting: str) -> str:
+def _azd_variable_name(setting: str) -> str:
     return re.sub(r"[^A-Z0-9_]|^(?=\d)", "_", setting if setting.isupper() else to_snake(setting).upper())
 
 
-def _derived(declarations: Declarations) -> dict[str, Any]:
+def _derived_entries(declarations: Declarations) -> dict[str, Any]:
     consumers = declarations.consumers.values()
     queues = {each.name: {"queue": each.source} for each in consumers if each.trigger is Trigger.QUEUE}
     subscriptions = {
@@ -80,7 +84,7 @@ def _derived(declarations: Declarations) -> dict[str, Any]:
     }
 
 
-def _faults(entries: _UserEntries, declarations: Declarations) -> Iterator[str]:
+def _validation_errors(entries: _UserEntries, declarations: Declarations) -> Iterator[str]:
     consumers = declarations.consumers.values()
     functions = sorted(each.function_name for each in consumers)
     for name, setting in entries.app_settings.items():

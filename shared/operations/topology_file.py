@@ -26,12 +26,12 @@ class TopologyUpdate:
     path: Path
     text: str
     changes: list[str]
-    """Empty if the file is up to date."""
+    """A description of each change. The list is empty if the file is up to date."""
     undeclared: list[str]
-    """Entities that only the file has. They are kept: other functions or apps may use them."""
+    """Entities in the file that the app does not declare. They are kept because other code may use them."""
 
     def write(self) -> None:
-        """Replace the file in one step, so that an interruption loses none of the user's values."""
+        """Replace the file atomically, so that an interruption loses none of the user's values."""
         path = self.path.resolve()
         draft = path.with_name(f".{path.name}.new")
         try:
@@ -44,22 +44,26 @@ class TopologyUpdate:
 
 
 def plan_update(app: object, folder: Path) -> TopologyUpdate:
-    """Compare the file in `folder` with the app. Raises `InvalidRequest`."""
+    """Compute the update that topology.json in `folder` needs, without writing it.
+
+    Raises `InvalidRequest` if the file is invalid or conflicts with the app.
+    """
     path = folder / FILE_NAME
-    declarations = _with_file(app, path)
+    declarations = _declarations_with_file(app, path)
     before = path.read_bytes() if path.exists() else b"{}"
     encoding = json.detect_encoding(before)
     content = json.loads(before)
     written = kept = content.get("deployment", {})
     if declarations.topology_file == OLD_FILE:
-        # The worker computes retention from the old file, so the broker must get exactly that file's settings.
+        # This app reads shared/topology.json, as in version 0.1, and computes its marker TTLs from that file.
+        # The brokers must therefore be provisioned with exactly that file's settings.
         previous, content = content, json.loads(OLD_FILE.read_bytes())
-        _complete(content, declarations.topology)
+        _complete_content(content, declarations.topology)
         sections = sorted((previous.keys() | content.keys()) - {"deployment"})
         changes = [f"copy {key} from shared/{FILE_NAME}" for key in sections if previous.get(key) != content.get(key)]
         kept = {key: value for key, value in written.items() if key != "version" and SAMPLE_ENTRIES.get(key) != value}
     else:
-        changes = _complete(content, declarations.topology)
+        changes = _complete_content(content, declarations.topology)
     content["deployment"] = deployment_section(declarations, kept)
     changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
     if not encoding.startswith("utf-8"):
@@ -69,19 +73,19 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
     return TopologyUpdate(path, _formatted_like(before.decode(encoding), content), changes, undeclared)
 
 
-def _complete(content: dict[str, Any], topology: Topology) -> list[str]:
+def _complete_content(content: dict[str, Any], topology: Topology) -> list[str]:
     """Add the entities and settings that `content` lacks, and list the changes."""
     wanted = topology.to_json()
     wanted.pop("deployment", None)
     changes = list(_add_missing(content, wanted))
     for name, hub in topology.event_hubs.items():
         if content["eventHubs"][name]["messageRetention"] != (days := f"P{hub.message_retention.days}D"):
-            content["eventHubs"][name]["messageRetention"] = days  # the templates read P2D, but not PT48H
+            content["eventHubs"][name]["messageRetention"] = days  # The Bicep templates accept P2D, but not PT48H.
             changes.append(f"write eventHubs.{name}.messageRetention as {days}")
     return changes
 
 
-def _with_file(app: object, path: Path) -> Declarations:
+def _declarations_with_file(app: object, path: Path) -> Declarations:
     try:
         declarations = declarations_of(app)
         used, configured = declarations.topology_file, Topology.read(path) if path.exists() else None
@@ -95,14 +99,17 @@ def _with_file(app: object, path: Path) -> Declarations:
                 "Move the settings there and remove topology=."
             )
         declarations = replace(declarations, configured=configured)
-        _ = declarations.topology  # raises if file and code contradict each other
+        _ = declarations.topology  # This raises an error if the file and the code contradict each other.
     except (DeclarationError, ValueError) as error:
         raise InvalidRequest(" ".join(str(error).split())) from error
     return declarations
 
 
 def _add_missing(content: dict[str, Any], wanted: dict[str, Any], prefix: str = "") -> Iterator[str]:
-    """Defaults are written out, so that the broker gets the numbers from which the app computes retention."""
+    """Add the values of `wanted` that `content` lacks, and yield a description of each addition.
+
+    Defaults are written explicitly, so that the brokers are provisioned with the values used to compute marker TTLs.
+    """
     for key, value in wanted.items():
         if value is False or value == {}:
             continue

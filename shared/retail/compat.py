@@ -1,4 +1,4 @@
-"""The sample's API of version 0.1, on top of `Runtime`. Reached only through the alias modules in shared/."""
+"""Implements the sample's version 0.1 API on top of `Runtime`. The alias modules in shared/ re-export it."""
 
 import functools
 import json
@@ -47,15 +47,18 @@ if TYPE_CHECKING:
 FILE = Path(__file__).parents[1] / "openapi.json"
 
 
-def _editable(module: str, function: str) -> Any:
-    """Version 0.1 told users to edit these modules, so their functions can differ from the ones defined here."""
+def _user_editable_function(module: str, function: str) -> Any:
+    """Return a function from a module in shared/ that the user may have edited.
+
+    The documentation of version 0.1 told users to edit these modules, so the function can differ from the one here.
+    """
     return getattr(import_module(f"..{module}", __package__), function)
 
 
 @functools.cache
 def declarations() -> Declarations:
-    """The consumers of shared/consumers.py, which are the sample's unless the user has edited that file."""
-    users_declared = _editable("consumers", "declared")
+    """Return the declarations for shared/consumers.py. They are the sample's unless the user has edited that file."""
+    users_declared = _user_editable_function("consumers", "declared")
     if users_declared is declared:
         return replace(shop.declarations, configured=TOPOLOGY, topology_file=TOPOLOGY_FILE)
 
@@ -71,7 +74,7 @@ def declarations() -> Declarations:
         return by_name(users_declared(TOPOLOGY, scope.stores, parking, provider, telemetry)).values()
 
     found, sample = describe(build), shop.declarations
-    # Today's handlers query index paths that an older topology file lacks.
+    # The current handlers query index paths that an older topology file lacks.
     indexed = {
         name: replace(each, indexed=sample.containers.get(name, each).indexed)
         for name, each in found.containers.items()
@@ -80,7 +83,7 @@ def declarations() -> Declarations:
 
 
 class App(Runtime):
-    """The sample's runtime, with typed look-ups that raise `LookupError`."""
+    """The sample's runtime, with typed lookup methods that raise `LookupError` for an unknown name."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         super().__init__(declarations(), environment, check_all=True)
@@ -104,7 +107,7 @@ class App(Runtime):
         return self._find(CatchUpConsumer, name)
 
     def resource(self, name: str) -> HttpResource:
-        users_resources = _editable("resources", "resources")
+        users_resources = _user_editable_function("resources", "resources")
         found: HttpResource = users_resources(self.stores)[name]
         if users_resources is not resources:
             return found
@@ -136,7 +139,7 @@ class App(Runtime):
 
 @functools.cache
 def app() -> App:
-    """The process's shared `App`."""
+    """Return the single `App` of this process, creating it on first use."""
     return App(os.environ)
 
 
@@ -147,7 +150,7 @@ def declared(
     provider: payments.PaymentProvider,
     telemetry: Telemetry,
 ) -> Iterator[Declared]:
-    """The sample's consumers on the given adapters."""
+    """Build the sample's consumers with the given stores, parking lot, payment provider and telemetry."""
     adapters = Adapters(
         store=lambda container: cast(SearchedStore, stores[container.name]),
         parking=parking,
@@ -158,7 +161,7 @@ def declared(
 
 
 def resources(stores: Mapping[str, Store]) -> dict[str, HttpResource]:
-    """The sample's resources, by container."""
+    """Return the sample's HTTP resources, keyed by container name."""
     return {
         each.container.name: HttpResource(each.route, stores[each.container.name], each.is_name, each.show, each.read)
         for each in shop.declarations.resources.values()
@@ -166,8 +169,10 @@ def resources(stores: Mapping[str, Store]) -> dict[str, HttpResource]:
 
 
 def by_name(consumers: Iterable[Declared]) -> dict[str, Declared]:
-    """Consumers by the names in their keys. Raises `LookupError` for what the topology does not have, `ValueError` for
-    two of one name."""
+    """Return the consumers keyed by consumer name, which is the name used in their deduplication keys.
+
+    Raises `LookupError` if a consumer's source is not in the topology, and `ValueError` if two consumers share a name.
+    """
     named: dict[str, Declared] = {}
     for each in consumers:
         match each:
@@ -184,17 +189,17 @@ def by_name(consumers: Iterable[Declared]) -> dict[str, Declared]:
 
 
 def document() -> dict[str, Any]:
-    """The sample's OpenAPI document."""
+    """Return the sample's OpenAPI document."""
     return openapi_document(shop)
 
 
 def text() -> str:
-    """The sample's OpenAPI document as it is served."""
+    """Return the sample's OpenAPI document as JSON text."""
     return json.dumps(document(), indent=2, sort_keys=True) + "\n"
 
 
 def entry_point_attribute(entry_point: IdempotentApp, name: str) -> object:
-    """A function or constant that function_app.py used to define."""
+    """Return a function or constant that function_app.py defined in version 0.1, or raise `AttributeError`."""
     if not name.startswith("_"):
         runtime = entry_point.runtime
         relays = {f"relay_{container}": relay for container, relay in runtime.relays.items()}

@@ -1,4 +1,4 @@
-"""Today's sample app on the data that a release stored."""
+"""Fixtures that run the current sample app on the data that an earlier release stored."""
 
 import json
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ class Upgraded:
 
     @property
     def sent(self):
-        """Effect keys and messages that the release sent to other systems, and the messages that it rejected."""
+        """The idempotency keys and messages that the release sent to other systems, and the messages it rejected."""
         file = self.folder / "sent.json"
         return json.loads(file.read_text()) if file.exists() else {}
 

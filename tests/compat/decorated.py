@@ -1,6 +1,7 @@
-"""An app written against the decorators of cd1b625, with the partition keys and default names that enter stored ids.
+"""An app written with the decorators of release cd1b625.
 
-Like program.py, it is run by the release and again by the tests, and imports nothing from the tests.
+It covers the kinds of partition key and the default consumer names, because both affect the IDs of stored documents.
+Like program.py, it runs first on the release's code and later in the tests, so it imports nothing from the tests.
 """
 
 import json
@@ -33,7 +34,7 @@ app.on_subscription(
 )(count)
 
 SOURCES = {"bookings": "bookings", "deposits/$Default": "deposits", "people/profiles": "people"}
-"""The source of each consumer, by its default name."""
+"""Maps each consumer's default name to the queue, event hub or topic that it reads."""
 
 
 async def send(runtime, name, id, **changes):

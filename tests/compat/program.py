@@ -1,6 +1,6 @@
 """An application written against the released APIs. A release runs it to write the fixtures; the tests run it again.
 
-It imports nothing from the tests, and names that only later releases have are used lazily.
+It must load in every release, so it imports nothing from the tests and uses newer APIs only inside functions.
 """
 
 import json
@@ -34,7 +34,7 @@ def attributes(id, **more):
 
 
 def messages(n=1):
-    """Body, properties and content type by message id. Another `n` is other content under the same ids."""
+    """Map message IDs to (body, properties, content type). A different `n` gives different bodies for the same IDs."""
     data = {"n": n}
     return {
         "json": (b'{"b": [1.50, 1e3, null], "a": "\\u00e9", "n": %d}' % n, {}, None),
@@ -53,7 +53,7 @@ def messages(n=1):
 
 
 def reinterpreted(n=1):
-    """As `messages`, for those whose identity or validity differs between versions."""
+    """Like `messages`, but for messages that the releases identify or validate differently."""
     data = {"n": n}
     return {
         "forwarded": (text(event("f1", data=data)), attributes("f2"), "application/json"),
@@ -96,7 +96,7 @@ ORIGINAL = {"body": bytes(range(256)), "properties": {"p": 1}}
 REPLAY = """
 import runpy, sys
 from contextlib import suppress
-with suppress(ImportError):  # a journal applies to one target, whose name has the ports of the local services
+with suppress(ImportError):  # A journal is tied to its target's name, which contains ports that vary per run.
     from shared.operations.target import Target
     Target.__str__ = lambda _: "target"
 sys.argv[1:] = "place_order", "orders.jsonl", "--journal", "replay.journal"
@@ -119,7 +119,7 @@ async def deliver(consumer, id, body=b"{}", source="q", **more):
 
 
 class Program:
-    """`result` is what its handlers return, which shows whether a result is recorded or new."""
+    """Builds the test consumers. Their handlers return `result`, so a test can tell a stored result from a new one."""
 
     def __init__(self, app, result):
         self.app = app
@@ -131,7 +131,7 @@ class Program:
         return lib.IdempotentConsumer(name=name, handler=handler, **parts | more)
 
     async def through_queue(self, kind, id, body, properties, content_type, attempt=1, **more):
-        """The outcomes of a Service Bus message, with `kind` "inbox" or "entity" markers."""
+        """Deliver a Service Bus message and return its outcomes. `kind` is the marker type: "inbox" or "entity"."""
 
         async def handler(delivery, work):
             if kind == "entity":

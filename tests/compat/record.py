@@ -1,6 +1,7 @@
 """Records the fixtures in releases/ by running each release's own code: `python -m tests.compat.record [COMMIT...]`.
 
-This needs the git history; the tests do not. Never edit a fixture by hand. For a new release, add it to `RELEASES`.
+Recording needs the git history, but the tests do not. Never edit a fixture by hand.
+To record a new release, add it to `RELEASES`.
 """
 
 import asyncio
@@ -39,7 +40,10 @@ def sources(tree):
 
 
 async def new_project(tree):
-    """The Bicep templates are left out: they read only topology.json, so the library cannot break them otherwise."""
+    """Run the release's `init` command, if it has one, and return the created files by path.
+
+    The Bicep templates are left out, because a library change can affect them only through topology.json.
+    """
     if not (tree / "shared/cli/init.py").exists():
         return {}
     project = tree / "init"

@@ -1,4 +1,4 @@
-"""The fixtures in releases/: what each release stored, exported and told its users to write."""
+"""Reads the fixtures in releases/, which hold each release's stored data, public API and documented examples."""
 
 import json
 from functools import cache
@@ -15,9 +15,10 @@ def folder_of(release):
 
 @cache
 def files_of(release):
-    """Source files by path, code blocks as `page#number`, and the project that `init` creates as `init/path`.
+    """Return the text of a release's recorded files, by name.
 
-    They share one JSON file because git would take a plain copy for a renamed file, and merge a fork's edits into it.
+    Names are `path` for source files, `page#number` for documentation examples and `init/path` for files from `init`.
+    They share one JSON file because git would treat a plain copy as a renamed file and merge a fork's edits into it.
     """
     return json.loads((folder_of(release) / "files.json").read_text())
 

@@ -1,4 +1,4 @@
-"""Local Cosmos DB and Azurite, and their raw contents as JSON. Only the Azure SDKs touch the data here."""
+"""Starts local Cosmos DB and Azurite, and dumps or restores their data with the Azure SDKs, not with this library."""
 
 import base64
 import json
@@ -23,7 +23,7 @@ _MORE_CONTAINERS = {"rooms": {"partitionKeyPath": "/hotelId:number"}, "users": {
 
 @asynccontextmanager
 async def running(topology_text, folder):
-    """Yields the app settings of empty services, which also have the containers of decorated.py."""
+    """Start empty services and yield their app settings. The containers that decorated.py needs are created too."""
     content, topology = json.loads(topology_text), folder / "services.json"
     topology.write_text(json.dumps(content | {"containers": content["containers"] | _MORE_CONTAINERS}))
     async with AsyncExitStack() as exits:
@@ -47,7 +47,7 @@ async def _clients(settings):
 
 
 async def dump(settings):
-    """JSON lines of [service, container or table or blob name, content]."""
+    """Return all stored data as JSON lines of [service, name, content]. The name is a container, table or blob name."""
     records = []
     async with _clients(settings) as (database, tables, blobs):
         for name in ("orders", "customers", "stock", *_MORE_CONTAINERS):

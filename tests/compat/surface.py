@@ -1,6 +1,6 @@
-"""Prints the public surface of the source tree in the working directory as JSON: names, flags, routes and parameters.
+"""Prints the public API of the source tree in the working directory as JSON: names, flags, routes and parameters.
 
-It runs against a release to record it and against today's code to check it, so it imports nothing from the tests.
+It runs on a release to record it and on the current code to check it, so it imports nothing from the tests.
 """
 
 import argparse
@@ -18,7 +18,7 @@ import click
 
 
 def defined_names(path):
-    """Public names that a module defines or lists in `__all__`; names that it merely imports are not its API."""
+    """Yield the public names that a module defines or lists in `__all__`. Other imported names are not its API."""
     for node in ast.parse(path.read_text()).body:
         match node:
             case ast.Assign(targets=[ast.Name(id="__all__")]):
@@ -50,7 +50,10 @@ def public_names():
 
 
 def describe(qualified):
-    """None if the name is missing, "" for a value, else its parameters, such as `async (a b= * c= **)`."""
+    """Return the signature of `module:name` in a short form, such as `async (a b= * c= **)`.
+
+    `=` marks a parameter with a default. Return "" if the object has no signature, and None if it does not exist.
+    """
     module, _, path = qualified.partition(":")
     try:
         value = importlib.import_module(module)
@@ -76,7 +79,7 @@ def describe(qualified):
 
 
 class Parsing(BaseException):
-    """Stops a command as soon as its parser is complete."""
+    """Raised to stop a command, and capture its argument parser, just before it parses its arguments."""
 
 
 def flags(module):
@@ -119,7 +122,11 @@ def flags(module):
 
 
 def triggers():
-    """Function names key timer status and `AzureWebJobs.<name>.Disabled`; lease prefixes key the change feed."""
+    """Yield the name, HTTP routes and trigger source of each function.
+
+    Function names must not change, because timer status and `AzureWebJobs.<name>.Disabled` settings depend on them.
+    Lease prefixes must not change, because the change feed's checkpoints are stored under them.
+    """
     for function in importlib.import_module("function_app").app.get_functions():
         trigger = json.loads(function.get_function_json())["bindings"]
         (trigger,) = (binding for binding in trigger if binding["type"].endswith("Trigger"))
@@ -131,7 +138,7 @@ def triggers():
 
 
 def template():
-    """The parameters and outputs of the Bicep template, and the azd variables that set its parameters."""
+    """Yield the parameters and outputs of the Bicep template, and the azd variables that set its parameters."""
     text = Path("infra/main.bicep").read_text()
     for kind, name, data_type, rest in re.findall(r"(?m)^(param|output) (\w+) (\S+)(.*)", text):
         yield f"{kind} {name} {data_type}"

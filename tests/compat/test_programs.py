@@ -1,4 +1,4 @@
-"""Programs and files from the releases' own documentation run on today's code, unchanged."""
+"""Programs and files from the releases' own documentation run unchanged on the current code."""
 
 import inspect
 import json
@@ -64,7 +64,7 @@ def late_store():
 
 @pytest.mark.parametrize("new_store", [FirstReleaseStore, SecondReleaseStore, late_store])
 @pytest.mark.parametrize("source", [("ac9d40a", "README.md#0"), ("69464a0", "README.md#1")])
-async def test_readme_handler_on_a_custom_store(source, new_store):
+async def test_released_readme_handler_works_with_a_custom_store(source, new_store):
     module, store = load(*source), new_store()
     for order in "12":
         await store.commit(order, [lib.Create(order, {})])
@@ -84,7 +84,7 @@ async def test_readme_handler_on_a_custom_store(source, new_store):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_topology_file(release):
+def test_released_topology_file_is_still_read(release):
     files = files_of(release)
     topology = Topology.from_json(json.loads(files.get("topology.json") or files["shared/topology.json"]))
     assert topology.container("orders").partition_property == "orderId"
@@ -92,7 +92,7 @@ def test_topology_file(release):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_function_app_is_indexed(release):
+def test_released_function_app_still_registers_its_functions(release):
     functions = load(release, "function_app.py")["app"].get_functions()
     assert {"place_order", "record_movement", "health"} <= {each.get_function_name() for each in functions}
 
@@ -112,14 +112,14 @@ def wheel_app(tmp_path, monkeypatch):
     return running
 
 
-async def test_queue_app(wheel_app):
+async def test_released_queue_example_stores_the_order(wheel_app):
     async with wheel_app("README.md#7", "retail", "orders", "/orderId") as app:
         for _ in range(2):
             await app["keep_order"](service_bus_message(b'{"n": 1}', message_id="1/placed"))
         assert (await app["ORDERS"].consumer.store.read("1", "order")).body["order"] == {"n": 1}
 
 
-async def test_http_app(wheel_app):
+async def test_released_http_example_applies_a_repeated_request_once(wheel_app):
     request = func.HttpRequest(
         "POST", "/", headers={"Idempotency-Key": "k"}, route_params={"account": "a"}, body=b'{"amount": "2.50"}'
     )
@@ -127,14 +127,14 @@ async def test_http_app(wheel_app):
         assert [json.loads((await app["pay"](request)).get_body()) for _ in range(2)] == [{"balance": "2.50"}] * 2
 
 
-async def test_webhook_app(wheel_app):
+async def test_released_webhook_example_accepts_a_repeated_event(wheel_app):
     request = func.HttpRequest("POST", "/", body=text(event("e", data={"url": "u"})))
     async with wheel_app("docs/recipes.md#2", "archive", "files", "/event") as app:
         assert [(await app["note"](request)).status_code for _ in range(2)] == [204, 204]
         assert (await app["FILES"].consumer.store.read("e", "file")).body["url"] == "u"
 
 
-async def test_timer_app(wheel_app):
+async def test_released_timer_example_writes_its_report(wheel_app):
     async with wheel_app("docs/recipes.md#3", "plant", "reports", "/schedule") as app:
         await app["daily"](None)
         assert await app["REPORTS"].read("daily", "last")
@@ -146,7 +146,7 @@ PAGES = sorted({name.partition("#")[0] for name in files_of("cd1b625") if "#" in
 @pytest.mark.parametrize("page", PAGES)
 async def test_the_examples_of_a_page_run_and_their_tests_pass(page, monkeypatch, request):
     module = ModuleType("released_page")
-    monkeypatch.setitem(sys.modules, module.__name__, module)  # pydantic resolves annotations there
+    monkeypatch.setitem(sys.modules, module.__name__, module)  # pydantic looks up the module to resolve annotations.
     exec("\n".join(blocks_of("cd1b625", page)), vars(module))  # noqa: S102
     for name, value in list(vars(module).items()):
         if isinstance(value, func.FunctionApp):
@@ -164,7 +164,7 @@ async def test_a_project_from_init_passes_its_tests_and_its_provisioning_check(t
     assert b"up to date" in await run(sys.executable, "-c", "import preprovision as p; p.check_topology()", **project)
 
 
-async def test_first_release_call_forms():
+async def test_cache_and_deliveries_accept_the_arguments_of_every_release():
     from shared.idempotency.cache import CompletedMarkers
     from shared.idempotency.placement import marker_in
     from shared.idempotency.unit_of_work import MARKER_PREFIX

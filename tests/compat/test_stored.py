@@ -41,7 +41,7 @@ DUPLICATE = {("Duplicate", "recorded")}
 
 class AfterTheLease(lib.SystemClock):
     def now(self):
-        return super().now() + timedelta(days=3650)  # later than any clock of the recording machine
+        return super().now() + timedelta(days=3650)  # Later than any lease expiry in the recorded data.
 
 
 @pytest.fixture(params=["first", "second", "third"])
@@ -51,25 +51,25 @@ def either(request):
 
 @pytest.fixture(params=["second", "third"])
 def later(request):
-    """The releases that have effects, the outbox, sessions, HTTP and operator commands."""
+    """Run the test for each release that supports effects, the outbox, sessions, HTTP and operator commands."""
     return request.getfixturevalue(request.param)
 
 
 @pytest.mark.parametrize("kind", ["inbox", "entity"])
 @pytest.mark.parametrize("id", messages() | reinterpreted())
-async def test_a_copy_is_a_duplicate(either, kind, id):
+async def test_a_message_processed_by_a_release_is_a_duplicate_when_redelivered(either, kind, id):
     rejection = either.sent.get("rejected", {}).get(id)
     for attempt in (1, 2):
         outcomes = await either.program.through_queue(kind, id, *(messages() | reinterpreted())[id], attempt)
         assert outcomes == ({(rejection, None)} if rejection else DUPLICATE)
 
 
-async def test_other_content_under_an_old_id_is_a_mismatch(either):
+async def test_a_different_body_with_a_recorded_message_id_is_a_fingerprint_mismatch(either):
     for id, message in messages(2).items():
         assert await either.program.through_queue("inbox", id, *message) == {("FingerprintMismatch", None)}, id
 
 
-async def test_other_content_is_never_a_duplicate_of_a_reinterpreted_message(either):
+async def test_a_different_body_is_not_a_duplicate_even_if_releases_identify_the_message_differently(either):
     for id, (body, *rest) in reinterpreted(2).items():
 
         def refuse(_):
@@ -84,11 +84,11 @@ async def test_markers_match_after_a_fingerprint_is_declared(either):
 
 
 @pytest.mark.parametrize("name", SAMPLE)
-async def test_the_sample_recognises_its_messages(either, name):
+async def test_the_sample_detects_duplicates_of_messages_processed_by_a_release(either, name):
     assert word(await either.program.sample(name)) == "Duplicate"
 
 
-async def test_parked_rows_open_whole_and_are_not_parked_twice(either):
+async def test_parked_events_are_read_in_full_and_are_not_parked_twice(either):
     clients = connect(KeyedAccount(either.settings["AzureWebJobsStorage"]))
     rows, lot = ParkedRows(clients), TableParkingLot(lambda: clients)
     opened = {kept.message_id: await rows.opened(kept) async for kept in rows.all() if kept.consumer != "webhook"}
@@ -101,7 +101,7 @@ async def test_a_message_resubmitted_by_the_released_tool_is_a_duplicate(later):
     sent = later.sent["resubmitted"]
     message = sent["messageId"], messages()["json"][0], sent["properties"], None
     assert await later.program.through_queue("inbox", *message) == DUPLICATE
-    assert await later.program.through_queue("entity", *message) == set()  # it was addressed to the other consumer
+    assert await later.program.through_queue("entity", *message) == set()  # It was resubmitted only for "inbox".
 
 
 async def test_a_retried_request_gets_the_recorded_response(later):
@@ -124,7 +124,7 @@ async def test_claims_keep_their_effect_key_and_their_outcome(later):
     assert not performed
 
 
-async def test_unsent_outbox_documents_are_found_whole(later):
+async def test_unsent_outbox_messages_keep_their_body_and_properties(later):
     sent = [each.message for each in await later.program.unsent("outbox")]
     assert {each.subject: (each.body, each.properties.get("p")) for each in sent} == {
         "S": (b"\xffhello", 1),
@@ -134,7 +134,7 @@ async def test_unsent_outbox_documents_are_found_whole(later):
 
 
 @pytest.mark.parametrize("kind", ["versioned", "latest"])
-async def test_stored_versions_still_count(later, kind):
+async def test_messages_not_newer_than_the_stored_version_are_stale(later, kind):
     outcomes = [await deliver(getattr(later.program, kind)(version), f"v{version}") for version in (1, 2, 3)]
     assert list(map(word, outcomes)) == ["Stale", "Stale", "Processed"]
 
@@ -162,7 +162,7 @@ async def test_a_replay_continues_from_its_journal(later, tmp_path):
 
 
 @pytest.mark.parametrize("name", decorated.SOURCES)
-async def test_default_names_find_their_markers_under_numeric_and_hierarchical_keys_and_in_tables(third, name):
+async def test_consumers_with_default_names_find_markers_under_numeric_and_hierarchical_keys_and_in_tables(third, name):
     async with aclosing(Runtime(decorated.app, third.settings)) as runtime:
         await runtime.purge()
         copy = await decorated.send(runtime, name, "old")
@@ -200,7 +200,7 @@ async def test_a_session_stays_blocked_by_a_message_without_an_id(third):
     assert word(await deliver(session, "fixed", properties={"replacesMessageId": ""})) == "Processed"
 
 
-async def test_outbox_options_and_waiting_keys_are_kept(third):
+async def test_an_outbox_message_keeps_its_options_and_still_blocks_later_messages_with_its_key(third):
     (entry,) = await third.program.unsent("outbox-options")
     message = entry.message
     assert (message.message_id, message.reply_to, message.time_to_live) == ("own-id", "replies", timedelta(hours=1))

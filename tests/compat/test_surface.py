@@ -10,7 +10,7 @@ import pytest
 from tests.compat.recorded import RELEASES, ROOT, folder_of
 
 INTERNAL = (
-    # The steps of the flow. What applications use of them is exported by `shared.idempotency` and checked there.
+    # Internal processing steps. The names that applications use are exported by `shared.idempotency` and checked there.
     *(f"shared.idempotency.{name}" for name in ("flow.*", "attempts", "batch", "course", "intake", "patience")),
     # Parts of `OutboxRelay`, `Telemetry`, the stores and the transports that no public signature mentions.
     *(f"shared.relay.{name}" for name in ("amqp", "blocks", "connection", "marks", "partitions", "rounds", "sending")),
@@ -21,10 +21,10 @@ INTERNAL = (
     "shared.relay.memory",
 )
 EXEMPT = (
-    # Steps of the flow, which only the library's own modules called.
+    # Internal processing steps, which only the library's own modules called.
     *(f"*:IdempotentConsumer.{name}" for name in ("attempts", "recall", "remember", "settle")),
     *("*.work.lines:with_missing", "*.work.lines:without_done"),
-    # The releases disagree on the parameters. Both forms work, which test_programs.py checks by calling them.
+    # These have different parameters in different releases. test_programs.py checks that both forms work.
     *("*:CompletedMarkers.recall", "*:CompletedMarkers.remember", "shared.transports.service_bus:deliveries"),
 )
 
@@ -41,7 +41,7 @@ def today():
 
 
 def accepts_calls_of(old, new):
-    """Whether every call that fits the signature `old` fits `new`."""
+    """Return whether every call that is valid for the signature `old` is also valid for `new`."""
     if not old or not new:
         return new is not None and not old
     before, after = (signature.partition("(")[2][:-1] for signature in (old, new))
@@ -57,7 +57,7 @@ def accepts_calls_of(old, new):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_names_and_signatures(release, today):
+def test_released_names_exist_with_compatible_signatures(release, today):
     broken = [
         f"{name} {old} -> {today['names'][name]}"
         for name, old in recorded(release)["names"].items()
@@ -70,7 +70,7 @@ def test_names_and_signatures(release, today):
 
 @pytest.mark.parametrize("kind", ["flags", "triggers", "template", "make"])
 @pytest.mark.parametrize("release", RELEASES)
-def test_commands_and_routes(release, kind, today):
+def test_released_flags_triggers_template_parameters_and_make_targets_still_exist(release, kind, today):
     missing = [entry for entry in recorded(release)[kind] if entry not in today[kind]]
     assert [entry for entry in missing if not entry.startswith("required ")] == []
 

@@ -1,4 +1,4 @@
-"""Runs inside a release's source tree: stores one of everything, and writes the files that the release keeps."""
+"""Runs on a release's code to store an example of each document, row and file format that the release writes."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""The azd hooks, run in a project folder."""
+"""Tests that run the azd hooks in a temporary project folder."""
 
 import base64
 import json
@@ -25,8 +25,8 @@ def set_variables(**values):
         Path("variables", name).write_text(value)
 
 
-def hook(name, **environment):
-    """Run with only `bin/` on the PATH, where `python3` is too old."""
+def run_hook(name, **environment):
+    """Run a hook's shell script with only `bin/` on the PATH. The fake `python3` there reports an old version."""
     if not Path("bin/python3").exists():
         for tool in ("sh", "cat", "cut", "dirname", "head", "tr"):
             Path("bin", tool).symlink_to(shutil.which(tool))
@@ -50,29 +50,29 @@ def test_azd_runs_each_hook_on_both_platforms():
 
 
 @pytest.mark.parametrize("written", [f"{VERSION}\n", f"\ufeff{VERSION}.1\r\n"])
-def test_the_right_python_is_found_behind_an_old_python3(project, written):
+def test_hook_finds_the_required_python_when_python3_is_too_old(project, written):
     Path(".python-version").write_text(written)
     Path(f"bin/python{VERSION}").symlink_to(sys.executable)
-    assert "Nothing is provisioned" in hook("local-settings", PYTHON="").stdout
+    assert "Nothing is provisioned" in run_hook("local-settings", PYTHON="").stdout
     assert not Path(".azure").exists()
 
 
 @pytest.mark.parametrize("python", ["", "python3"])
-def test_a_wrong_python_is_one_line_that_names_the_variable(project, python):
-    ended = hook("package", PYTHON=python)
-    (line,) = ended.stderr.splitlines()
-    assert ended.returncode == 1
+def test_wrong_python_version_gives_a_one_line_error_that_names_the_python_variable(project, python):
+    result = run_hook("package", PYTHON=python)
+    (line,) = result.stderr.splitlines()
+    assert result.returncode == 1
     assert "PYTHON=" in line
     assert VERSION in line
 
 
-def test_each_environment_gets_its_own_settings_and_local_runs_get_none(project):
+def test_each_environment_gets_its_own_settings_file_and_local_settings_json_is_not_written(project):
     deployment = {"connections": {"serviceBus": ["Bus"]}, "appSettings": MAIL}
     Path("topology.json").write_text(json.dumps({"deployment": deployment}))
     for name, address in [("prod", "outdated"), ("prod", "prod"), ("dev", "dev")]:
         set_variables(**dict.fromkeys(files()["main"].outputs, address))
         set_variables(AZURE_ENV_NAME=name, EventHubConnection__fullyQualifiedNamespace="", MAIL_URL="https://real")
-        assert hook("local-settings").returncode == 0
+        assert run_hook("local-settings").returncode == 0
     for name in ("prod", "dev"):
         assert json.loads(Path(".azure", name, "settings.json").read_text())["Values"] == {
             "FUNCTIONS_WORKER_RUNTIME": "python",
@@ -106,7 +106,9 @@ def test_an_azd_variable_reaches_the_template_unchanged(resource_manager, value)
         pytest.param(503, "2026-11-01", "2026-11-01", id="lookup fails"),
     ],
 )
-def test_a_budget_keeps_its_start(resource_manager, response, stored, start):
+def test_existing_budget_keeps_its_start_date_and_a_new_one_starts_this_month(
+    resource_manager, response, stored, start
+):
     resource_manager[BUDGET] = response
     set_variables(AZURE_SUBSCRIPTION_ID="s", AZURE_ENV_NAME="dev", MONTHLY_BUDGET="50", BUDGET_START=stored)
     import_module("preprovision").set_variables(date(2027, 1, 9))
@@ -119,16 +121,16 @@ def test_a_setting_without_value_or_default_stops_provisioning(resource_manager)
         import_module("preprovision").set_variables(date(2027, 1, 9))
 
 
-def test_drift_stops_provisioning(project):
+def test_entity_missing_from_topology_json_stops_provisioning(project):
     source = "from idempotent_consumers.app import IdempotentApp\napp = IdempotentApp()\napp.queue('deposits')\n"
     Path("function_app.py").write_text(source)
-    ended = hook("preprovision", PYTHONPATH=str(ROOT), PIP_NO_INDEX="1")
-    assert ended.returncode == 1
-    assert "add queues.deposits" in ended.stdout
+    result = run_hook("preprovision", PYTHONPATH=str(ROOT), PIP_NO_INDEX="1")
+    assert result.returncode == 1
+    assert "add queues.deposits" in result.stdout
     assert not Path("variables/APP_VARIABLES").exists()
 
 
-def wheel(version, platform):
+def write_wheel(version, platform):
     with zipfile.ZipFile(f"demo-{version}-py3-none-{platform}.whl", "w") as archive:
         archive.writestr("demo.py", f"version = {version}")
         archive.writestr(f"demo-{version}.dist-info/METADATA", f"Metadata-Version: 2.1\nName: demo\nVersion: {version}")
@@ -136,14 +138,14 @@ def wheel(version, platform):
         archive.writestr(f"demo-{version}.dist-info/RECORD", "")
 
 
-def test_the_package_has_constrained_wheels_for_the_plan_compiled_by_hash(project):
+def test_package_hook_installs_constrained_wheels_for_the_hosting_plan_and_writes_hash_based_pyc_files(project):
     for version, platform in {1: "manylinux_2_28_x86_64", 2: "manylinux_2_34_x86_64", 3: "any"}.items():
-        wheel(version, platform)
+        write_wheel(version, platform)
     Path("requirements.txt").write_text("--no-index\n--find-links .\ndemo\n")
     Path("constraints.txt").write_text("demo<3\n")
     Path("function_app.py").write_text("import demo\n")
-    ended = hook("package")
-    assert ended.returncode == 0, ended.stderr
+    result = run_hook("package")
+    assert result.returncode == 0, result.stderr
     assert Path(".python_packages/lib/site-packages/demo.py").read_text() == "version = 1"
     flags = {path.name.partition(".")[0]: path.read_bytes()[4] for path in project.rglob("*.pyc")}
     assert (flags["demo"], flags["function_app"]) == (0b01, 0b11), "PEP 552: unchecked and checked hash"

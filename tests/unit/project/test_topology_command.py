@@ -1,4 +1,4 @@
-"""`idempotent-consumers topology`."""
+"""Tests for the `idempotent-consumers topology` command."""
 
 import json
 from pathlib import Path
@@ -44,7 +44,7 @@ def test_check_fails_until_the_file_is_updated(cli):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_the_users_values_entities_and_layout_are_kept(cli, encoding):
+def test_update_keeps_existing_values_entities_and_formatting(cli, encoding):
     own = {
         "queues": {"deposits": {"lockDuration": "PT120S", "requiresSession": True}, "legacy": {}},
         "eventHubs": {"rates": {"messageRetention": "PT48H"}},
@@ -90,14 +90,14 @@ def test_removing_the_outbox_removes_its_always_ready_relay(cli):
         ('{"deployment": {"smokeTest": {"queue": "q", "body": {}}}}', "does not consume 'q'"),
     ],
 )
-def test_a_wrong_file_is_explained_and_left_alone(cli, content, cause):
+def test_an_invalid_file_is_reported_and_not_modified(cli, content, cause):
     FILE.write_text(content)
     code, result = cli("topology")
     assert (code, FILE.read_text()) == (2, content)
     assert cause in result["error"]
 
 
-def test_an_app_that_reads_another_file_than_the_templates_is_rejected(cli):
+def test_an_app_that_reads_a_different_topology_file_than_the_templates_is_rejected(cli):
     Path("other.json").write_text("{}")
     Path("function_app.py").write_text(APP.replace("database=", 'topology="other.json", database='))
     assert "from other.json" in cli("topology", "--check")[1]["error"]
