@@ -63,7 +63,7 @@ jobs:
           --client-id "$AZURE_CLIENT_ID"
           --tenant-id "$AZURE_TENANT_ID"
           --federated-credential-provider github
-      - name: What would change
+      - name: Preview infrastructure changes
         if: github.event_name == 'pull_request'
         run: azd provision --preview --no-prompt
       - name: Provision
@@ -72,7 +72,7 @@ jobs:
       - name: Deploy
         if: github.event_name == 'workflow_dispatch'
         run: azd deploy --no-prompt
-      - name: The app answers, and its database answers it
+      - name: Check the health endpoint
         if: github.event_name == 'workflow_dispatch'
         run: |
           uri=$(azd env get-value SERVICE_API_URI)

@@ -26,7 +26,7 @@ jobs:
           python-version-file: .python-version
       - run: python -m pip install -r requirements-dev.txt -c constraints.txt
       - run: python -m local.sdk_tests ${{ matrix.service }}
-      - name: The files whose tests go to the emulator's port whatever they are told
+      - name: Run the tests that hard-code the emulator's port
         if: matrix.service == 'cosmos' && !cancelled()
         run: python -m local.sdk_tests cosmos --https
 
