@@ -242,4 +242,4 @@ async def test_a_copy_under_another_id_expires_only_if_the_handler_sets_its_ttl(
     work.create(copy(cart))
     await store.commit("1", work.operations)
     assert [(await store.read("1", id)).ttl for id in ("cart", "order")] == [900, ttl]
-    assert ("does not inherit the ttl" in caplog.text) == (ttl is None)
+    assert [message.startswith(f"{__file__}, line ") for message in caplog.messages] == [True] * (ttl is None)

@@ -1,5 +1,6 @@
 """The document half of a unit of work: reads, staged writes, and the conditions that tie the writes to the reads."""
 
+import traceback
 from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import dataclass
 from inspect import markcoroutinefunction
@@ -230,9 +231,11 @@ def _body_of(document: object) -> tuple[str, dict[str, Any]]:
     id = document_id(body.get("id"))
     if has_inherited_ttl(document, id):
         del body[TTL]
+        caller = traceback.extract_stack(limit=3)[0]
         warn_once(
-            "A document with a ttl was copied to another id. The copy does not inherit the ttl. "
-            'Give the copy "ttl": original["ttl"] to make it expire, or "ttl": None to remove this warning.'
+            "%s: A document with a ttl was copied to another id. The copy does not inherit the ttl. "
+            'Give the copy "ttl": original["ttl"] to make it expire, or "ttl": None to remove this warning.',
+            f"{caller.filename}, line {caller.lineno}",
         )
     return id, body
 
