@@ -2,7 +2,8 @@
 
 A handler stages its writes in `work`. The deduplication module (shared/idempotency/) then commits them together with a
 marker, in one Cosmos DB transactional batch. The marker's id is a hash of the consumer's name, the source and the
-message id, so a second copy conflicts with it and changes nothing. Markers expire by TTL.
+message id, so a second copy conflicts with it and changes nothing. Markers expire by TTL. The handler's return value is
+stored in the marker. Outside this repository, the package `shared` is installed as `idempotent_consumers`.
 """
 
 from typing import Any
@@ -16,10 +17,11 @@ from shared.retail.other_consumers import other_consumers
 app = IdempotentApp(strict_topology=True)  # topology.json, which Bicep also reads, must list every entity
 
 
+# Registers a Service Bus queue trigger on the connection ServiceBusConnection.
 @app.on_queue(
-    "orders",  # a Service Bus queue; message ids look like "1001/placed"
+    "orders",  # message ids look like "1001/placed"
     name="place_order",  # part of the deduplication key: after a rename, old messages are processed again
-    function_name="place_order",
+    function_name="place_order",  # the function's name in Azure
     parse=orders.PlaceOrder.from_delivery,
     container=entities.orders,
     partition=orders.order_id_of,  # "1001": the marker and the documents share this Cosmos DB partition
@@ -30,8 +32,9 @@ async def on_order(order: orders.PlaceOrder, work: UnitOfWork) -> dict[str, Any]
     return await orders.place_order(order, work)
 
 
+# Registers an Event Hubs trigger on the connection EventHubConnection.
 @app.on_event_hub(
-    "stock-movements",  # an event hub; each event's message id is its movement id
+    "stock-movements",  # producers set each event's message id (an AMQP property) to the movement id
     name="record_movement",
     function_name="record_movement",
     parse=stock.StockMovement.from_delivery,
