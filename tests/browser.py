@@ -1,4 +1,4 @@
-"""A real browser, driven by its DevTools protocol."""
+"""Controls a headless Chromium browser through the DevTools protocol."""
 
 import asyncio
 import itertools
@@ -20,7 +20,7 @@ _POLL = 0.05
 
 @dataclass(slots=True)
 class Browser:
-    """One tab."""
+    """Controls one browser tab."""
 
     socket: aiohttp.ClientWebSocketResponse
     _numbers: Iterator[int] = field(default_factory=itertools.count)

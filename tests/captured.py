@@ -1,4 +1,4 @@
-"""Files as Event Hubs Capture writes them."""
+"""Builds Avro files in the format that Event Hubs Capture writes."""
 
 import io
 from collections.abc import Sequence
@@ -22,13 +22,13 @@ SCHEMA = {
     ],
 }
 PATH = f"shop/{HUB}/2/2026/01/31/12/00/00.avro"
-"""Where Capture puts a window's events by default."""
+"""An example of the default blob path of a Capture file."""
 
 
 def captured(
     events: Sequence[Sent], *, at: str = "1/31/2026 12:00:00 PM", first: int = FIRST, codec: str = "deflate"
 ) -> bytes:
-    """The Avro file of one capture window. Each event gets its own block."""
+    """Return a Capture file that contains `events`, each in its own Avro block."""
     file = io.BytesIO()
     records = [
         {

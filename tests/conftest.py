@@ -1,4 +1,4 @@
-"""Configures every test run: seeds, the order of parallel tests, the summary of skips, and faster start-up."""
+"""Configures every test run. It fixes random seeds, orders parallel tests, summarizes skips and speeds up start-up."""
 
 import gc
 import os
@@ -13,8 +13,8 @@ from hypothesis.internal.conjecture import providers
 
 from .scheduling import GroupScheduling, rank
 
-# The seed is in pyproject.toml. The parent is named because Hypothesis picks another one when CI is set.
-# There are no deadlines, because a shared machine can be slow although the code is correct.
+# Hypothesis settings; the seed is in pyproject.toml. The profile names its parent, "default", because Hypothesis
+# uses another parent when the CI variable is set. Deadlines are off, because a busy machine slows any test.
 settings.register_profile(
     "project",
     settings.get_profile("default"),
@@ -24,11 +24,12 @@ settings.register_profile(
 )
 settings.load_profile("project")
 
-# Hypothesis also draws constants from every imported module, so a seed's examples would depend on the earlier tests.
-# It has no setting to turn that off.
+# Stop Hypothesis from using constants in imported modules as test inputs; it has no setting for this. Otherwise the
+# inputs for a given seed would depend on which modules earlier tests imported.
 providers._get_local_constants = lambda: providers._local_constants
 
-# At the default of 2,000 allocations, a collection interrupts every simulated schedule and promotes its objects.
+# Collect garbage less often. At the default of 2,000 allocations, a collection runs in the middle of every simulation
+# run and moves its short-lived objects to an older generation, which slows the tests.
 gc.set_threshold(50_000)
 
 
@@ -43,9 +44,10 @@ def pytest_collection_modifyitems(config, items):
 
 
 def pytest_collection_finish():
-    gc.freeze()  # modules and test items live until the end; later collections skip them
+    gc.freeze()  # modules and test items live until the end, so the garbage collector can skip them
 
-    # A local host in this process would patch the SDKs anyway. Patching now keeps tests independent of their order.
+    # The local Functions host patches the Service Bus and Event Hubs SDKs when a test starts it in this process.
+    # Apply those patches now, so that results do not depend on the order of the tests.
     if {"azure.servicebus", "azure.eventhub"} & sys.modules.keys():
         from local.host.listeners import sdk_tuning  # slow to import
 
@@ -57,7 +59,7 @@ def pytest_runtest_setup(item):
 
 
 def pytest_terminal_summary(terminalreporter):
-    """Print each reason for a skip once. Every reason says how to run the skipped tests."""
+    """Print each distinct skip reason once. The reasons explain how to enable the skipped tests."""
     reasons = Counter(
         report.longrepr[2].removeprefix("Skipped: ") for report in terminalreporter.stats.get("skipped", ())
     )
@@ -67,9 +69,9 @@ def pytest_terminal_summary(terminalreporter):
 
 @pytest.fixture(scope="session", autouse=True)
 def ca_bundle():
-    """Hides the machine's CA bundle from child processes, and returns its path for a test that downloads packages.
+    """Hide the machine's CA bundle from child processes, and yield its path for tests that download packages.
 
-    Every process that imports aiohttp would parse it twice, and none of them uses TLS.
+    The other child processes do not use TLS, but each one that imports aiohttp would parse the bundle twice.
     """
     path = ssl.get_default_verify_paths().cafile or os.devnull
     with pytest.MonkeyPatch.context() as patch:

@@ -58,14 +58,17 @@ async def add(message: dict[str, Any], work: UnitOfWork) -> dict[str, Any]:
 
 
 async def open_entity(message: dict[str, Any], work: UnitOfWork) -> dict[str, Any]:
-    """Create the business document that also serves as the deduplication marker (see `EntityAsMarker`)."""
+    """Create one document that is both the business record and the deduplication marker (see `EntityAsMarker`)."""
     work.create({"id": "m1", "amount": message["amount"]})
     return {"total": message["amount"]}
 
 
 @dataclass
 class Bench:
-    """Builds test consumers that share an in-memory store and a manual clock. `events` collects their hook events."""
+    """Builds test consumers that share an in-memory store and a manual clock.
+
+    `events` collects the telemetry events that the consumers report.
+    """
 
     placement: Placement = field(default_factory=lambda: InboxMarker(DAY))
     handler: Any = add

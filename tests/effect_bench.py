@@ -1,4 +1,4 @@
-"""A consumer with effects on the simulation's event loop, for scenarios in which durations matter."""
+"""Helpers for testing external calls (effects) in virtual time, so that tests of timeouts need not really wait."""
 
 import asyncio
 from collections.abc import Coroutine
@@ -14,7 +14,7 @@ START = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
 class LoopClock:
-    """The running loop's virtual time."""
+    """A clock that reads the event loop's virtual time. `now()` is ahead by `skew` seconds."""
 
     def __init__(self, skew: float = 0) -> None:
         self._skew = skew
@@ -30,7 +30,7 @@ class LoopClock:
 
 
 def run_virtually(main: Coroutine[Any, Any, Any]) -> Any:
-    """Run a coroutine to its end, skipping every wait."""
+    """Run a coroutine to completion. Whenever it waits, virtual time jumps to the next timer."""
     loop = Loop()
     task = loop.create_task(main)
     loop.run_until_idle()
@@ -53,12 +53,15 @@ def virtual_time(test: Any) -> Any:
 
 
 def ending(outcome: Outcome) -> str:
-    """The reason of a rejection, or the type of any other outcome."""
+    """Return the reason if the outcome is a rejection, and the outcome's class name otherwise."""
     return outcome.reason.value if isinstance(outcome, Rejected) else type(outcome).__name__
 
 
 class EffectBench(Bench):
-    """Has a provider that ignores idempotency keys, so that every repeated call shows in `done`."""
+    """Adds a fake external service to `Bench`.
+
+    The service does not deduplicate by idempotency key, so a repeated call appears twice in `done`.
+    """
 
     def __init__(self) -> None:
         super().__init__(clock=LoopClock())
@@ -66,7 +69,11 @@ class EffectBench(Bench):
         self.by_key: dict[str, str] = {}
 
     def call(self, label: str, *, seconds: float = 0, before: Any = (), after: Any = ()) -> Any:
-        """A `perform` that returns `label`. `before`, `after`: lists of exceptions, of which each call uses up one."""
+        """Return a fake external call that appends `label` to `done`, waits `seconds` and returns `label`.
+
+        `before` and `after` are lists of exceptions to raise, one per call. Those in `before` are raised before the
+        label is appended, and those in `after` are raised after the wait.
+        """
 
         async def perform(key: str) -> str:
             if before:
@@ -84,7 +91,7 @@ class EffectBench(Bench):
         return Done(self.by_key[key]) if key in self.by_key else None
 
     def running(self, handler: Any, **declared: Any) -> Any:
-        """A consumer whose effects are all declared alike."""
+        """Return a consumer with the effects "charge", "ship" and "refund", each declared with the given options."""
         effects = [Effect(name=name, **declared) for name in ("charge", "ship", "refund")]
         return self.consumer(handler=handler, effects=effects)
 
@@ -92,7 +99,10 @@ class EffectBench(Bench):
         return [claim async for claim in open_claims(self.consumer(store=self.memory))]
 
     async def alerts(self, consumer: Any) -> list[bool]:
-        """For each claim that a later reconciliation reports, whether it needs an operator."""
+        """Wait ten minutes, then look for messages whose external calls were started but never committed.
+
+        Return one flag for each such message, which is true if it needs an operator.
+        """
         await asyncio.sleep(600)
         self.events.clear()
         await reconcile(self.memory, [consumer])

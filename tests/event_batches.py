@@ -1,4 +1,4 @@
-"""Event Hubs batches as a function receives them: the host's arrays, decoded by the Functions SDK's converter."""
+"""Builds Event Hubs batches as a function receives them, by passing the host's format through the Functions SDK."""
 
 import json
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ class Sent:
 
 
 def movement_members(movement_id: str = "m-1", sku: str = "sku-1", **changes: Any) -> dict[str, Any]:
-    """The fields of a stock movement that removes 3.5 units from warehouse w1."""
+    """Return the fields of a stock movement that removes 3.5 units from warehouse w1."""
     members = {
         "movementId": movement_id,
         "sku": sku,
@@ -42,17 +42,19 @@ def movement_members(movement_id: str = "m-1", sku: str = "sku-1", **changes: An
 
 
 def movement_body(movement_id: str = "m-1", sku: str = "sku-1", **changes: Any) -> bytes:
-    """`movement_members` as the body of an event."""
     return json.dumps(movement_members(movement_id, sku, **changes)).encode()
 
 
 def movement(movement_id: str = "m-1", sku: str = "sku-1", **changes: Any) -> Sent:
-    """A movement event. The movement id is its message id, and the SKU is its partition key."""
+    """Return a stock movement event. The movement id is its message id, and the SKU is its partition key."""
     return Sent(body=movement_body(movement_id, sku, **changes), message_id=movement_id, key=sku)
 
 
 def metadata(sent: Sequence[Sent], *, first: int = FIRST, partition: str = PARTITION) -> dict[str, Datum]:
-    """The trigger metadata that the host sends with a batch (.NET SDK, `EventHubTriggerBindingStrategy`)."""
+    """Return the trigger metadata that the host sends with a batch.
+
+    The format follows `EventHubTriggerBindingStrategy` in the .NET SDK.
+    """
     numbers = list(range(first, first + len(sent)))
     times = ["2026-01-31T12:00:00.1234567"] * len(sent)
     system: list[dict[str, Any]] = []
@@ -82,7 +84,7 @@ def metadata(sent: Sequence[Sent], *, first: int = FIRST, partition: str = PARTI
 
 
 def batch(*sent: Sent, first: int = FIRST, partition: str = PARTITION, **arrays: object) -> list[func.EventHubEvent]:
-    """The events as a function receives them. `arrays` overrides entries of the trigger metadata."""
+    """Return the events as a function receives them. `arrays` overrides entries of the trigger metadata."""
     entries = metadata(sent, first=first, partition=partition)
     entries |= {name: _json(value) for name, value in arrays.items()}
     bodies = Datum(SimpleNamespace(bytes=[event.body for event in sent]), "collection_bytes")
@@ -90,7 +92,7 @@ def batch(*sent: Sent, first: int = FIRST, partition: str = PARTITION, **arrays:
 
 
 def context(retry_count: int = 0, *, most: int = -1) -> Any:
-    """An invocation context. `most` is the retry policy's `max_retry_count`; -1 means unlimited."""
+    """Return an invocation context. `most` is the retry policy's `max_retry_count`; -1 means unlimited."""
     return Context("record_movement", ".", "1", None, None, RetryContext(retry_count, most, None))
 
 

@@ -14,15 +14,17 @@ _BROKER = "Endpoint=sb://127.0.0.1:1/;SharedAccessKeyName=app;SharedAccessKey=a2
 SERVICES = {"ServiceBusConnection": _BROKER, "EventHubConnection": _BROKER, "PaymentsUrl": "http://127.0.0.1:1"}
 """Valid settings for the brokers and the payment provider. Nothing listens at their addresses."""
 ORDER_EVENTS = Destination("order-events", DestinationKind.TOPIC)
-"""Where `place_order` publishes to."""
+"""The topic that the `place_order` handler publishes to."""
 CUSTOMER_EVENTS = Destination("customer-events", DestinationKind.EVENT_HUB)
-"""Where `register_customer` publishes to."""
+"""The event hub that the sample's `register_customer` handler publishes to."""
 LOCK_TOKEN = "6b6b3f5e-0000-4000-8000-1f2e3d4c5b6a"
 
 
 def place_order_members(order_id: str = ORDER_ID, *, lines: int | list[Any] = 2, **changes: Any) -> dict[str, Any]:
-    """The fields of an order. `lines` is a list, or the number of lines to generate: 1 × 19.99, 2 × 19.99, and so
-    on."""
+    """Return the fields of an order.
+
+    `lines` is either a list of order lines or the number to generate: 1 × 19.99, 2 × 19.99, and so on.
+    """
     if isinstance(lines, int):
         lines = [{"sku": f"sku-{n}", "quantity": n, "unitPrice": "19.99"} for n in range(1, lines + 1)]
     members: dict[str, Any] = {
@@ -36,12 +38,10 @@ def place_order_members(order_id: str = ORDER_ID, *, lines: int | list[Any] = 2,
 
 
 def place_order_body(order_id: str = ORDER_ID, *, lines: int | list[Any] = 2, **changes: Any) -> bytes:
-    """`place_order_members` as the body of a message."""
     return json.dumps(place_order_members(order_id, lines=lines, **changes)).encode()
 
 
 def register_customer_body(customer_id: str = CUSTOMER_ID, **changes: Any) -> bytes:
-    """A registration as the body of a message."""
     members = {
         "customerId": customer_id,
         "name": "Ada Lovelace",
@@ -52,13 +52,13 @@ def register_customer_body(customer_id: str = CUSTOMER_ID, **changes: Any) -> by
 
 
 def delivery(body: bytes | None = None, *, message_id: str | None = f"{ORDER_ID}/placed", **changes: Any) -> Delivery:
-    """The first delivery of a placed order on queue `orders`."""
+    """Return the first delivery of an order message from the queue `orders`."""
     parts: dict[str, Any] = {"source": "orders", "message_id": message_id}
     return Delivery(**parts | {"body": place_order_body() if body is None else body} | changes)
 
 
 def order_placed(order_id: str = ORDER_ID) -> Delivery:
-    """The first delivery of the event that is published for an order of 12.30 EUR."""
+    """Return the first delivery of an `OrderPlaced` event for an order of 12.30 EUR."""
     members = {
         "orderId": order_id,
         "customerId": CUSTOMER_ID,
@@ -73,7 +73,7 @@ def order_placed(order_id: str = ORDER_ID) -> Delivery:
 def service_bus_message(
     body: bytes | None = None, *, message_id: Any = f"{ORDER_ID}/placed", delivery_count: int = 1, **changes: Any
 ) -> ServiceBusMessage:
-    """A placed order as the Functions worker hands it to a trigger."""
+    """Return an order message as the Functions worker passes it to a Service Bus trigger."""
     parts: dict[str, Any] = {
         "body": place_order_body() if body is None else body,
         "message_id": message_id,
@@ -88,5 +88,5 @@ def service_bus_message(
 
 
 def cloud_event_text(data: str = '{"n": 1}', *, id: str = f"{ORDER_ID}/placed", source: str = "/shop") -> str:
-    """A structured CloudEvent that contains the JSON text `data` unchanged."""
+    """Return the text of a structured-mode CloudEvent, with the JSON text `data` inserted unchanged."""
     return f'{{"specversion": "1.0", "type": "order.placed", "source": "{source}", "id": "{id}", "data": {data}}}'

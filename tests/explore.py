@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[1]
 
 
 def searches():
-    """The arguments for Python of each search. The seed is appended as the last one."""
+    """Return the Python arguments for each randomized test run. The caller appends a seed to each list."""
     files = [path for path in sorted(ROOT.glob("tests/**/test_*.py")) if "\nfrom hypothesis" in path.read_text()]
     return [
         ["-m", "pytest", "-m", "hypothesis", *(str(path.relative_to(ROOT)) for path in files), "--hypothesis-seed"],
@@ -23,7 +23,7 @@ def searches():
 
 
 def explore(commands, seconds):
-    """Run every command at least once. Return 1 as soon as one fails."""
+    """Run the commands in turn with new seeds for `seconds`, each at least once. Return 1 as soon as one fails."""
     deadline = time.monotonic() + seconds
     for count, arguments in enumerate(cycle(commands)):
         if count >= len(commands) and time.monotonic() >= deadline:

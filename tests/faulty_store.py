@@ -14,8 +14,10 @@ lets a commit succeed and then raises `Doubtful`, as if the response had been lo
 
 
 class FaultyStore:
-    """Records every call. Each call consumes one step from `on_commit` or `on_read`, or runs normally if
-    there is none.
+    """Wraps a store to record its calls and inject faults.
+
+    Each commit takes the next fault from `on_commit`, and each read from `on_read`. If that list is empty, the call
+    runs normally.
     """
 
     def __init__(self, inner: OutboxStore) -> None:

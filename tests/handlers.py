@@ -1,4 +1,4 @@
-"""A small app for the messages in `tests.examples`, so that tests of the library do not need the sample."""
+"""A small app that handles the messages in `tests.examples`, so that library tests do not depend on the sample app."""
 
 import re
 from datetime import datetime

@@ -1,4 +1,7 @@
-"""The app that the tests of the operator commands use. It has every trigger, and each message selects how it fails."""
+"""A hotel booking app for testing the operator commands.
+
+It has a function for every trigger type. A message's `fault` field selects how its handler fails.
+"""
 
 import json
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""Builds HTTP requests as the Python worker passes them to a function, and reads problem responses."""
+"""Builds HTTP requests as the Python worker passes them to a function, and reads `problem+json` error responses."""
 
 import json
 from typing import Any
@@ -11,7 +11,7 @@ KEY = "8e03978e-40d5-43e8-bc93-6894a57f9324"
 
 
 def form(**changes: Any) -> bytes:
-    """An order as a client sends it."""
+    """Return the body of an order request. It omits `orderId` and `placedAt`, which the server assigns."""
     members = examples.place_order_members(**changes)
     return json.dumps({name: members[name] for name in members if name not in ("orderId", "placedAt")}).encode()
 
@@ -24,7 +24,7 @@ def request(
     headers: dict[str, str] | None = None,
     **route_params: str,
 ) -> func.HttpRequest:
-    """By default, a POST of an order with an idempotency key."""
+    """Build an HTTP request. The default is a POST of an order with an `Idempotency-Key` header."""
     return func.HttpRequest(
         method,
         f"https://shop.example{path}",
@@ -35,7 +35,7 @@ def request(
 
 
 def problem_in(response: func.HttpResponse) -> tuple[int, str]:
-    """The status and the short type name of a problem response."""
+    """Return the status code of a `problem+json` error response, and the last part of its `type`."""
     assert response.mimetype == "application/problem+json"
     problem = json.loads(response.get_body())
     assert problem["status"] == response.status_code

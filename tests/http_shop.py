@@ -1,4 +1,4 @@
-"""The app of `tests.handlers` on in-memory stores, with a manual clock and injectable faults."""
+"""Runs the app in `tests.handlers` on in-memory stores, with a manual clock and injectable faults."""
 
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -19,7 +19,7 @@ from tests.handlers import app
 
 @dataclass
 class Shop:
-    """Sends requests to the app's routes, and acts as its parking lot."""
+    """Sends requests to the app's routes. Rejected events that the app saves for an operator go into `parked`."""
 
     clock: ManualClock = field(default_factory=ManualClock)
     events: list[Event] = field(default_factory=list)
@@ -41,7 +41,7 @@ class Shop:
         return self._consumers[name].consumer
 
     def ends(self) -> list[str]:
-        """The outcome names of all deliveries so far."""
+        """Return the outcome of each delivery so far, as a class name such as "Processed"."""
         return [type(event.outcome).__name__ for event in self.events if isinstance(event, DeliveryEnded)]
 
     async def park(self, event: ParkedEvent) -> bool:

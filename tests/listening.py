@@ -117,7 +117,7 @@ def ended(outcome: Outcome | None = None, error: Exception | None = None, **chan
 
 
 def retrying(delivery: Delivery | None = None) -> Retrying:
-    """The event for a delivery that is retried after a transient failure."""
+    """Return the telemetry event for a delivery that is retried after a transient failure."""
     delivery = delivery or examples.delivery(b"secret body", attempt=2, correlation_id="c-9")
     cause = TransientFailure("503")
     return Retrying(consumer="place_order", delivery=delivery, key=KEY, cause=cause, delay=0.5)
@@ -135,7 +135,7 @@ def store_call(operation: str = "commit", status: int = 200, seconds: float = 0.
 
 
 def settlement_failed() -> SettlementFailed:
-    """The event for a Service Bus message that could not be completed."""
+    """Return the telemetry event for a Service Bus message that could not be completed."""
     return SettlementFailed(
         consumer="place_order",
         source="orders",
@@ -146,13 +146,13 @@ def settlement_failed() -> SettlementFailed:
 
 
 def parked(delivery: Delivery | None = None) -> Parked:
-    """The event for a malformed message that was parked."""
+    """Return the telemetry event for a malformed message that was saved for an operator (parked)."""
     delivery = delivery or examples.delivery(b"secret body", attempt=2, correlation_id="c-9")
     return Parked(consumer="place_order", delivery=delivery, reason=Reason.MALFORMED)
 
 
 def held(*, others_got_through: bool = False) -> Held:
-    """The event for a message that will be redelivered because its handler keeps raising an exception."""
+    """Return the telemetry event for a message that will be redelivered because its handler keeps raising."""
     return Held(
         consumer="place_order",
         delivery=examples.delivery(b"secret body", attempt=2, correlation_id="c-9"),
@@ -165,18 +165,21 @@ def held(*, others_got_through: bool = False) -> Held:
 
 
 def line_broken(*, stopped: bool = True) -> LineBroken:
-    """The event for a rejected message in a session. `stopped` means that it blocks the session."""
+    """Return the telemetry event for a rejected message in a session. If `stopped`, the message blocks the session."""
     delivery = examples.delivery(b"secret body", attempt=2, correlation_id="c-9")
     return LineBroken(consumer="place_order", delivery=delivery, key=KEY, reason=Reason.REFUSED, stopped=stopped)
 
 
 def effect_done(how: str = "performed") -> EffectDone:
-    """The event for an external call that was made (`performed`) or confirmed by a look-up (`found`)."""
+    """Return the telemetry event for a finished external call.
+
+    `how` is "performed" if the call was made now, or "found" if a look-up showed that an earlier call succeeded.
+    """
     return EffectDone(consumer="place_order", key=KEY, effect="charge", how=how, seconds=0.5)
 
 
 def claim_left(*, needs_a_person: bool = False, seconds: float = 400.0) -> ClaimLeft:
-    """The event for a message whose claim expired before it was committed."""
+    """Return the telemetry event for a message whose lease for external calls (claim) expired without a commit."""
     return ClaimLeft(
         consumer="place_order",
         source="orders",
@@ -188,12 +191,12 @@ def claim_left(*, needs_a_person: bool = False, seconds: float = 400.0) -> Claim
 
 
 def staged() -> OutboxStaged:
-    """The event for an outgoing message that was committed to the outbox."""
+    """Return the telemetry event for an outgoing message that was committed to the outbox."""
     return OutboxStaged(consumer="place_order", key=KEY, destination="order-events", message_id=OUTBOX_ID)
 
 
 def sent(*, again: bool = False, by: str = "feed") -> OutboxSent:
-    """The event for an outbox message that the broker accepted."""
+    """Return the telemetry event for an outbox message that the broker accepted."""
     return OutboxSent(
         container="orders",
         key=KEY,
@@ -206,7 +209,7 @@ def sent(*, again: bool = False, by: str = "feed") -> OutboxSent:
 
 
 def refused(reason: SendRefusal = SendRefusal.TOO_LARGE, *, key_waits: bool = False) -> OutboxParked:
-    """The event for an outbox message that the broker rejected permanently."""
+    """Return the telemetry event for an outbox message that the broker rejected permanently."""
     return OutboxParked(
         container="orders",
         key=KEY,
@@ -228,21 +231,21 @@ def unsent_members(traceparent: str | None = None) -> dict[str, Any]:
 
 
 def unsent(traceparent: str | None = None) -> Unsent:
-    """Return the document from `unsent_members`, parsed as the relay parses it."""
+    """Return the outbox document from `unsent_members` as a parsed `Unsent` object."""
     entry = Unsent.read(unsent_members(traceparent), partition="1001", etag="1")
     assert entry is not None
     return entry
 
 
 def waiting(oldest: float = 0.0) -> OutboxWaiting:
-    """The event in which a sweep reports the age of the oldest unsent message."""
+    """Return the telemetry event that reports the age, in seconds, of the oldest overdue outbox message."""
     return OutboxWaiting(container="orders", oldest=oldest)
 
 
 def relay_retrying(
     cause: Exception | None = None, refusal: SendRefusal | None = None, destination: str | None = "order-events"
 ) -> RelayRetrying:
-    """The event for outbox messages that could not be sent and will be retried."""
+    """Return the telemetry event for outbox messages that could not be sent and will be retried."""
     cause = cause or TransientFailure("connection refused")
     return RelayRetrying(container="orders", destination=destination, waiting=3, cause=cause, refusal=refusal)
 

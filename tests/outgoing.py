@@ -1,4 +1,4 @@
-"""Builds the `Outgoing` messages that the relay passes to senders."""
+"""Builds `Outgoing` messages for tests of the Service Bus and Event Hubs senders."""
 
 from typing import Any
 

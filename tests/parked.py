@@ -1,4 +1,4 @@
-"""Builds parked events for tests."""
+"""Builds records of rejected events that were saved for an operator (parked)."""
 
 from typing import Any
 
@@ -7,7 +7,10 @@ from shared.transports.parking import ParkedEvent, Position
 
 
 def event(**changes: Any) -> ParkedEvent:
-    """The malformed movement m-1. `changes` overrides fields of the event, its position or its delivery."""
+    """Return the record of a stock movement that was rejected as malformed.
+
+    `changes` overrides fields of the record, of its `Position` or of its `Delivery`.
+    """
     position: dict[str, Any] = {"hub": "stock-movements", "partition": "2", "sequence_number": 41}
     delivery: dict[str, Any] = {"source": "stock-movements", "message_id": "m-1", "body": b"{}"}
     whole: dict[str, Any] = {

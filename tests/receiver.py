@@ -1,4 +1,4 @@
-"""A consumer on a memory store, behind the real transports, for tests of how messages are read."""
+"""Passes broker messages and webhook requests to an in-memory consumer, to test how the library reads them."""
 
 import json
 
@@ -54,7 +54,10 @@ class Receiver:
         return [e.delivery for e in self.events if isinstance(e, DeliveryEnded) and isinstance(e.outcome, Processed)]
 
     async def send(self, body, message_id="m", **more):
-        """Deliver a broker message. Returns the outcome names, or the reasons of rejections, joined by spaces."""
+        """Deliver a broker message, and return the outcome of each event in it, separated by spaces.
+
+        An outcome is given as its class name, or as its reason if it is a rejection.
+        """
         carrier = Delivery(source="q", message_id=message_id, body=encoded(body), **more)
         outcomes = await self.consumer.consume_all(deliveries_in(carrier))
         return " ".join(str(getattr(each, "reason", type(each).__name__)) for each in outcomes)

@@ -1,4 +1,7 @@
-"""Test helpers that run an outbox relay with an in-memory store and scripted senders."""
+"""Helpers for testing the relay, which sends committed outbox messages to their brokers.
+
+They use an in-memory store and fake senders.
+"""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -45,12 +48,12 @@ async def unsent_in(memory: MemoryStore) -> list[Unsent]:
 
 
 async def background() -> None:
-    """Wait for the sends that were started right after a commit."""
+    """Wait for the background tasks that send outbox messages right after a commit."""
     await asyncio.gather(*(task for task in asyncio.all_tasks() if "Dispatcher" in repr(task)))
 
 
 def down(times: int | None = None) -> Iterator[Exception]:
-    """Yield the failures of an unreachable broker, `times` times or forever."""
+    """Yield the exception that an unreachable broker causes, `times` times or forever."""
     failure = TransientFailure("nobody answers")
     return repeat(failure) if times is None else repeat(failure, times)
 
@@ -65,7 +68,7 @@ class ScriptedSender:
         self.fails: Iterator[Exception | None] = iter(())
         """The exception to raise for each of the next requests, or None to let that request succeed."""
         self.refuses: dict[str, SendingRefused] = {}
-        """Refusals by message body. A request that contains such a message is refused as a whole."""
+        """The exception to raise for a given message body. It fails the whole request that contains the message."""
         self.max_batch = 100
         """The most messages to accept in one request."""
         self.closed = False
@@ -94,7 +97,7 @@ class ScriptedSender:
 
 @dataclass
 class RelayBench:
-    """Publishes messages to an in-memory store, and creates relays that send them."""
+    """Commits messages to an in-memory outbox, and creates relays that pass them to fake senders."""
 
     clock: ManualClock = field(default_factory=ManualClock)
     events: list[Event] = field(default_factory=list)

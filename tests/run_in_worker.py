@@ -66,7 +66,7 @@ def message(message_id: str | None, function: wire.Function) -> wire.Invoke:
 
 
 def keyless_event(function: wire.Function) -> wire.Invoke:
-    """A batch of one event without a message id, which the app can only park."""
+    """Build the invocation for one event without a message id, which the app must save for an operator (park)."""
     sent = [event_batches.Sent(body=event_batches.movement_body(), key="sku-1")]
     return wire.Invoke(
         invocation_id="1",
@@ -80,7 +80,7 @@ def keyless_event(function: wire.Function) -> wire.Invoke:
 
 
 def on_the_wire(datum: Datum) -> wire.TypedData:
-    """A value of the trigger's metadata as the host sends it."""
+    """Convert one value of the trigger metadata to the form in which the host sends it."""
     match datum.type:
         case "collection_string":
             return wire.TypedData(strings=tuple(datum.value.string))

@@ -1,4 +1,4 @@
-"""How `pytest -n N --dist loadfile` divides the test files among its processes."""
+"""Divides the test files among the processes of `pytest -n N --dist loadfile`."""
 
 import re
 
@@ -17,10 +17,10 @@ GROUPS = (
     "local/demo/",
     "simulation/",
 )
-"""The files that a pattern matches run in one process, so their stack, Azurite or wheel is set up once.
+"""Patterns for groups of test files. Each group runs in one process, so that its slow fixtures are set up only once.
 
-The groups are long and start first. Those that mostly wait alternate with those that compute. All other files follow
-one by one, in the order of their names.
+Examples of such fixtures are the local services, Azurite and the built wheel. The groups take long, so they start
+first. Groups that mostly wait alternate with CPU-heavy ones. All other files follow one by one, in name order.
 """
 
 

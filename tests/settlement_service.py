@@ -1,6 +1,6 @@
-"""A fake of the host's settlement service over real gRPC, with the calls that a consumer uses.
+"""A fake of the Functions host's gRPC service that completes, abandons and dead-letters Service Bus messages.
 
-Requests are decoded without a shared schema, so that a wrong field number in the client fails the test.
+It decodes requests with its own code instead of the client's, so that a wrong field number in the client fails a test.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ class SettlementService:
     """The session id of each lock renewal."""
     hangs: bool = False
     hangs_on_renewal: int = 0
-    """How many of the first renewals get no response."""
+    """The number of lock renewals, counted from the first, that get no response."""
 
     async def complete(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         fields = _fields(request)
@@ -66,7 +66,7 @@ class SettlementService:
 
 @asynccontextmanager
 async def serving() -> AsyncIterator[SettlementService]:
-    """A service on a free port of this machine."""
+    """Run the fake settlement service on a free local port."""
     service = SettlementService()
     handlers = {
         "Complete": grpc.unary_unary_rpc_method_handler(service.complete),
@@ -86,7 +86,7 @@ async def serving() -> AsyncIterator[SettlementService]:
 
 @asynccontextmanager
 async def client_of(service: SettlementService, **changes: Any) -> AsyncIterator[Settlement]:
-    """The library's settlement client, closed on exit."""
+    """Yield the library's settlement client for `service`, and close it on exit."""
     settlement = Settlement(service.address, **changes)
     try:
         yield settlement
@@ -95,7 +95,10 @@ async def client_of(service: SettlementService, **changes: Any) -> AsyncIterator
 
 
 def _fields(message: bytes) -> Fields:
-    """Length-delimited fields by number (Protocol Buffers, "Encoding"); a proto3 string that is empty is not sent."""
+    """Decode a Protocol Buffers message into a dictionary of field number to bytes.
+
+    Only length-delimited fields are supported. An empty string has no entry, because proto3 does not send it.
+    """
     found: Fields = {}
     at = 0
     while at < len(message):

@@ -30,7 +30,7 @@ from . import event_batches, examples
 from .event_batches import Sent
 
 APP = Path(__file__).parents[1]
-"""The folder of the app."""
+"""The folder of the sample app."""
 PRODUCERS = [f"00-{n:032x}-{n:016x}-01" for n in (1, 2, 3)]
 """The `traceparent` values of three producers."""
 HOST_TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -89,8 +89,8 @@ INVOCATIONS = [
     ),
     batch(movement("m-4", "sku-1"), Sent(body=b"not JSON", message_id="m-5", key="sku-1")),
 ]
-"""In order: a new message, a duplicate whose settlement fails, a message without an id, a valid batch, and a batch with
-a malformed event that cannot be parked.
+"""The invocations to run, in order: a new message, a duplicate that cannot be completed, a message without an id, a
+valid batch, and a batch with a malformed event that cannot be saved for an operator (parked).
 """
 
 

@@ -1,4 +1,4 @@
-"""Runs the command line in this process, as an operator would type it."""
+"""Runs `idempotent-consumers` commands inside the test process and captures their output."""
 
 import asyncio
 import json
@@ -29,8 +29,10 @@ class Run:
 
 
 async def run(*arguments: object, times: int = 1) -> Run:
-    """Run a command in a thread, because local services may be using this event loop. `times` runs concurrent
-    copies."""
+    """Run a command, or `times` concurrent copies of it.
+
+    It runs in a thread so that it does not block local services that use the test's event loop.
+    """
     with redirect_stdout(StringIO()) as out, redirect_stderr(StringIO()) as err, patch.dict(os.environ):
         words = list(map(str, arguments))
         if times == 1:
@@ -41,9 +43,9 @@ async def run(*arguments: object, times: int = 1) -> Run:
 
 
 async def side_by_side(operators) -> list[list[int]]:
-    """Run each operator's commands in a thread of its own, and return their exit codes.
+    """Run several lists of commands concurrently, one thread per list, and return the exit codes of each list.
 
-    Unlike processes, threads share one environment, so these commands do not export their settings to it.
+    Commands normally copy their settings to `os.environ`. That is disabled here, because the threads share it.
     """
     with patch.object(Invocation, "exported_settings", nullcontext), patch.dict(os.environ):
         threads = [asyncio.create_task(asyncio.to_thread(list, map(main, commands))) for commands in operators]

@@ -1,4 +1,4 @@
-"""The consumer that the tests of the flow drive, in both placements of its marker."""
+"""Provides the test consumers that the unit tests share."""
 
 import pytest
 
@@ -7,11 +7,11 @@ from tests.counter import Bench, entity_bench
 
 @pytest.fixture(params=[Bench, entity_bench], ids=["inbox marker", "entity as marker"])
 def bench(request) -> Bench:
-    """Both placements of the marker promise the same outcomes."""
+    """Run a test twice: with a separate marker document, and with the business document as the marker."""
     return request.param()
 
 
 @pytest.fixture
 def inbox() -> Bench:
-    """With an inbox marker only: for handlers that keep a sum."""
+    """Use only a separate marker document, for tests in which several messages add to one total."""
     return Bench()

@@ -1,4 +1,4 @@
-"""Acceptance test files that share a stack also share its database, so they must use different ids."""
+"""Checks that acceptance test files use different ids if they share the local services, and therefore a database."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ ID = re.compile(r"(?<![A-Za-z0-9-])([A-Z]{1,3}\d+)(?![A-Za-z0-9])")
 
 
 def test_no_two_files_on_the_shared_stack_use_the_same_id():
-    """The runner decides which files share a process, so a collision would cause only intermittent failures."""
+    """The files that share a process can vary between runs, so a reused id would cause only intermittent failures."""
     shared = {path.name: text for path in FILES if "Stack.running(" not in (text := path.read_text())}
     named = [(id, name) for name, text in shared.items() for id in set(ID.findall(text))]
     assert len(shared) > 1

@@ -1,4 +1,4 @@
-"""The README tables match the recorded benchmark results, and `make bench` runs every benchmark."""
+"""Checks that the README tables match the recorded benchmark results, and that `make bench` runs every benchmark."""
 
 from pathlib import Path
 

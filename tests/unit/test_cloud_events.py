@@ -1,4 +1,4 @@
-"""CloudEvents are recognised by content type or shape, and their data keeps every byte."""
+"""Tests that CloudEvents are recognised by their content type or fields, and that their data is passed on unchanged."""
 
 import json
 from typing import Any
@@ -20,7 +20,7 @@ MAX_BODY_BYTES = 10_000
 
 
 def only(body: bytes, properties: dict[Any, Any] | None = None, content_type: str = "application/json") -> Any:
-    """The one event in a message."""
+    """Return the message's CloudEvent, and fail unless there is exactly one."""
     events = events_in(body, properties or {}, content_type)
     assert events is not None
     [event] = events
@@ -28,12 +28,11 @@ def only(body: bytes, properties: dict[Any, Any] | None = None, content_type: st
 
 
 def deliveries(message: Any) -> tuple[Delivery, ...]:
-    """The deliveries of a message from the queue `orders`."""
     return service_bus.deliveries(message, "orders", MAX_BODY_BYTES)
 
 
 def keys_of(*messages: Any) -> list[str]:
-    """The deduplication keys of all deliveries in the messages."""
+    """Return the deduplication key of every event in the messages."""
     return [
         DeduplicationKey.of("place_order", delivery.source, delivery.message_id).digest
         for message in messages
@@ -43,7 +42,7 @@ def keys_of(*messages: Any) -> list[str]:
 
 @pytest.mark.parametrize("content_type", ["application/json", "application/cloudevents+json", "text/plain", None])
 def test_a_structured_event_is_recognised_whatever_the_content_type(content_type: str | None) -> None:
-    """Producers often omit the content type, so the body's fields decide."""
+    """Producers often omit the content type, so a CloudEvent is also recognised by the fields in its body."""
     message = examples.service_bus_message(examples.cloud_event_text().encode(), content_type=content_type)
     [delivery] = deliveries(message)
     assert (delivery.source, delivery.message_id, delivery.subject) == ("/shop", "1001/placed", "order.placed")
@@ -124,7 +123,7 @@ def test_an_event_has_the_same_key_and_fingerprint_in_every_mode() -> None:
 
 
 def test_type_and_subject_become_the_meaning_in_every_mode() -> None:
-    """They count in the fingerprint, so "placed" and "cancelled" under one id are not copies."""
+    """Type and subject are part of the content hash, so "placed" and "cancelled" with one id are not duplicates."""
     structured = json.dumps(BINARY | {"subject": "s-1", "data": 1}).encode()
     binary = {f"ce-{name}": value for name, value in (BINARY | {"subject": "s-1"}).items()}
     for message in (
@@ -155,7 +154,7 @@ def test_an_event_with_a_byte_order_mark_is_recognised() -> None:
     ],
 )
 def test_attributes_given_as_bytes_are_decoded(properties: dict[Any, Any]) -> None:
-    """A Kafka bridge sends headers as bytes. The event has the same key as over AMQP."""
+    """Kafka headers arrive as bytes. The deduplication key must be the same as when they arrive as text."""
     plain = {f"cloudEvents:{name}": value for name, value in BINARY.items()}
     messages = [examples.service_bus_message(b"1", application_properties=one) for one in (properties, plain)]
     assert len(set(keys_of(*messages))) == 1
@@ -185,7 +184,7 @@ class Unread(bytes):
 
 @pytest.mark.parametrize("content_type", [None, "application/cloudevents-batch+json"])
 def test_an_oversized_message_is_passed_on_unparsed(content_type: str | None) -> None:
-    """Parsing it could take seconds, and the consumer rejects it anyway."""
+    """Parsing an oversized body could take seconds, and the consumer rejects the message anyway."""
     event = examples.cloud_event_text().encode()
     largest = Unread(b"[" + event + b" " * (MAX_BODY_BYTES + 1 - len(event) - 2) + b"]")
     assert len(largest) == MAX_BODY_BYTES + 1
@@ -206,7 +205,7 @@ def test_a_message_of_exactly_the_size_limit_is_parsed() -> None:
 @pytest.mark.parametrize("attribute", ["id", "source"])
 @pytest.mark.parametrize("value", ["", None, 7])
 def test_an_event_without_a_usable_identity_has_no_stable_key(attribute: str, value: object) -> None:
-    """The broker's message id is no substitute, because a copy of the event can have another one."""
+    """The broker's message id cannot replace a missing CloudEvent id, because it can differ between copies."""
     structured = json.dumps(BINARY | {attribute: value}).encode()
     binary = {f"ce-{name}": part for name, part in (BINARY | {attribute: value}).items()}
     for body, properties in ((structured, {}), (b"{}", binary)):

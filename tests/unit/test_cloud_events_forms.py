@@ -1,4 +1,4 @@
-"""How the content type, the properties and the body decide the mode of a CloudEvent."""
+"""Tests whether a CloudEvent is read in structured or binary mode, given its content type, properties and body."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ BINARY = {"specversion": "1.0", "id": "1001/placed", "source": "/shop", "type": 
 
 
 def only(body: bytes, properties: dict[str, Any], content_type: str) -> CloudEvent:
-    """The one event in a message."""
+    """Return the message's CloudEvent, and fail unless there is exactly one."""
     events = events_in(body, properties, content_type)
     assert events is not None
     [event] = events
@@ -23,7 +23,6 @@ def only(body: bytes, properties: dict[str, Any], content_type: str) -> CloudEve
 
 
 def deliveries(message: Any) -> tuple[Delivery, ...]:
-    """The deliveries of a message from the queue `orders`."""
     return service_bus.deliveries(message, "orders", 10_000)
 
 

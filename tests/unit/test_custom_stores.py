@@ -1,4 +1,4 @@
-"""A store with only the methods of the first release works with every consumer."""
+"""Tests that a custom store still works if it implements only the methods that the first release required."""
 
 import pytest
 
@@ -29,7 +29,7 @@ class Minimal:
 
 
 class Subclass(Minimal, Store):
-    """Inherits the empty bodies of the protocol's newer methods."""
+    """A minimal store that subclasses the `Store` protocol, and so inherits its newer methods as empty stubs."""
 
 
 def late(inner):

@@ -1,4 +1,4 @@
-"""Converting the host's Event Hubs batch to deliveries: identities, bodies and metadata."""
+"""Tests how the ids, bodies and metadata of an Event Hubs batch are converted to `Delivery` objects."""
 
 import json
 from collections.abc import Sequence
@@ -69,7 +69,7 @@ def test_keyless_events_are_identified_by_their_position(missing: str | None) ->
 
 @pytest.mark.parametrize("placeholder", ["None", "null", "00000000-0000-0000-0000-000000000000"])
 def test_a_placeholder_id_is_not_replaced_by_the_position(placeholder: str) -> None:
-    """The consumer rejects it, so that a producer that fails to set its ids is noticed."""
+    """The id is passed on for the consumer to reject, so that a producer that fails to set its ids is noticed."""
     assert identity(Sent(message_id=placeholder), keyless=True) == (HUB, placeholder)
 
 
@@ -88,7 +88,7 @@ def test_the_offset_is_not_part_of_the_identity() -> None:
 
 @pytest.mark.parametrize("name", ["messageId", "message-id", "MessageId"])
 def test_application_properties_are_not_used_as_the_id(name: str) -> None:
-    """There is no standard name, so a consumer must declare one as its `identity`."""
+    """No property name is standard for an id, so a consumer must choose one with its `identity` option."""
     assert identity(Sent(properties={name: "x"})) == (HUB, None)
 
 
@@ -141,7 +141,7 @@ def test_a_missing_or_repeated_sequence_number_raises() -> None:
 
 @pytest.mark.parametrize("partition_context", [None, {}, {"PartitionId": None}, {"PartitionId": ""}, "partition 2"])
 def test_a_missing_partition_id_raises(partition_context: object) -> None:
-    """Without the partition, the positions of different events would collide."""
+    """Sequence numbers are unique only within a partition, so the partition id is needed to identify an event."""
     with pytest.raises(MetadataMismatch, match="partition"):
         read(batch(movement(), PartitionContext=partition_context), hub=HUB, attempt=1, keyless=True)
 
@@ -167,7 +167,7 @@ def test_a_binary_cloud_event_is_identified_by_source_and_id(prefix: str) -> Non
 
 
 def test_cloud_events_in_one_array_get_different_part_numbers() -> None:
-    """They share a sequence number, so the part gives each its own row when it is parked."""
+    """The CloudEvents share one sequence number. If they are rejected, the part number gives each its own table row."""
     text = "[" + ", ".join(examples.cloud_event_text(id=f"e-{n}") for n in range(3)) + "]"
     found = arrivals(Sent(body=text.encode()), movement())
     assert [arrival.delivery.message_id for arrival in found] == ["e-0", "e-1", "e-2", "m-1"]

@@ -1,4 +1,4 @@
-"""The Event Hubs transport processes a batch, parks rejected events, and raises if it cannot do either."""
+"""Tests that each event of an Event Hubs batch is processed or saved for an operator (parked), or the batch fails."""
 
 from asyncio import CancelledError
 from collections.abc import Callable
@@ -37,7 +37,7 @@ from tests.handlers import StockMovement, record_movement, sku_of
 
 @dataclass
 class Lot:
-    """An in-memory parking lot with injectable failures."""
+    """Keeps rejected (parked) events in memory. Tests can make it fail."""
 
     parked: list[ParkedEvent] = field(default_factory=list)
     failures: list[Exception] = field(default_factory=list)
@@ -101,7 +101,7 @@ def warehouse() -> Warehouse:
 
 
 def movements(count: int, sku: str = "sku-1") -> list[Sent]:
-    """`count` movements of one article, each with quantity 1."""
+    """Return `count` stock movements for one SKU, each with quantity 1."""
     return [movement(f"m-{n}", sku, quantity=1) for n in range(count)]
 
 
@@ -200,7 +200,7 @@ async def test_an_id_repeated_within_a_batch_is_processed_once(warehouse: Wareho
 
 
 async def test_a_batch_that_is_read_again_gives_only_duplicates(warehouse: Warehouse) -> None:
-    """After a restart from an old checkpoint the retry count is 0, so only the markers show the repeat."""
+    """After a restart from an old checkpoint the retry count is 0, so only the markers identify the duplicates."""
     for _ in range(2):
         await warehouse.receive(*movements(5))
     assert warehouse.outcomes == ["Processed"] * 5 + ["Duplicate"] * 5
@@ -208,7 +208,7 @@ async def test_a_batch_that_is_read_again_gives_only_duplicates(warehouse: Wareh
 
 
 async def test_a_retried_batch_reads_markers_before_committing(warehouse: Warehouse) -> None:
-    """A retry probably has markers, so no commit is wasted on it."""
+    """The events of a retried batch may already be committed, so reading their markers first avoids a failed commit."""
     await warehouse.receive(*movements(3))
     warehouse.store.calls.clear()
     await warehouse.receive(*movements(3), retry=1)
@@ -234,7 +234,7 @@ async def test_an_outage_is_raised_when_the_retry_budget_runs_out(warehouse: War
 
 
 async def test_a_parking_failure_fails_the_batch(warehouse: Warehouse) -> None:
-    """A normal return would move the checkpoint past the rejected event."""
+    """If the function returned normally, the checkpoint would move past a rejected event that was never saved."""
     poison = Sent(body=b"", message_id="p", key="sku-1")
     warehouse.lot.failures = [TransientFailure("storage is down")]
     with pytest.raises(TransientFailure, match="storage is down"):
@@ -245,7 +245,7 @@ async def test_a_parking_failure_fails_the_batch(warehouse: Warehouse) -> None:
 
 
 async def test_valid_events_are_committed_before_rejected_ones_are_parked(warehouse: Warehouse) -> None:
-    """If the worker dies while parking, the valid events are already stored."""
+    """If the worker dies while saving the rejected events, the valid events are already stored."""
     seen: list[int] = []
     warehouse.lot.before = lambda: seen.append(warehouse.store.calls.count("commit"))
     await warehouse.receive(Sent(body=b"", message_id="p", key="sku-1"), *movements(2))
@@ -253,7 +253,7 @@ async def test_valid_events_are_committed_before_rejected_ones_are_parked(wareho
 
 
 async def test_a_failing_handler_fails_the_batch_and_parks_nothing(warehouse: Warehouse) -> None:
-    """A bug is not the event's fault, so the partition waits for a fixed deployment."""
+    """The bug is in the handler and not in the event, so the batch is retried until a fix is deployed."""
 
     async def broken(movement: StockMovement, work: Any) -> None:
         raise ZeroDivisionError
@@ -267,8 +267,10 @@ async def test_a_failing_handler_fails_the_batch_and_parks_nothing(warehouse: Wa
 async def test_a_trigger_without_unlimited_retries_raises_after_processing_the_batch(
     warehouse: Warehouse, retries: int
 ) -> None:
-    """The error names the remedy before any batch is lost. The batch is processed first, because the checkpoint moves
-    past it."""
+    """A limited retry policy can lose events, so the function raises an error that explains how to change it.
+
+    It processes the batch first, because the checkpoint moves past the batch once the retries run out.
+    """
     with pytest.raises(EventsAreLost, match=r'record_movement .*@app\.retry\(.*max_retry_count="-1"'):
         await warehouse.receive(*movements(2), retries=retries)
     assert await warehouse.level() == ("2", 2)
@@ -292,7 +294,7 @@ async def test_only_the_invalid_element_of_a_cloud_event_batch_is_parked(warehou
 
 
 def with_effect(perform: Any) -> dict[str, Any]:
-    """Consumer options for an effect whose provider supports neither look-ups nor idempotency keys."""
+    """Return consumer options for an external call to a provider that supports no look-ups or idempotency keys."""
 
     async def bill(_: StockMovement, work: UnitOfWork) -> Any:
         return await work.effect("bill", perform)
@@ -301,7 +303,7 @@ def with_effect(perform: Any) -> dict[str, Any]:
 
 
 async def test_a_batch_is_retried_while_another_worker_has_claimed_one_event(warehouse: Warehouse) -> None:
-    """A normal return would lose the event if that worker died."""
+    """If the function returned normally and the other worker then died, the event would be lost."""
 
     async def die(_: str) -> str:
         raise CancelledError

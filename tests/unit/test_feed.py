@@ -1,4 +1,4 @@
-"""The relay's change feed handler, tested with pages in the form that the Functions worker delivers."""
+"""Tests the change feed handler that sends outbox messages, using pages as the Functions worker delivers them."""
 
 import json
 from collections.abc import Sequence
@@ -53,7 +53,7 @@ async def test_a_shuffled_page_is_sent_in_order(bench: RelayBench) -> None:
 
 
 async def test_other_documents_are_skipped_without_any_request(bench: RelayBench) -> None:
-    """These include business documents, markers, a null, and documents that only resemble outbox messages."""
+    """The page has a business document, a marker, a null, and documents that only resemble outbox messages."""
     (message,) = await documents(bench, await bench.publish("a"))
     sent = {name: value for name, value in message.items() if name not in ("unsent", "message")}
     others = [
@@ -81,7 +81,7 @@ async def test_an_undecodable_message_is_parked_and_does_not_block_the_feed(benc
 
 
 async def test_a_partition_key_that_looks_like_a_date_is_still_marked(bench: RelayBench) -> None:
-    """The host reformats such strings, so the relay uses the partition that is stored inside the message."""
+    """The host reformats date-like strings, so the partition key is read from a copy inside the stored message."""
     account = "2026-01-31T12:00:00.000+00:00"
     (message,) = await documents(bench, await bench.publish("a", account=account))
     await relay(bench.relay(), message | {"account": "01/31/2026 12:00:00"})
@@ -89,7 +89,7 @@ async def test_a_partition_key_that_looks_like_a_date_is_still_marked(bench: Rel
 
 
 async def test_a_retried_page_skips_messages_that_are_already_marked(bench: RelayBench) -> None:
-    """The retry policy delivers its in-memory copy of the page, which does not show the marks."""
+    """A retry gets the host's original copy of the page, in which messages that were since sent still look unsent."""
     delivered = await documents(bench, await bench.publish("a", "b"))
     await relay(bench.relay(), delivered[0])
     await relay(bench.relay(), *delivered, tries=1)
@@ -97,7 +97,7 @@ async def test_a_retried_page_skips_messages_that_are_already_marked(bench: Rela
 
 
 async def test_a_page_that_cannot_be_sent_raises(bench: RelayBench) -> None:
-    """The retry policy then keeps the page. If the function returned, the trigger would checkpoint past it."""
+    """Raising makes the host retry the page. If the function returned, the trigger would checkpoint past it."""
     delivered = await documents(bench, await bench.publish("a"))
     bench.senders["events"].fails = down()
     with pytest.raises(TransientFailure):
@@ -105,7 +105,7 @@ async def test_a_page_that_cannot_be_sent_raises(bench: RelayBench) -> None:
 
 
 async def test_a_limited_retry_policy_raises_after_the_page_is_sent(bench: RelayBench) -> None:
-    """The misconfiguration is reported on the first page, before any page is lost."""
+    """A limited retry policy can lose pages, so it is reported on the first page, before any is lost."""
     delivered = await documents(bench, await bench.publish("a"))
     with pytest.raises(feed.PagesAreLost, match="max_retry_count"):
         await relay(bench.relay(), *delivered, policy=5)

@@ -1,4 +1,4 @@
-"""HTTP routes: each idempotency key creates one order, and a retry gets the same response."""
+"""Tests that an HTTP route creates one order per idempotency key, and that a retry gets the same response."""
 
 import asyncio
 import json
@@ -32,7 +32,7 @@ from tests.http_shop import Shop
 
 
 async def test_a_retry_gets_the_first_response() -> None:
-    """Field order and quotes around the key do not matter. Only `Idempotent-Replayed` differs."""
+    """The retry may reorder the fields and quote the key. Its response differs only in `Idempotent-Replayed`."""
     shop = Shop()
     first = await shop.post(request())
     reordered = json.dumps(dict(reversed(json.loads(form()).items()))).encode()

@@ -1,4 +1,4 @@
-"""GET and conditional PUT of documents: a repeated PUT changes nothing, and ETags prevent lost updates."""
+"""Tests GET and conditional PUT of documents. A repeated PUT changes nothing, and ETags prevent lost updates."""
 
 import json
 from dataclasses import replace
@@ -16,7 +16,7 @@ ADA: dict[str, Any] = {"name": "Ada", "email": "ada@example.org", "registeredAt"
 
 
 def put(id: str = examples.CUSTOMER_ID, headers: dict[str, str] | None = None, **changes: Any) -> func.HttpRequest:
-    """A PUT request for the customer `ADA`, with `changes` applied."""
+    """Return a PUT request for the customer `ADA`, with `changes` applied."""
     return request(json.dumps(ADA | changes).encode(), method="PUT", headers=headers or {}, id=id)
 
 
@@ -81,7 +81,7 @@ async def test_a_retry_after_a_lost_commit_response_succeeds_despite_its_precond
 
 @pytest.mark.parametrize("id", ["marker-1", "a b", "a#"])
 async def test_an_invalid_id_gets_404_without_a_store_call(id: str) -> None:
-    """This also keeps clients away from the library's own documents."""
+    """The id check also stops clients from reading or overwriting the library's own documents, such as markers."""
     shop = Shop()
     assert problem_in(await shop.get("customers", put(id))) == (404, "not-found")
     assert problem_in(await shop.put("customers", put(id))) == (404, "not-found")

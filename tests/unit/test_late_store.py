@@ -1,4 +1,4 @@
-"""`LateStore` opens its store on first use, and treats a failure to open as transient."""
+"""Tests that `LateStore` opens its store on first use, and treats a failure to open it as transient."""
 
 import asyncio
 
@@ -63,7 +63,7 @@ async def test_concurrent_calls_share_one_attempt() -> None:
 
 
 async def test_a_cancelled_call_does_not_cancel_the_opening() -> None:
-    """Other calls are waiting for the same attempt."""
+    """Opening the store must continue, because other calls are waiting for it."""
     opening = Opening()
     opening.may_end.clear()
     store = LateStore(opening, "orderId")

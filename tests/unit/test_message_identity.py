@@ -1,4 +1,4 @@
-"""Which messages count as copies of each other, and how many store round trips that check takes."""
+"""Tests which messages are treated as duplicates, and how many store round trips the check takes."""
 
 import asyncio
 from dataclasses import replace

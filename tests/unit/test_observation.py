@@ -1,4 +1,7 @@
-"""`observe` wraps a whole invocation, including settlement, parking and the relay's sends."""
+"""Tests that the `observe` telemetry context wraps a whole invocation.
+
+That includes settling messages, saving rejected events for an operator (parking) and sending outbox messages.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -34,7 +37,7 @@ from tests.settlement_service import client_of, serving
 
 
 class Recorder:
-    """Records observations and hook events in order."""
+    """Records, in order, when each `observe` context starts and ends, and every telemetry event."""
 
     def __init__(self) -> None:
         self.seen: list[Any] = []
@@ -59,7 +62,7 @@ class Recorder:
 
 
 class Lot:
-    """A parking lot that recognises repeats by their body, or always raises `failure`."""
+    """A fake store for rejected (parked) events. It recognises repeats by their body, or always raises `failure`."""
 
     def __init__(self, recorder: Recorder, failure: Exception | None = None) -> None:
         self._recorder = recorder

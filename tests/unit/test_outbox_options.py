@@ -1,4 +1,4 @@
-"""Options of outgoing messages and destinations, from the handler to the sender."""
+"""Tests that the options of outgoing messages and their destinations get from the handler to the sender."""
 
 import asyncio
 from dataclasses import replace

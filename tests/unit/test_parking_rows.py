@@ -1,4 +1,7 @@
-"""The row of a parked event stays within Table storage's limits, and its keys are stable and unique."""
+"""Tests the Table storage row in which a rejected event is saved for an operator (parked).
+
+The row must stay within Table storage's limits, and its keys must be stable and unique.
+"""
 
 import base64
 import json
@@ -54,9 +57,7 @@ def keys(event: ParkedEvent) -> tuple[str, str]:
 @example(parked.event(consumer="\ud800/\\#?\x00" * 100))
 @example(parked.event(description="\U0001f4a9" * 5000))
 def test_every_event_fits_a_row(event: ParkedEvent) -> None:
-    """For any input, the keys have no forbidden characters, and the properties and entity stay within their size
-    limits.
-    """
+    """Keys must have no forbidden characters, and each property and the entity must be within their size limits."""
     row = row_of(event)
     for key in keys(event):
         assert key
@@ -79,7 +80,7 @@ def test_every_event_fits_a_row(event: ParkedEvent) -> None:
 
 @given(events, events)
 def test_keys_depend_only_on_the_consumer_and_the_event(one: ParkedEvent, other: ParkedEvent) -> None:
-    """They do not change with the rejection reason or the delivery attempt."""
+    """The row's keys do not change with the rejection reason or the delivery attempt."""
     again = replace(one, reason=Reason.REFUSED, description="other", delivery=replace(one.delivery, attempt=9))
     assert keys(again) == keys(one)
     if _identity(one) != _identity(other):
@@ -111,7 +112,7 @@ def test_changing_any_part_of_an_events_identity_changes_its_keys(change: dict[s
 
 
 def test_names_that_sanitize_to_the_same_text_get_different_keys() -> None:
-    """The digest covers the original names."""
+    """The keys include a hash of the names as they were before sanitizing."""
     assert keys(parked.event(consumer="a/b")) != keys(parked.event(consumer="a#b"))
 
 
@@ -138,7 +139,7 @@ def test_a_row_has_searchable_columns_for_operators() -> None:
 
 
 def test_the_message_keeps_everything_but_the_body() -> None:
-    """The `Message` JSON is enough to resend the event, even if it has unusual strings."""
+    """The JSON in the `Message` column is enough to rebuild the event's metadata, even with unusual strings."""
     message = json.loads(
         row_of(
             parked.event(
@@ -170,7 +171,7 @@ def test_the_message_keeps_everything_but_the_body() -> None:
 
 
 def test_non_json_properties_are_stored_as_text() -> None:
-    """Otherwise an event with a bytes name or an unusual value could not be parked, and would be retried forever."""
+    """If a property that JSON cannot represent made saving fail, the event would be retried forever."""
     properties: Any = {b"ce_id": "1", b"\xff": 1.5, "when": datetime(2026, 1, 1, tzinfo=UTC)}
     message = json.loads(row_of(parked.event(properties=properties)).entity["Message"])
     assert message["properties"] == {"ce_id": "1", "\\xff": 1.5, "when": {"datetime": "2026-01-01 00:00:00+00:00"}}
@@ -178,7 +179,6 @@ def test_non_json_properties_are_stored_as_text() -> None:
 
 @pytest.mark.parametrize("size", [0, MAX_BODY_BYTES])
 def test_a_body_that_fits_is_in_the_row(size: int) -> None:
-    """This includes an empty body."""
     row = row_of(parked.event(body=b"x" * size))
     assert row.entity["Body"] == b"x" * size
     assert row.blobs == {}

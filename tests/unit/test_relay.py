@@ -1,4 +1,4 @@
-"""The relay sends outbox messages in order, and marks them as sent only after the broker acknowledges them."""
+"""Tests the relay, which sends outbox messages in order and marks them as sent once the broker acknowledges them."""
 
 from itertools import repeat
 
@@ -15,7 +15,7 @@ def bench() -> RelayBench:
 
 
 async def test_published_messages_are_sent_and_marked(bench: RelayBench) -> None:
-    """It takes one send and one commit. The record has the send time but no body, and expires after a week."""
+    """Two messages take one send and one commit. Each document then has a send time, no body and a one-week TTL."""
     entries = await bench.publish("a", "b")
     bench.clock.advance(2)
     await bench.relay().relay(entries)
@@ -49,7 +49,7 @@ async def test_an_unreachable_broker_is_retried_with_backoff(bench: RelayBench) 
 
 
 async def test_messages_accepted_before_a_broker_failure_are_marked(bench: RelayBench) -> None:
-    """The page needs several requests. Only the messages that were not accepted stay unsent."""
+    """The five messages need several requests. Only the messages that were not accepted stay unsent."""
     entries = await bench.publish("a", "b", "c", "d", "e")
     sender = bench.senders["events"]
     sender.max_batch, sender.fails = 2, iter([None, TransientFailure("nobody answers")])
@@ -59,7 +59,7 @@ async def test_messages_accepted_before_a_broker_failure_are_marked(bench: Relay
 
 
 async def test_the_failure_is_raised_when_the_retry_budget_runs_out(bench: RelayBench) -> None:
-    """The trigger's retry policy takes over from there."""
+    """The change feed trigger's retry policy then delivers the messages again."""
     entries = await bench.publish("a")
     bench.senders["events"].fails = down()
     with pytest.raises(TransientFailure, match="nobody answers"):
@@ -85,7 +85,7 @@ async def test_an_unreachable_destination_does_not_delay_other_destinations(benc
 
 
 async def test_a_failed_mark_does_not_resend_the_messages(bench: RelayBench) -> None:
-    """The relay remembers that the broker accepted them until they are marked."""
+    """The relay remembers which messages the broker accepted, and retries only the write that marks them as sent."""
     entries = await bench.publish("a", "b")
     bench.store.on_commit = [TransientFailure("too many requests")]
     await bench.relay().relay(entries)
@@ -117,7 +117,7 @@ async def test_a_mark_whose_request_was_lost_is_retried_without_resending(bench:
 
 
 async def test_two_relays_on_one_page_lose_nothing(bench: RelayBench) -> None:
-    """Both send the same ids. One marks the messages, and the other finds that out with a single read."""
+    """Both relays send the same ids. One marks the messages as sent, and the other detects that with a single read."""
     entries = await bench.publish(*(str(number) for number in range(40)))
     late = FaultyStore(bench.memory)
 
@@ -146,7 +146,7 @@ async def test_the_rest_of_a_page_is_marked_when_another_relay_marked_part_of_it
 
 
 async def test_a_retried_page_skips_messages_that_are_already_marked(bench: RelayBench) -> None:
-    """An instance sent and marked part of the page before it stopped."""
+    """Simulates an instance that stopped after sending part of a change feed page and marking that part as sent."""
     entries = await bench.publish("a", "b", "c")
     await bench.relay().relay(entries[:2])
     await bench.relay().relay(entries, repeated=True)
@@ -154,7 +154,7 @@ async def test_a_retried_page_skips_messages_that_are_already_marked(bench: Rela
 
 
 async def test_an_old_page_skips_messages_that_the_sweep_has_sent(bench: RelayBench) -> None:
-    """After an outage, the sweep can reach a message before the change feed does."""
+    """After an outage, the periodic search for unsent messages (sweep) can send one before the change feed does."""
     entries = await bench.publish("a")
     bench.clock.advance(301)
     entries += await bench.publish("b")

@@ -1,4 +1,4 @@
-"""Relay and sweep keep the order of commits, and a failing destination delays only its own messages."""
+"""Tests that outbox messages are sent in commit order, and that a failing destination delays only its own messages."""
 
 import asyncio
 from itertools import repeat
@@ -33,7 +33,8 @@ async def test_a_new_message_does_not_overtake_those_that_waited_behind_a_refusa
         bench.store.calls.clear()
         await publish(text, after=1)
     assert sender.texts == list("12345")
-    assert bench.store.calls == ["read", "commit"]  # the block document has been deleted
+    # The document that held back later messages is gone, so a send is back to one read and one commit.
+    assert bench.store.calls == ["read", "commit"]
 
 
 async def test_order_holds_if_a_block_cannot_be_written_and_the_refusal_ends(bench):

@@ -1,4 +1,8 @@
-"""A permanently refused message is parked. A refusal that may be temporary is retried for a limited time first."""
+"""Tests outbox messages that a broker refuses.
+
+After a permanent refusal, the message is saved for an operator (parked). If the refusal may be temporary, the message
+is first retried for a limited time.
+"""
 
 from collections.abc import Sequence
 
@@ -22,7 +26,7 @@ async def reread(bench: RelayBench, entries: Sequence[Unsent]) -> list[Unsent]:
 
 
 async def test_a_refused_message_is_parked_and_the_others_are_sent(bench: RelayBench) -> None:
-    """The relay finds it by sending one message at a time, stores it with its body and the reason, and reports it."""
+    """The relay sends the messages one by one to find the refused one, saves it with the reason, and reports it."""
     entries = await bench.publish("a", "bad", "c", "d")
     sender = bench.senders["events"]
     sender.refuses["bad"] = TOO_LARGE
@@ -36,7 +40,7 @@ async def test_a_refused_message_is_parked_and_the_others_are_sent(bench: RelayB
 
 
 async def test_a_parked_message_can_be_sent_again(bench: RelayBench) -> None:
-    """Restoring the `unsent` field sends it with its original message id."""
+    """When an operator restores the document's `unsent` field, the message is sent with its original id."""
     (entry,) = await bench.publish("bad")
     sender = bench.senders["events"]
     sender.refuses["bad"] = TOO_LARGE
@@ -48,7 +52,7 @@ async def test_a_parked_message_can_be_sent_again(bench: RelayBench) -> None:
 
 
 async def test_oversized_messages_that_exceed_one_commit_together_are_all_parked(bench: RelayBench) -> None:
-    """Parking them in a single commit would fail forever and block every later page."""
+    """A single commit that saved all three would always be too large, and would block the change feed."""
     entries = [(await bench.publish("x" * 900_000))[0] for _ in range(3)]
     bench.senders["events"].refuses["x" * 900_000] = TOO_LARGE
     await bench.relay().relay(entries)
@@ -56,7 +60,7 @@ async def test_oversized_messages_that_exceed_one_commit_together_are_all_parked
 
 
 async def test_the_largest_message_that_fits_a_commit_can_be_parked(bench: RelayBench) -> None:
-    """This holds even if the broker's error description is very long."""
+    """Saving the broker's error with the message must not exceed the commit size limit, even if the error is long."""
     largest = "x" * (1_572_864 - 1_400)
     (entry,) = await bench.publish(largest)
     bench.senders["events"].refuses[largest] = SendingRefused(SendRefusal.TOO_LARGE, "word " * 10_000)
@@ -65,7 +69,7 @@ async def test_the_largest_message_that_fits_a_commit_can_be_parked(bench: Relay
 
 
 async def test_key_waits_blocks_later_messages_of_the_same_partition_and_destination(bench: RelayBench) -> None:
-    """This applies to messages in the same page and in later pages."""
+    """Later messages wait whether they are in the same change feed page as the refused message or in a later one."""
     entries = [*await bench.publish("bad", "b", to="in-line"), *await bench.publish("other", account="2", to="in-line")]
     bench.senders["in-line"].refuses["bad"] = TOO_LARGE
     relay = bench.relay()
@@ -101,7 +105,7 @@ async def test_sweeps_retry_a_blocking_message_without_marking_or_reporting_it_a
 
 
 async def test_blocked_messages_are_sent_in_order_once_the_refusal_ends(bench: RelayBench) -> None:
-    """Messages that are published afterwards no longer wait."""
+    """Once the backlog is sent, new messages are sent without waiting."""
     entries = await bench.publish("bad", "b", to="in-line")
     bench.senders["in-line"].refuses["bad"] = TOO_LARGE
     relay = bench.relay()
@@ -116,7 +120,7 @@ async def test_blocked_messages_are_sent_in_order_once_the_refusal_ends(bench: R
 
 
 async def test_parking_a_blocking_message_by_hand_releases_the_others(bench: RelayBench) -> None:
-    """The next sweep sends the messages that were waiting."""
+    """The next periodic search for unsent messages (sweep) sends the messages that were waiting."""
     entries = await bench.publish("bad", "b", "c", to="in-line")
     sender = bench.senders["in-line"]
     sender.refuses["bad"] = TOO_LARGE
@@ -142,7 +146,7 @@ async def test_a_second_refused_message_blocks_the_partition_again(bench: RelayB
 
 
 async def test_a_possibly_temporary_refusal_is_retried_and_then_parked(bench: RelayBench) -> None:
-    """Later messages of its partition wait during the retries, and are sent in order after it is parked."""
+    """Later messages of the same partition wait during the retries, and are sent once the refused one is set aside."""
     entries = [*await bench.publish("bad", "b"), *await bench.publish("other", account="2")]
     sender = bench.senders["events"]
     sender.refuses["bad"] = SendingRefused(SendRefusal.REFUSED, "internal error", heals_within=60)

@@ -1,4 +1,4 @@
-"""The sweep finds the messages that the change feed missed by their age, and sends them."""
+"""Tests the sweep: a periodic job that finds and sends overdue outbox messages that the change feed missed."""
 
 import asyncio
 
@@ -70,7 +70,7 @@ async def test_a_sweep_skips_the_backlog_of_a_failing_destination(bench: RelayBe
 
 
 async def test_a_failed_message_waits_for_the_next_sweep(bench: RelayBench) -> None:
-    """It is tried once, and does not delay other destinations."""
+    """Each sweep tries the message only once, so that it does not delay other destinations."""
     await bench.publish("a")
     await bench.publish("b", to="in-line")
     bench.clock.advance(600)
@@ -90,7 +90,6 @@ async def test_a_failed_query_fails_the_sweep_and_reports_no_age(bench: RelayBen
 
 
 async def test_an_undecodable_message_is_parked(bench: RelayBench) -> None:
-    """The document was corrupted by a manual edit."""
     entries = await bench.publish("a", "b")
     await bench.edit(entries[0], without="message", message="not base64")
     bench.clock.advance(600)
@@ -110,7 +109,7 @@ async def test_feed_and_sweep_in_one_process_do_not_send_the_same_message(bench:
 
 
 async def test_a_destination_that_recovers_during_a_sweep_waits_for_the_next_one(bench: RelayBench) -> None:
-    """Otherwise newer messages would overtake the ones that have just failed."""
+    """If the same sweep used the destination again, newer messages would overtake the ones that just failed."""
     for number in range(3):
         await bench.publish(*(f"{number}-{each}" for each in range(99)))
         bench.clock.advance(1)
@@ -124,7 +123,7 @@ async def test_a_destination_that_recovers_during_a_sweep_waits_for_the_next_one
 
 
 async def test_a_bug_in_one_sender_does_not_stop_the_others(bench: RelayBench) -> None:
-    """The exception is raised after the other destinations are served and the age is reported."""
+    """The sweep first sends to the other destinations and reports the oldest message's age, and only then raises."""
     await bench.publish("a")
     await bench.publish("b", to="in-line")
     bench.clock.advance(600)

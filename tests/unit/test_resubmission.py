@@ -1,4 +1,4 @@
-"""A resubmitted message keeps its original identity and is processed by one consumer only."""
+"""Tests that a message resubmitted by an operator keeps its original id and is processed by only one consumer."""
 
 from dataclasses import replace
 from types import MappingProxyType
@@ -11,7 +11,7 @@ LIMIT = 1_000_000
 
 
 def test_a_resubmitted_message_keeps_its_original_identity() -> None:
-    """The example is a keyless event, whose identity is its partition and sequence number."""
+    """The example is an Event Hubs event without an id, so it is identified by its partition and sequence number."""
     first = examples.delivery(source="movements/3", message_id="41")
     properties_sent = MappingProxyType(dict(sent_again(first, "movements", "record_movement")))
     [again] = deliveries_in(

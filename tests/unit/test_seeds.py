@@ -1,4 +1,4 @@
-"""Test runs are repeatable, and `make explore` says how to repeat what it finds."""
+"""Checks that randomized tests are repeatable, and that `make explore` prints a command that reproduces a failure."""
 
 import os
 import subprocess

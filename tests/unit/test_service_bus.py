@@ -1,4 +1,4 @@
-"""The Service Bus transport: how each kind of message is processed and settled."""
+"""Tests how each kind of Service Bus message is processed, and whether it is completed, abandoned or dead-lettered."""
 
 import re
 from asyncio import CancelledError
@@ -107,7 +107,7 @@ async def test_a_stale_message_is_completed(shop: Shop) -> None:
 
 
 async def test_a_malformed_message_is_dead_lettered_at_once(shop: Shop) -> None:
-    """The description names the invalid field but does not quote its value."""
+    """The dead-letter description names the invalid field but does not quote its value."""
     await shop.receive(examples.service_bus_message(examples.place_order_body(currency="secret")))
     [(settlement, reason, description)] = shop.service.settled
     assert (settlement, reason) == ("dead_letter", "Malformed")
@@ -116,7 +116,7 @@ async def test_a_malformed_message_is_dead_lettered_at_once(shop: Shop) -> None:
 
 
 async def test_a_reused_id_is_dead_lettered_with_both_hashes(shop: Shop) -> None:
-    """An operator can compare the two fingerprints. Neither body appears in the description."""
+    """The dead-letter description has the content hashes of both messages, but neither body."""
     await shop.receive()
     shop.lock_again()
     await shop.receive(examples.service_bus_message(examples.place_order_body(customerId="somebody-else")))
@@ -136,14 +136,14 @@ async def test_messages_without_a_usable_id_are_each_dead_lettered(shop: Shop, i
 
 
 async def test_an_order_whose_message_id_names_another_order_is_dead_lettered(shop: Shop) -> None:
-    """Processing it could write to the wrong partition."""
+    """Processing such a message could write the order to the wrong partition."""
     await shop.receive(examples.service_bus_message(examples.place_order_body("1002")))
     assert shop.service.settled[0][:2] == ("dead_letter", "IdentityMismatch")
     assert await shop.memory.read("1002", "1002") is None
 
 
 async def test_a_handler_exception_is_raised_without_settling(shop: Shop) -> None:
-    """The host then abandons the message."""
+    """The Functions host abandons the message when the function raises."""
 
     async def broken(order: PlaceOrder, work: Any) -> None:
         raise ZeroDivisionError
@@ -180,7 +180,7 @@ async def test_a_failed_completion_is_reported_but_not_raised(shop: Shop) -> Non
 
 
 async def test_a_failure_to_dead_letter_is_reported_and_raised(shop: Shop) -> None:
-    """After a normal return, a host with auto-complete would remove the message."""
+    """If the function returned normally, a host with auto-complete would complete the message, and it would be lost."""
     shop.service.locked.clear()
     with pytest.raises(SettlementError):
         await shop.receive(examples.service_bus_message(b"{}"))
@@ -194,7 +194,7 @@ async def test_a_missing_lock_token_is_reported_as_a_failed_settlement(shop: Sho
 
 
 def event(order_id: str, body: bytes | None = None) -> str:
-    """A CloudEvent that places an order."""
+    """Return a CloudEvent that places an order."""
     return examples.cloud_event_text((body or examples.place_order_body(order_id)).decode(), id=f"{order_id}/placed")
 
 
@@ -222,7 +222,7 @@ async def test_a_batch_with_a_rejected_event_is_dead_lettered_after_the_others_a
 
 
 async def test_the_events_of_a_batch_share_one_retry_budget(shop: Shop) -> None:
-    """They share the message's lock, so their waits must not add up."""
+    """All events in one Service Bus message share its lock, so one time limit applies to all their retries."""
     shop.store.on_commit = [TransientFailure("503")] * 1000
     started = shop.clock.monotonic()
     with pytest.raises(TransientFailure):
@@ -252,7 +252,7 @@ async def test_without_a_settlement_completion_is_left_to_the_host(shop: Shop) -
 
 
 async def test_without_a_settlement_a_rejection_is_raised(shop: Shop) -> None:
-    """After a normal return the host would complete the message, and it would be lost."""
+    """Without a settlement client, the function cannot dead-letter. If it returned, the message would be lost."""
     with pytest.raises(MessageRejected, match=r"Malformed: .*currency") as raised:
         await shop.receive(examples.service_bus_message(examples.place_order_body(currency="secret")), settles=False)
     assert "secret" not in str(raised.value)
@@ -263,7 +263,7 @@ BATCH = "application/cloudevents-batch+json"
 
 
 def order_event(order_id: str, type: str = "order.placed") -> str:
-    """A structured CloudEvent that carries a placed order."""
+    """Return a structured-mode CloudEvent of the given type, with an order as its data."""
     text = examples.cloud_event_text(examples.place_order_body(order_id).decode(), id=f"{order_id}/placed")
     return text.replace("order.placed", type)
 
@@ -299,7 +299,7 @@ async def test_an_oversized_batch_is_rejected_without_being_split(shop: Shop) ->
 
 
 def with_effect(perform: Any) -> dict[str, Any]:
-    """Consumer options for an effect whose provider supports neither look-ups nor idempotency keys."""
+    """Return consumer options for an external call to a provider that supports no look-ups or idempotency keys."""
 
     async def pay(order: PlaceOrder, work: Any) -> Any:
         return await work.effect("charge", perform)
@@ -308,7 +308,7 @@ def with_effect(perform: Any) -> dict[str, Any]:
 
 
 async def test_a_message_claimed_by_another_worker_is_abandoned(shop: Shop) -> None:
-    """Without a settlement the function raises instead, and the host abandons the message."""
+    """If there is no settlement client, the function raises instead, and the host abandons the message."""
 
     async def die(_: str) -> str:
         raise CancelledError
@@ -325,7 +325,10 @@ async def test_a_message_claimed_by_another_worker_is_abandoned(shop: Shop) -> N
 
 
 async def test_an_uncertain_message_is_dead_lettered(shop: Shop) -> None:
-    """The description has the idempotency key to look up at the provider. A copy does not charge again."""
+    """When a charge gets no response, it is unknown whether it succeeded, so a redelivery must not charge again.
+
+    The dead-letter description has the idempotency key, which an operator can look up at the provider.
+    """
     calls = []
 
     async def charge(key: str) -> str:

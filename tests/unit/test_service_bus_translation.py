@@ -1,4 +1,4 @@
-"""Converting Service Bus messages to deliveries and outcomes to settlements, and the retry budget."""
+"""Tests how Service Bus messages become `Delivery` objects, how outcomes are settled, and how long retries may take."""
 
 import json
 from datetime import UTC, datetime, timedelta
@@ -23,12 +23,12 @@ def test_processed_duplicate_and_stale_messages_are_completed(done: Any) -> None
 
 @pytest.mark.parametrize("reason", list(Reason))
 def test_every_reason_is_dead_lettered_under_its_name(reason: Reason) -> None:
-    """Alerts depend on these names."""
+    """Alerts match on the dead-letter reason, so its text must not change."""
     assert settlement_of([Rejected(reason, "why")]) == DeadLetter(str(reason.value), "why")
 
 
 def test_a_description_is_truncated_to_the_service_bus_limit() -> None:
-    """With a longer one, dead-lettering would fail on every delivery."""
+    """With a description over the limit, dead-lettering would fail on every delivery."""
     settled = settlement_of([Rejected(Reason.MALFORMED, "é" * 5000)])
     assert settled is not None
     assert len(settled.description) == 2048
@@ -71,7 +71,7 @@ def test_a_time_without_a_zone_is_utc() -> None:
 
 
 def test_the_retry_budget_is_shorter_than_the_lock_renewal_in_host_json() -> None:
-    """Otherwise the lock would expire and the message would go to another worker during the retries."""
+    """Retries must end before the host stops renewing the lock, or another worker would receive the message."""
     written = json.loads(HOST_JSON.read_text())["extensions"]["serviceBus"]["maxAutoLockRenewalDuration"]
     hours, minutes, seconds = map(int, written.split(":"))
     assert timedelta(hours=hours, minutes=minutes, seconds=seconds).total_seconds() == LOCK_RENEWAL

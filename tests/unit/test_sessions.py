@@ -1,4 +1,4 @@
-"""Renewing a session's lock while one of its messages is processed."""
+"""Tests that a Service Bus session's lock is renewed while one of its messages is processed."""
 
 import asyncio
 from datetime import timedelta

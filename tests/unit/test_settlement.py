@@ -1,4 +1,4 @@
-"""The settlement client against the host's service over real gRPC."""
+"""Tests the client that settles Service Bus messages, over real gRPC against a fake of the host's service."""
 
 import subprocess
 import sys
@@ -20,7 +20,6 @@ async def test_a_message_is_completed_by_its_lock_token() -> None:
 
 
 async def test_a_message_is_dead_lettered_with_reason_and_description() -> None:
-    """Both arrive in the fields that the host reads, including non-ASCII text."""
     async with serving() as service, client_of(service) as settlement:
         await settlement.dead_letter(LOCK_TOKEN, "Malformed", "orderId: Größe fehlt")
         assert service.settled == [("dead_letter", "Malformed", "orderId: Größe fehlt")]

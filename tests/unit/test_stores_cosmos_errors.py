@@ -1,4 +1,4 @@
-"""Error mapping for Cosmos DB responses that the local emulator cannot produce on demand."""
+"""Tests how Cosmos DB errors become the library's exceptions, for errors that the local database cannot produce."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ def authentication_error(status: int) -> ClientAuthenticationError:
 
 
 def test_a_batch_in_which_every_operation_returns_424_is_transient() -> None:
-    """The SDK then reports no status. Nothing was written, and there was no conflict."""
+    """424 means "failed dependency". The SDK reports no status for such a batch, and nothing was written."""
     assert type(commit_failure(batch_error(0, statusCode=424), sent=True)) is TransientFailure
 
 
@@ -35,7 +35,7 @@ def test_the_retry_delay_is_read_from_the_failed_operation() -> None:
 
 
 def test_a_success_that_cannot_be_read_is_doubtful() -> None:
-    """The commit probably succeeded, but its response is unusable."""
+    """The commit probably succeeded, but its response is unreadable, so the outcome is unknown (`Doubtful`)."""
     broken = DecodeError("not JSON")
     broken.status_code = 200
     assert type(commit_failure(broken, sent=True)) is Doubtful
@@ -43,7 +43,10 @@ def test_a_success_that_cannot_be_read_is_doubtful() -> None:
 
 @pytest.mark.parametrize("error", [ServiceRequestError("x"), CosmosClientTimeoutError(), TimeoutError()])
 def test_a_commit_without_a_response_is_doubtful_only_if_it_was_sent(error: Exception) -> None:
-    """The SDK can report a missing response as a failure to send, so the exception's class is not enough."""
+    """A commit that was sent but got no response may have succeeded (`Doubtful`).
+
+    The exception's class does not show whether it was sent: the SDK can report a missing response as a failure to send.
+    """
     assert type(commit_failure(error, sent=True)) is Doubtful
     assert type(commit_failure(error, sent=False)) is TransientFailure
     assert type(read_failure(error)) is TransientFailure

@@ -1,4 +1,4 @@
-"""Features of `MemoryStore` beyond the store contract."""
+"""Tests the features of `MemoryStore` that the contract tests for all stores do not check."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Every request of a store call is reported, whether or not it got a response."""
+"""Tests that every HTTP request that a store makes is reported to telemetry, whether or not it got a response."""
 
 from types import SimpleNamespace
 

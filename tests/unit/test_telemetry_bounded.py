@@ -1,4 +1,4 @@
-"""Text from producers is truncated and made valid UTF-8 before it goes into telemetry."""
+"""Tests that text from producers is truncated and made valid UTF-8 before it goes into telemetry."""
 
 import logging
 from dataclasses import replace
@@ -85,7 +85,7 @@ def test_span_attributes_are_truncated() -> None:
 
 
 def test_destinations_after_the_first_fifty_are_counted_as_others() -> None:
-    """The relay reads destinations from documents that other programs can write. Names seen earlier are kept."""
+    """Other programs can write any destination name into the outbox, so a metric keeps only the first 50 names."""
     listener = Listener()
     listener.telemetry.hook(sent())
     for number in range(200):

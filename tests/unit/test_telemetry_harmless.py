@@ -1,4 +1,4 @@
-"""A failure in telemetry never fails a delivery."""
+"""Tests that a failure in telemetry never stops a message from being processed."""
 
 import logging
 from collections.abc import Iterator

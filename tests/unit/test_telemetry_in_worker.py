@@ -1,4 +1,4 @@
-"""The sample app's metrics, traces and logs, produced with Microsoft's worker library and the real Azure SDKs."""
+"""Tests the sample app's metrics, traces and logs, using Microsoft's worker library and the real Azure SDKs."""
 
 import asyncio
 import json
@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[2]
 _NO_STORAGE = (
     "AccountName=shop;AccountKey=a2V5;TableEndpoint=http://127.0.0.1:1/shop;BlobEndpoint=http://127.0.0.1:1/shop"
 )
-"""A storage account on a closed port, so a batch fails if one of its events must be parked."""
+"""A connection string for a closed port, so that saving a rejected event fails, and its batch fails too."""
 _MESSAGE, _COPY, _KEYLESS, _BATCH, _FAILED_BATCH = range(len(INVOCATIONS))
 
 
@@ -52,7 +52,7 @@ def report() -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def invocations(report: dict[str, Any]) -> list[dict[str, Any]]:
-    """The spans of the invocations, in their order."""
+    """Return the span of each invocation, in the order of `INVOCATIONS`."""
     return [span for span in report["spans"] if span["kind"] == "SpanKind.CONSUMER"]
 
 
@@ -75,7 +75,7 @@ def points(report: dict[str, Any], metric: str) -> list[dict[str, Any]]:
 
 
 def counts(report: dict[str, Any], metric: str) -> dict[tuple[Any, ...], Any]:
-    """A counter's values, by the values of its attributes."""
+    """Return a counter's values, keyed by the tuple of their attribute values."""
     return {tuple(point["attributes"].values()): point["value"] for point in points(report, metric)}
 
 
@@ -108,7 +108,10 @@ def test_a_batch_span_is_a_child_of_the_host_span_and_links_to_its_producers(inv
 def test_database_requests_are_child_spans_of_their_invocation(
     report: dict[str, Any], invocations: list[dict[str, Any]]
 ) -> None:
-    """A new message makes one commit, and a batch one per partition. A cached duplicate or missing id makes none."""
+    """A new message needs one commit, and a batch needs one per partition.
+
+    A duplicate that is found in the cache, or a message without an id, needs no database request.
+    """
     requests = [
         [span["name"] for span in report["spans"] if span["parent"] == invocation["id"]] for invocation in invocations
     ]
@@ -116,7 +119,7 @@ def test_database_requests_are_child_spans_of_their_invocation(
         ["commit orders"],
         [],
         [],
-        ["commit stock", "commit stock", "read stock", "read stock"],  # the handler reads the level that it changes
+        ["commit stock", "commit stock", "read stock", "read stock"],  # the handler reads the stock level first
     ]
     commit = next(span for span in report["spans"] if span["name"] == "commit orders")
     assert (commit["attributes"]["status"], commit["attributes"]["requestCharge"] > 0) == (200, True)

@@ -1,4 +1,4 @@
-"""Each event produces one structured log record, with the ids that operators search for and no message content."""
+"""Tests that each telemetry event gives one log record, with the ids that operators search for and no message body."""
 
 import dataclasses
 import json
@@ -89,7 +89,7 @@ def test_an_exception_is_logged_as_an_error_with_only_its_class_name(caplog: pyt
 
 
 def test_a_retry_is_logged_as_a_warning_with_its_cause_and_message_id(caplog: pytest.LogCaptureFixture) -> None:
-    """This makes an outage visible while it is still going on."""
+    """Logging each retry makes an outage visible while it is still going on."""
     level, found, _ = line(retrying(), caplog)
     assert level == logging.WARNING
     why = {"cause": "TransientFailure", "delay": 0.5, "error": "TransientFailure: 503"}
@@ -97,7 +97,7 @@ def test_a_retry_is_logged_as_a_warning_with_its_cause_and_message_id(caplog: py
 
 
 def test_a_failed_settlement_is_logged_with_the_fields_of_its_delivery(caplog: pytest.LogCaptureFixture) -> None:
-    """The message will be redelivered, and the key lets an operator match the two deliveries."""
+    """The message will be redelivered, and the logged deduplication key lets an operator match the two deliveries."""
     listener = Listener()
     end = ended(Duplicate(None, NOON))
     with (
@@ -180,7 +180,10 @@ def test_an_expired_claim_is_logged_as_needing_a_redelivery_or_an_operator(
 def test_a_published_message_is_logged_with_the_key_of_the_message_that_caused_it(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """The records for the commit and the send both have the outbox id and the key. The first also has the delivery."""
+    """The commit and the send are both logged with the outbox id and the incoming message's deduplication key.
+
+    The record for the commit also has the incoming message's other fields.
+    """
     listener = Listener()
     delivery = examples.delivery(correlation_id="c-9", attempt=2)
     with caplog.at_level(logging.DEBUG, logger="idempotency"):
@@ -219,7 +222,7 @@ def test_a_refused_message_that_blocks_later_ones_is_logged_as_retried_automatic
 
 
 def test_a_sweep_logs_a_warning_only_if_a_message_is_overdue(caplog: pytest.LogCaptureFixture) -> None:
-    """The sweep runs every minute, so an empty result is logged at debug level."""
+    """The search for overdue outbox messages (sweep) runs every minute, so an empty result is logged at debug level."""
     level, found, _ = line(waiting(400.0), caplog)
     assert (level, found) == (logging.WARNING, {"event": "OutboxWaiting", "container": "orders", "oldest": 400.0})
     caplog.clear()
@@ -264,7 +267,7 @@ def test_message_bodies_results_and_exception_texts_are_never_logged(caplog: pyt
 
 
 def test_a_line_break_in_a_message_id_is_escaped(caplog: pytest.LogCaptureFixture) -> None:
-    """Otherwise a producer could forge log lines about other messages."""
+    """With an unescaped line break, a producer could forge log lines about other messages."""
     forged = "1\nplace_order: processed"
     _, found, text = line(ended(Processed(None), delivery=examples.delivery(message_id=forged)), caplog)
     assert "\n" not in text
@@ -272,7 +275,7 @@ def test_a_line_break_in_a_message_id_is_escaped(caplog: pytest.LogCaptureFixtur
 
 
 def test_line_breaks_in_an_outbox_document_are_escaped(caplog: pytest.LogCaptureFixture) -> None:
-    """The relay reads documents that other programs may have written."""
+    """Other programs can write to the outbox, so text from its documents could also forge log lines."""
     forged = "1\norders: sent"
     names = {"key": forged, "destination": forged}
     for event in (
@@ -298,7 +301,7 @@ def test_sdks_do_not_log_each_request(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_sdks_are_quiet_as_soon_as_the_app_is_loaded() -> None:
-    """Otherwise an idle app would log each telemetry export, and then export that log, in an endless loop."""
+    """If the SDKs logged at INFO, an idle app would log each telemetry export and then export that log, endlessly."""
     program = f"""
 import logging
 logging.basicConfig(level=logging.INFO)

@@ -1,4 +1,4 @@
-"""The metrics that each event produces, captured with OpenTelemetry's in-memory reader."""
+"""Tests the metrics that each telemetry event produces, using OpenTelemetry's in-memory reader."""
 
 import dataclasses
 from datetime import timedelta
@@ -137,7 +137,7 @@ def test_claim_age_distinguishes_waiting_for_a_redelivery_from_waiting_for_an_op
 
 
 def test_an_outbox_message_counts_as_sent_once_and_repeats_are_counted_separately(listener: Listener) -> None:
-    """The backlog can then be calculated as staged minus sent minus parked."""
+    """The outbox backlog is the number committed (staged), minus those sent, minus those set aside (parked)."""
     for event in (staged(), staged(), staged(), sent(), sent(by="sweep"), sent(again=True), refused()):
         listener.telemetry.hook(event)
     metrics = listener.metrics()
@@ -152,7 +152,7 @@ def test_an_outbox_message_counts_as_sent_once_and_repeats_are_counted_separatel
 
 
 def test_a_sweep_records_zero_if_no_message_is_overdue(listener: Listener) -> None:
-    """Missing samples then mean that the sweep is not running."""
+    """Because every run records a value, a gap in the metric means that the outbox check (sweep) has stopped."""
     for oldest in (0.0, 400.0):
         listener.telemetry.hook(waiting(oldest))
     assert listener.metrics()["idempotency.outbox.oldest"] == [Point({"container": "orders"}, 400.0, 2)]

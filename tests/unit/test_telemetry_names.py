@@ -1,4 +1,4 @@
-"""The tables in docs/reference/telemetry.md list exactly the names that the code emits."""
+"""Checks that the tables in docs/reference/telemetry.md list exactly the names that the code emits."""
 
 import dataclasses
 import logging
@@ -96,7 +96,10 @@ def emit_everything() -> tuple[Listener, list[logging.LogRecord]]:
 
 
 def emit_in_invocation(listener: Listener, observe: Observe, delivery: Delivery, event: Event) -> None:
-    """Emit the event in an invocation that raises. A settlement or parking event is preceded by a rejection."""
+    """Emit `event` inside an invocation that then raises.
+
+    A `SettlementFailed` or `Parked` event follows a delivery's outcome, so a rejection is emitted before it.
+    """
     with suppress(KeyError), observe("place_order", "orders", [delivery]):
         if isinstance(event, SettlementFailed | Parked):
             listener.telemetry.hook(ended(Rejected(Reason.MALFORMED, "why"), delivery=delivery))
@@ -119,7 +122,7 @@ def test_metric_names_kinds_units_and_attributes_match_the_reference() -> None:
 
 
 def test_metrics_use_only_the_allowed_attributes() -> None:
-    """The reference explains each attribute, and no value is a message id, key or partition."""
+    """docs/reference/telemetry.md must list each attribute, and no value may be a message id, key or partition."""
     listener, _ = emit_everything()
     points = [point for series in listener.metrics().values() for point in series]
     assert {name for point in points for name in point.attributes} == ALLOWED_ATTRIBUTES

@@ -1,4 +1,4 @@
-"""The spans that invocations produce, captured with OpenTelemetry's in-memory exporter."""
+"""Tests the spans that invocations produce, using OpenTelemetry's in-memory exporter."""
 
 import asyncio
 from datetime import timedelta
@@ -24,7 +24,7 @@ def listener() -> Listener:
 
 
 def sent(message_id: str = "1001/placed", **properties: Property) -> Delivery:
-    """A delivery with these application properties."""
+    """Return a delivery with these application properties."""
     return examples.delivery(message_id=message_id, properties=properties)
 
 
@@ -150,7 +150,7 @@ def test_a_span_records_the_message_ids_and_the_outcome(listener: Listener) -> N
 
 
 def test_a_batch_span_counts_its_deliveries_by_outcome(listener: Listener) -> None:
-    """Message ids are left to the log records of the individual deliveries."""
+    """The batch's span has no message ids. They are in the log records of the individual deliveries."""
     batch = [sent(f"m-{n}") for n in range(3)]
     with listener.telemetry.batch("record_movement", "stock-movements", batch):
         for delivery in batch[:2]:
@@ -229,7 +229,7 @@ async def test_concurrent_deliveries_each_get_their_own_database_spans(listener:
 
 
 def test_a_published_message_carries_the_context_of_the_span_that_published_it(listener: Listener) -> None:
-    """Its consumer's span then becomes a child of that span, in the original producer's trace."""
+    """The next consumer's span then becomes a child of the publishing span, in the original producer's trace."""
     delivery = sent(traceparent=_PARENT)
     with listener.telemetry.message("place_order", "orders", [delivery]):
         passed_on = listener.telemetry.traceparent(delivery)
@@ -248,7 +248,7 @@ def test_without_a_span_the_producers_trace_is_passed_on(listener: Listener) -> 
 
 
 def test_a_relay_span_links_to_the_spans_that_published_its_messages(listener: Listener) -> None:
-    """The relay's span is a child of the host's span, and the parent of the relay's database requests."""
+    """The span for sending outbox messages is a child of the host's span, and the parent of its database requests."""
     entries = [unsent(f"00-{trace_id:032x}-{1:016x}-01") for trace_id in (1, 2, 1)]
     with listener.tracer.start_as_current_span("invocation") as host, listener.telemetry.page("orders", entries):
         listener.telemetry.hook(store_call())
@@ -266,7 +266,7 @@ def test_an_exception_in_the_relay_fails_its_span_with_the_class_name(listener: 
 
 
 def test_a_change_feed_page_without_outbox_messages_gets_no_span(listener: Listener) -> None:
-    """Such pages are common: the feed includes every change, even the relay's own updates to sent messages."""
+    """Such pages are common, because the feed includes every change, even marking an outbox message as sent."""
     with listener.telemetry.page("orders", []):
         pass
     assert listener.spans() == []

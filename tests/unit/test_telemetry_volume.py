@@ -1,4 +1,4 @@
-"""Telemetry limits its volume by aggregating and sampling, but keeps exact counts and logs every unusual outcome."""
+"""Tests that aggregation and sampling reduce telemetry, while counts stay exact and unusual outcomes are all logged."""
 
 import contextvars
 import logging

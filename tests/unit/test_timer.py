@@ -1,4 +1,4 @@
-"""The timer transport: finding a run's scheduled time, unscheduled runs, and catching up."""
+"""Tests how a timer finds a run's scheduled time, handles manual and start-up runs, and catches up on missed runs."""
 
 import json
 from collections.abc import AsyncGenerator
@@ -34,7 +34,10 @@ HOUR = timedelta(hours=1)
 
 
 def run(following: datetime | str | None, *, past_due: bool = False) -> func.TimerRequest:
-    """A timer request, decoded by the Functions SDK. `following` is the status's `Next`, or None for no monitor."""
+    """Build a timer request with the Functions SDK.
+
+    `following` becomes `ScheduleStatus.Next`. None omits the status, as for a timer with `use_monitor=False`.
+    """
     never = "0001-01-01T00:00:00+00:00"
     text = following.isoformat() if isinstance(following, datetime) else following
     status = {"Last": never, "Next": text, "LastUpdated": never} if text else None
@@ -44,7 +47,7 @@ def run(following: datetime | str | None, *, past_due: bool = False) -> func.Tim
 
 
 class Runs:
-    """Builds consumers that write one document per processed occurrence. The clock starts at noon."""
+    """Builds timer consumers that write one document for each scheduled time they process. The clock starts at noon."""
 
     def __init__(self) -> None:
         self.clock = ManualClock()
@@ -69,7 +72,7 @@ class Runs:
         work.create({"id": uuid4().hex, "type": "report", "due": occurrence.due.isoformat()})
 
     async def done(self) -> list[datetime]:
-        """The scheduled times that were processed, including any repeats."""
+        """Return the scheduled times that were processed, including any repeats."""
         return sorted([datetime.fromisoformat(each.body["due"]) async for each in self.store.having("type", "report")])
 
 
@@ -98,7 +101,7 @@ def test_a_message_id_that_is_not_an_occurrence_is_rejected(id: str | None) -> N
 
 
 async def test_a_scheduled_time_is_processed_once(runs: Runs) -> None:
-    """A repeated run has the same `Next`, even if it is past due or on another instance."""
+    """A repeated run has the same `ScheduleStatus.Next`, even if it is past due or on another instance."""
     hourly = TimerConsumer("hourly", runs.consumer())
     await timer.consume(hourly, run(NOON))
     runs.clock.advance(600)
@@ -119,7 +122,10 @@ async def test_a_slightly_early_run_is_accepted(runs: Runs) -> None:
 async def test_an_unscheduled_run_raises_unless_every_maps_it_to_the_latest_time(
     runs: Runs, following: datetime | None
 ) -> None:
-    """In a manual or start-up run, `Next` is in the future and must not be marked as processed."""
+    """In a manual or start-up run, `ScheduleStatus.Next` is a future time, which must not be marked as processed.
+
+    Given the timer's interval (`every`), the run processes the most recent scheduled time instead.
+    """
     with pytest.raises(NoOccurrence):
         await timer.consume(TimerConsumer("hourly", runs.consumer()), run(following))
     assert await runs.done() == []

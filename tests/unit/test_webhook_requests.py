@@ -1,4 +1,6 @@
-"""Which requests a webhook refuses or parks, what it never stores, and requests without a body."""
+"""Tests how webhooks handle oversized, invalid, unauthenticated and empty requests: which are refused, which are saved
+for an operator (parked), and that credentials are never stored.
+"""
 
 import hmac
 

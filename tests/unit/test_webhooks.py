@@ -1,4 +1,4 @@
-"""Webhooks process each event once, and acknowledge only events that are processed or parked."""
+"""Tests that webhooks process each event once, and acknowledge it only if it is processed or saved for an operator."""
 
 import base64
 import json
@@ -26,13 +26,13 @@ def sent(content: object, content_type: str) -> func.HttpRequest:
 
 
 def binary() -> func.HttpRequest:
-    """A binary-mode event. Its attributes are headers, with non-ASCII characters percent-encoded."""
+    """Return a request with a binary-mode CloudEvent, whose attributes are percent-encoded headers."""
     headers = {f"ce-{name}": value.replace(" ä", "%20%C3%A4") for name, value in ATTRIBUTES.items()}
     return request(json.dumps(DATA).encode(), headers=headers | {"Content-Type": "application/json"})
 
 
 async def test_an_event_is_a_duplicate_in_every_mode() -> None:
-    """The modes are structured, structured with Base64 data, binary and batched."""
+    """The CloudEvents modes are structured, structured with Base64 data, binary and batched."""
     shop = Shop()
     coded = ATTRIBUTES | {"data_base64": base64.b64encode(json.dumps(DATA).encode()).decode()}
     for each in (sent(event(), STRUCTURED), sent(coded, STRUCTURED), binary(), sent([event(), event()], BATCH)):
@@ -42,7 +42,7 @@ async def test_an_event_is_a_duplicate_in_every_mode() -> None:
 
 
 async def test_rejected_events_are_parked_and_acknowledged() -> None:
-    """Event Grid would drop the whole batch after a 400."""
+    """Rejected events are saved for an operator and acknowledged, because a 400 makes Event Grid drop the batch."""
     shop = Shop()
     await shop.tell(sent(event(), STRUCTURED))
     batch = [event("p-2"), event(shippedAt="2026-02-01T12:00:00Z"), event("p-3", shippedAt="soon"), {"no": "event"}]

@@ -1,4 +1,4 @@
-"""Warnings for mistakes that are possible only in an app without the decorators."""
+"""Tests the warnings about set-up mistakes that are possible only in an app that does not use the decorators."""
 
 import pytest
 
