@@ -8,7 +8,7 @@ from typing import Self
 
 
 class Cable:
-    """Forwards TCP connections to a local port until `pull` is called. Create it with `Cable.to`."""
+    """Forwards TCP connections to a local port. `pull` starts an outage and `plug` ends it."""
 
     def __init__(self, target: int) -> None:
         self._target = target

@@ -1,4 +1,4 @@
-"""Helpers to inspect the payment provider, and to expire a worker's claim on a message without waiting."""
+"""Helpers to inspect the payment provider and a worker's claim (its time-limited lock on a message)."""
 
 from datetime import datetime, timedelta
 from typing import Any
@@ -15,7 +15,7 @@ async def charges(provider: Payments, *order_ids: str) -> list[int]:
 
 
 async def until_called(desk: Desk, *order_ids: str) -> None:
-    """Wait until the provider is holding a charge request for each of these orders."""
+    """Wait until a charge request for each of these orders is hanging at the payment provider."""
 
     async def called() -> bool:
         return {hold["order_id"] for hold in await desk.stack.payments.holds()} >= set(order_ids)
@@ -24,7 +24,7 @@ async def until_called(desk: Desk, *order_ids: str) -> None:
 
 
 async def until_looked_up(desk: Desk) -> int:
-    """Wait until the provider is holding a look-up request, and return the number of that hold."""
+    """Wait until a request to look up a charge is hanging at the provider. Return the number that releases it."""
 
     async def asked() -> int | None:
         holds = await desk.stack.payments.holds()
@@ -34,13 +34,13 @@ async def until_looked_up(desk: Desk) -> int:
 
 
 async def claim_of(desk: Desk, order_id: str) -> dict[str, Any] | None:
-    """Return the marker that claims the order's charge, or None if charging has not started or has finished."""
+    """Return the marker that locks (claims) the order while it is being charged, or None if there is none."""
     markers = (await desk.documents("orders", order_id)).get("marker", [])
     return next((each for each in markers if "claimedUntil" in each), None)
 
 
 async def age_claim(desk: Desk, order_id: str, by: timedelta) -> None:
-    """Move a claim's stored timestamps into the past, because a test cannot advance the app's clock."""
+    """Move the timestamps of the order's claim (lock) into the past, because a test cannot advance the app's clock."""
     claimed = await claim_of(desk, order_id)
     assert claimed
     marker = claimed["marker"]

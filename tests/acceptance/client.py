@@ -26,7 +26,7 @@ class Response:
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """Create it with `Client.at`."""
+    """Places orders over HTTP. Create it with `Client.at`."""
 
     session: aiohttp.ClientSession
     desk: Desk
@@ -38,7 +38,6 @@ class Client:
             yield cls(session, desk)
 
     async def order(self, key: str, body: bytes | None = None) -> Response:
-        """POST an order with this idempotency key."""
         headers = {"Idempotency-Key": f'"{key}"', "Content-Type": "application/json"}
         async with self.session.post("/api/orders", data=body or form(), headers=headers) as response:
             return Response(response.status, dict(response.headers), await response.read())
@@ -50,6 +49,8 @@ class Client:
 
 
 def partition_of(key: str) -> str:
-    """Return the order id for an idempotency key. The caller is anonymous, because local requests need no function
-    key."""
+    """Return the id of the order that a request with this idempotency key creates.
+
+    The id also depends on the caller, which is "anonymous" because local requests need no function key.
+    """
     return new_order_id(Delivery(source="http/orders/anonymous", message_id=key, body=b""))

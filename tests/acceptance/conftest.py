@@ -1,4 +1,4 @@
-"""Fixtures for the local stack that most acceptance tests share."""
+"""Fixtures that start the local services and the sample app once, for most acceptance tests to share."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -14,7 +14,7 @@ from .stream import Stream
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def stack(tmp_path_factory) -> AsyncIterator[Stack]:
-    """The brokers, the database and the Functions host with the sample app, as child processes."""
+    """Start the brokers, the database and the Functions host with the sample app, as child processes."""
     logs: Path = tmp_path_factory.mktemp("logs")
     async with Stack.running(azurite=True, logs=logs) as running:
         yield running
@@ -22,14 +22,14 @@ async def stack(tmp_path_factory) -> AsyncIterator[Stack]:
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def open_desk(stack: Stack) -> AsyncIterator[Desk]:
-    """SDK connections that all tests share, because opening an AMQP link takes most of a second."""
+    """Open the SDK connections once for all tests, because opening an AMQP link takes most of a second."""
     async with Desk.at(stack) as desk:
         yield desk
 
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def desk(open_desk: Desk) -> AsyncIterator[Desk]:
-    """The test driver. After each test, it clears the database faults and waits until all messages are processed."""
+    """Yield the test driver. After the test, clear the injected database faults and let all messages finish."""
     yield open_desk
     await open_desk.release_all()
     await open_desk.until_quiet()
@@ -43,13 +43,11 @@ async def client(desk: Desk) -> AsyncIterator[Client]:
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def stream(open_desk: Desk) -> AsyncIterator[Stream]:
-    """The shared connections to the stock movements hub and to storage."""
     async with Stream.at(open_desk, "stock-movements") as stream:
         yield stream
 
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def prices(open_desk: Desk) -> AsyncIterator[Stream]:
-    """The shared connections to the price changes hub and to storage."""
     async with Stream.at(open_desk, "price-changes") as stream:
         yield stream

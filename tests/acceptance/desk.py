@@ -24,17 +24,17 @@ WINDOW_SECONDS = 601
 """One second more than the broker's duplicate detection window."""
 UNSENT = "SELECT VALUE COUNT(1) FROM c WHERE c.type = 'outbox' AND IS_DEFINED(c.unsent)"
 _QUERY_OPERATIONS = ("Query", "QueryPlan")
-"""`Desk.requests` leaves these out, because the tests' own reads are queries."""
+"""`Desk.requests` omits these Cosmos DB operations, because the tests' own queries would be counted too."""
 _DEADLINE_SECONDS = 90
 """The timeout for every wait. It is far longer than any passing test needs."""
 _POLL_SECONDS = 0.02
 _LONGEST_POLL_SECONDS = 0.2
-"""A poll is several SDK requests. Without backing off, a long wait keeps a core busy."""
+"""The polling interval grows up to this limit. Each poll makes several SDK requests, so fast polling wastes CPU."""
 
 
 @dataclass(frozen=True, slots=True)
 class Desk:
-    """The test driver for a running stack. It uses the real Azure SDKs. Create it with `Desk.at`."""
+    """Sends messages to the local services and inspects them through the Azure SDKs. Create it with `Desk.at`."""
 
     stack: Stack
     senders: dict[str, ServiceBusSender]
@@ -66,7 +66,6 @@ class Desk:
         return self.stack.host
 
     async def send(self, queue: str, body: bytes, message_id: str | None, **properties: Any) -> None:
-        """Send one message to a queue or topic."""
         await self.senders[queue].send_messages(ServiceBusMessage(body, message_id=message_id, **properties))
 
     async def resend(self, queue: str, body: bytes, message_id: str, **properties: Any) -> None:
@@ -79,7 +78,7 @@ class Desk:
         await self.stack.service_bus.advance_clock(LOCK_SECONDS)
 
     async def until(self, condition: Callable[[], Awaitable[Any]]) -> Any:
-        """Poll until `condition` returns a true value, and return that value."""
+        """Poll until `condition` returns a truthy value, and return that value."""
         pause = _POLL_SECONDS
         async with asyncio.timeout(_DEADLINE_SECONDS):
             while not (result := await condition()):
@@ -90,7 +89,7 @@ class Desk:
     async def hold_commits(self, partition: str, **fault: Unpack[Fault]) -> None:
         """Make every commit to a partition hang, including retries, until `release_all` is called.
 
-        By default, a commit is held before it is executed, and is executed when it is released.
+        By default, the database executes a hanging commit only after it is released.
         """
         await self.stack.cosmos.fault(
             **{"operation": "Batch", "partition_key": partition, "when": "before", "hold": True, "times": None, **fault}
@@ -109,7 +108,7 @@ class Desk:
         await self.until(held)
 
     async def until_held(self, partition: str, number: int = 1) -> None:
-        """Wait until the database is holding at least `number` requests for a partition."""
+        """Wait until at least `number` database requests for a partition are hanging."""
 
         async def held() -> bool:
             holds = await self.stack.cosmos.holds()
@@ -118,7 +117,7 @@ class Desk:
         await self.until(held)
 
     async def release_all(self) -> None:
-        """Clear all database faults and release the held requests."""
+        """Clear all injected database faults, and let the hanging requests continue."""
         await self.stack.cosmos.clear_faults()
         await self.stack.cosmos.release()
 
@@ -145,7 +144,7 @@ class Desk:
         await self.until(quiet)
 
     async def unsent(self) -> int:
-        """Count the outbox messages that are neither sent nor parked."""
+        """Count the outbox messages that are waiting to be sent. Those parked (saved for an operator) are excluded."""
         return await count_documents(self.database, ("orders", "customers"), UNSENT)
 
     async def until_idle(self, *others: FunctionsHost) -> None:
@@ -180,7 +179,7 @@ class Desk:
         return log.read_text()
 
     async def requests(self, container: str, partition: str) -> list[str]:
-        """Return the database operations on a partition in order, without queries."""
+        """Return the names of the Cosmos DB operations on a partition, oldest first. Queries are omitted."""
         records = await self.stack.cosmos.requests(container)
         return [
             record.operation

@@ -1,4 +1,4 @@
-"""A crash scenario that runs on every store. The real worker runs an app from the docs and is killed mid-commit."""
+"""Runs an example app from the docs and kills its worker during a commit. The tests of several stores share this."""
 
 import asyncio
 import json
@@ -24,7 +24,7 @@ PURCHASES = [{"tenant": tenant, "member": member, "points": p} for tenant, membe
 
 
 def write_app(page, folder):
-    """Write the page's example to `folder` as a function app, and return the app's topology."""
+    """Write a documentation page's example to `folder` as a function app, and return the app's topology."""
     (folder / "function_app.py").write_text(source_of(page))
     shutil.copy(ROOT / "host.json", folder)
     return declarations_of(load(page).app).topology.to_json()
@@ -34,7 +34,8 @@ def write_app(page, folder):
 async def running(page, folder, **settings):
     topology = folder / "services.json"
     content = await asyncio.to_thread(write_app, page, folder)
-    topology.write_text(json.dumps({"database": "unused"} | content))  # the stack always starts Cosmos DB
+    # The local stack always starts Cosmos DB, so it needs a database name even if the app uses none.
+    topology.write_text(json.dumps({"database": "unused"} | content))
     options = {"app_dir": folder, "topology": topology, "logs": folder / "logs"}
     async with (
         Stack.running(
@@ -55,8 +56,8 @@ class Loyalty:
     async def assert_survives_a_kill(self, *, held, release, points):
         """Kill the worker during its commits, and check that every purchase counts exactly once.
 
-        `held()` returns the tenants whose commits are hanging, and `release()` ends the hang. `points()` returns the
-        points of each card that exists.
+        `held()` returns the tenants whose commits are hanging, and `release()` lets those commits continue. `points()`
+        returns the points of each stored loyalty card.
         """
         desk, stack = self.desk, self.desk.stack
 
@@ -79,7 +80,7 @@ class Loyalty:
         assert await points() == dict.fromkeys(CARDS, 111)
 
     async def operate(self, *arguments):
-        """Run an operator command on the app, and return its output."""
+        """Run the CLI against the app with these arguments, and return its output."""
         command = [
             sys.executable,
             "-m",

@@ -24,7 +24,7 @@ def movements(sku: str, count: int) -> list[tuple[str, bytes]]:
 
 
 async def level(desk: Desk, sku: str) -> tuple[Decimal, int, int]:
-    """Return the stock level's sum and count, and the number of movement documents."""
+    """Return a SKU's total quantity, the number of movements in that total, and the number of movement documents."""
     found = await desk.documents("stock", sku)
     levels = found.get("level", [])
     assert len(levels) <= 1

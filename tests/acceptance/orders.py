@@ -5,14 +5,15 @@ from tests.examples import place_order_body
 from .desk import Desk
 
 PROCESSED_ONCE = {"order": 1, "order-line": 2, "outbox": 2, "notification": 1, "payment": 1, "marker": 3}
-"""The documents in the partition of a two-line order that was processed once. Three consumers have each written a
-marker, and two of them have published an event."""
+"""The number of documents of each type after a two-line order has been processed once.
+
+The order, notification and payment consumers each write a marker, and two of them publish an event.
+"""
 SUBSCRIBER_DOCUMENTS = {"notification": 1, "payment": 1, "outbox": 1, "marker": 2}
-"""The documents that the two subscribers write for one `OrderPlaced` event."""
+"""The number of documents of each type that the two subscribers write for one `OrderPlaced` event."""
 
 
 async def place(desk: Desk, *order_ids: str) -> None:
-    """Send orders to the `orders` queue."""
     for id in order_ids:
         await desk.send("orders", place_order_body(id), f"{id}/placed")
 

@@ -54,7 +54,7 @@ async def counts(desk: Desk) -> Counter[str]:
 async def publish(
     desk: Desk, container: str, partition: str, *messages: OutboxMessage, clock: Clock | None = None
 ) -> None:
-    """Commit messages to a partition's outbox through a consumer, without a queue. `clock` sets their timestamps."""
+    """Write messages to a partition's outbox by calling a consumer directly. `clock` sets their timestamps."""
 
     async def handler(to_publish: Sequence[OutboxMessage], work: UnitOfWork) -> None:
         for message in to_publish:

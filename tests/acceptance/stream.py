@@ -1,4 +1,4 @@
-"""The test driver for an event hub: it sends events, inspects checkpoints and parked events, and replays the hub."""
+"""Sends events to an event hub, rewinds it, and reads its checkpoints and parked events (saved for an operator)."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -18,7 +18,7 @@ from local.stack import ControlFailed, PartitionStatistics
 from .desk import Desk
 
 READERS = {"stock-movements": "record_movement", "price-changes": "price_changed"}
-"""The function that reads each hub."""
+"""The name of the sample's function that reads each event hub."""
 _CHECKPOINTS = "azure-webjobs-eventhub"
 _PARKED = "ParkedEvents"
 
@@ -31,9 +31,9 @@ class Stream:
     hub: str
     producer: EventHubProducerClient
     blobs: BlobServiceClient
-    """Reads checkpoints and the large bodies of parked events."""
+    """The client for reading checkpoints, and event bodies that are too large for a table row."""
     tables: TableServiceClient
-    """Reads parked events."""
+    """The client for reading parked events (failed events that are saved for an operator)."""
 
     @classmethod
     @asynccontextmanager
@@ -85,7 +85,7 @@ class Stream:
         await self.desk.until(done)
 
     async def until_busy(self) -> None:
-        """Wait until the host has a running invocation and unprocessed events for every partition."""
+        """Wait until every partition has unprocessed events and a running invocation."""
 
         async def busy() -> bool:
             checkpoints, partitions = await self.checkpoints(), await self.partitions()
@@ -109,11 +109,11 @@ class Stream:
         return True
 
     async def delivered_again(self) -> int:
-        """Count the redeliveries of events so far."""
+        """Return the total number of event redeliveries in all partitions."""
         return sum(partition.delivered - partition.first_delivered for partition in await self.partitions())
 
     async def parked(self, prefix: str) -> list[dict[str, Any]]:
-        """Return the parked events whose body or id contains `prefix`."""
+        """Return the events that were saved for an operator (parked) and whose body or id contains `prefix`."""
         rows = []
         try:
             async for row in self.tables.get_table_client(_PARKED).list_entities():

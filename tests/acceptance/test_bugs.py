@@ -1,4 +1,4 @@
-"""A message that triggers a handler bug is dead-lettered or parked with its reason. Other messages are processed."""
+"""Tests that a message that triggers a handler bug is dead-lettered or parked (saved for an operator)."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[2]
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def desk(tmp_path_factory) -> AsyncIterator[Desk]:
-    """A separate stack that runs the app with the planted bug."""
+    """Start separate local services with the app whose handlers have a deliberate bug."""
     settings = {"PYTHONPATH": str(ROOT)}
     async with (
         Stack.running(app_dir=APP, settings=settings, azurite=True, logs=tmp_path_factory.mktemp("logs")) as stack,
@@ -32,11 +32,12 @@ async def desk(tmp_path_factory) -> AsyncIterator[Desk]:
 
 
 async def test_message_that_triggers_a_bug_is_dead_lettered_after_three_deliveries(desk):
-    """The description has the exception's class and location, but never its text."""
+    """The dead-letter description has the exception's class and location, but never the exception's message."""
     await desk.send("orders", place_order_body("F1"), "F1/placed")
     await desk.until_empty()
     await desk.send("orders", place_order_body("F2", customerId="stumble"), "F2/placed")
-    # The success of F3 shows that the bug is specific to F2, but only if F3 starts after F2 has failed.
+    # The worker blames F2 for the bug only if another message starts after F2 has failed, and succeeds. So wait for
+    # F2's error before sending F3.
     await eventually(lambda: "KeyError" in desk.app_log())
     await desk.send("orders", place_order_body("F3"), "F3/placed")
     await desk.until_empty()
@@ -49,7 +50,7 @@ async def test_message_that_triggers_a_bug_is_dead_lettered_after_three_deliveri
 
 
 async def test_event_that_triggers_a_bug_is_parked_and_its_partition_continues(desk):
-    """The other events of its batch are processed, and so is the next batch."""
+    """The other events in the failing event's batch are processed, and so is the next batch."""
     async with Stream.at(desk, "stock-movements") as stream:
         bad = movement("F4-bad", "F4", "7", warehouse="stumble")
         good = movements("F4", 4)

@@ -1,4 +1,4 @@
-"""A command that resubmits a thousand dead-lettered messages is killed midway. No message is lost or doubled."""
+"""Kills the CLI while it resubmits a thousand dead-lettered messages, and checks that none is lost or doubled."""
 
 import asyncio
 import signal

@@ -30,7 +30,8 @@ async def test_dead_lettered_order_is_edited_and_resubmitted_in_the_browser(stac
             await page.clicks("Dead-lettered messages")
             await page.writes("message_id", "PG1/placed")
             await page.clicks("Filter")
-            await page.until("location.search.includes('PG1')")  # the unfiltered list has other tests' messages
+            # Wait for the filter to apply, because the unfiltered list also shows other tests' messages.
+            await page.until("location.search.includes('PG1')")
             await page.clicks("place_order:")
             await page.clicks("Show body")
             await page.writes("body", place_order_body("PG1").decode())
@@ -51,7 +52,6 @@ async def test_dead_lettered_order_is_edited_and_resubmitted_in_the_browser(stac
 
 
 async def test_parked_event_is_edited_and_resubmitted_in_the_console(stack, desk, stream):
-    """Afterwards the event is no longer listed, it has changed the stock level, and the overview shows none waiting."""
     await stream.send("PG2", [("m-PG2", movement_body("m-PG2", "PG2", quantity="much"))])
     await stream.until_read()
     app, auth = Services.of(function_app.app, Target("the test", stack.services.settings())), Auth()

@@ -59,7 +59,7 @@ async def test_killed_after_the_commit_before_its_response(desk):
 
 
 async def test_lost_commit_response_needs_no_redelivery(desk):
-    """The worker recognises its own commit by the attempt id in the marker."""
+    """The marker stores the id of the attempt that wrote it, so the worker can tell that its own commit succeeded."""
     before = (await desk.stack.service_bus.statistics())["orders"]
     await desk.stack.cosmos.fault(operation="Batch", partition_key="K4", when="after", drop=True, times=1)
     await place(desk, "K4")
@@ -71,7 +71,8 @@ async def test_lost_commit_response_needs_no_redelivery(desk):
 
 async def test_a_lock_expires_while_a_second_copy_runs(desk):
     """Two deliveries run at once. The first fails to complete the message, but nothing is doubled or dead-lettered."""
-    # Hold only the first delivery's commit. If it times out before the second commits, the result is the same.
+    # Make only the first delivery's commit hang. The test also passes if that commit times out before the second
+    # delivery commits.
     await desk.stack.cosmos.fault(operation="Batch", partition_key="K5", when="before", hold=True, times=1)
     await place(desk, "K5")
     await desk.until_held("K5")
@@ -105,7 +106,7 @@ async def test_the_broker_is_cut_off_between_commit_and_settlement(desk):
     await place(desk, "K7")
     await desk.until_held("K7")
     await desk.stack.service_bus.drop_connections()
-    # The SDK might reconnect in time to complete the message. Expiring the lock rules that out.
+    # Expire the lock, because the SDK might otherwise reconnect in time to complete the message.
     await desk.expire_locks()
     await desk.release_all()
     await desk.until_quiet()
@@ -116,7 +117,7 @@ async def test_the_broker_is_cut_off_between_commit_and_settlement(desk):
 
 
 async def test_repeated_kills_during_a_burst_lose_and_double_nothing(desk):
-    """At each of the three kills, one order is held in its commit and the others are at arbitrary stages."""
+    """The worker is killed three times. Each time, one order's commit is hanging and the others are at any stage."""
     ids = [f"K8-{n}" for n in range(30)]
     for third in (ids[:10], ids[10:20], ids[20:]):
         await desk.hold_commits(third[-1])

@@ -1,4 +1,4 @@
-"""Kills a worker between a successful commit and the completion of the message. The test starts its own stack."""
+"""Kills a worker between a successful commit and the completion of the message."""
 
 from pathlib import Path
 
@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 async def test_killed_after_the_commit_before_the_settlement(tmp_path):
     """The redelivery finds the marker and completes the message. Nothing is doubled or dead-lettered."""
     pid_file = tmp_path / "killed.pid"
-    # The setting is required, but no storage service has to run, because this app parks no events.
+    # `AzureWebJobsStorage` must be set, but this app never writes to storage, so Azurite is not started.
     storage = {"AzureWebJobsStorage": "UseDevelopmentStorage=true"}
     settings = {"PID_FILE": str(pid_file), "PYTHONPATH": str(ROOT), **storage}
     async with Stack.running(app_dir=APP, settings=settings, logs=tmp_path) as stack, Desk.at(stack) as desk:

@@ -12,7 +12,6 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 async def test_reused_idempotency_key_with_another_body_returns_422(client: Client) -> None:
-    """The response has problem details, and the first order is unchanged."""
     await client.order("h-3")
     response = await client.order("h-3", form(lines=1))
     assert (response.status, response.headers["Content-Type"].partition(";")[0]) == (422, "application/problem+json")
@@ -36,7 +35,7 @@ async def test_customer_put_is_conditional_on_the_etag(client: Client) -> None:
 
 
 async def test_webhook_event_is_processed_once(client: Client) -> None:
-    """The test also covers the validation handshake, a chunked body and an oversized body."""
+    """The test also sends the webhook validation handshake, a chunked body and an oversized body."""
     address = "/api/webhooks/parcels"
     async with client.session.options(address, headers={"WebHook-Request-Origin": "eventgrid.azure.net"}) as handshake:
         assert handshake.headers["WebHook-Allowed-Origin"] == "eventgrid.azure.net"

@@ -1,4 +1,4 @@
-"""After a failed HTTP request, a client retries with the same idempotency key and gets exactly one order."""
+"""Tests that a client that retries a failed request with the same idempotency key gets exactly one order."""
 
 import asyncio
 import json
@@ -25,7 +25,7 @@ async def test_concurrent_requests_with_one_key_create_one_order(client: Client)
 
 @pytest.mark.parametrize("when", ["before", "after"])
 async def test_retry_after_a_worker_crash_creates_one_order(client: Client, when: str) -> None:
-    """The first request returns 502. The retry is a replay only if the worker died after its commit."""
+    """The first request returns 502. If it had committed, the retry gets the stored response."""
     key, desk = f"h-killed-{when}", client.desk
     await desk.hold_commits(partition_of(key), when=when, drop=True)
     waiting = asyncio.create_task(client.order(key))

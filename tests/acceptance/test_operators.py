@@ -1,4 +1,4 @@
-"""Tests the CLI against the whole local stack: an operator finds, fixes and resubmits messages without doubling any."""
+"""Tests the CLI commands with which an operator finds, fixes and resubmits messages, against the local services."""
 
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
@@ -49,7 +49,7 @@ async def send_rejected_order(desk: Desk, body: bytes, message_id: str) -> None:
 
 
 async def test_fixed_order_is_resubmitted_within_the_duplicate_detection_window(desk, operator, tmp_path):
-    """The CLI refuses the unchanged message. The broker must not drop the fixed one, although it has seen its id."""
+    """The broker has already seen the order's message id, but must not drop the fixed order as a duplicate."""
     await send_rejected_order(desk, place_order_body("OP1", lines=0), "OP1/placed")
     _, output = await operator.run("dead-letters", "list", "--consumer", "place_order", "--message-id", "OP1/placed")
     assert "Malformed" in output
@@ -68,7 +68,7 @@ async def test_fixed_order_is_resubmitted_within_the_duplicate_detection_window(
 
 
 async def test_resubmitting_a_reused_id_is_refused_before_sending(desk, operator):
-    """A new message id does not help here, because the body still names the old order."""
+    """Resubmitting with `--new-id` is refused too, because the order id in the body does not match the new id."""
     await place(desk, "OP2")
     await desk.until_quiet()
     await send_rejected_order(desk, place_order_body("OP2", lines=1), "OP2/placed")
@@ -82,7 +82,7 @@ async def test_resubmitting_a_reused_id_is_refused_before_sending(desk, operator
 
 
 class Dying(DeadLetters):
-    """Fails after the first message has been sent, before it is removed from the dead-letter queue."""
+    """Simulates a failure after a message is resubmitted and before it is removed from the dead-letter queue."""
 
     async def open(self, letters: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         async def die(state: str) -> None:
@@ -160,7 +160,7 @@ async def test_explain_finds_an_order_by_message_id_order_id_or_key(desk, operat
 
 
 async def test_blocked_session_continues_in_order_after_resubmits(desk, operator, tmp_path):
-    """The first step is malformed and blocks the other two. It is fixed and resubmitted first, and they follow."""
+    """A malformed "picked" message blocks "packed" and "shipped". The operator fixes it, then resubmits those two."""
     await place_orders(desk, "OP7")
     for step, body in (("picked", b"{"), ("packed", None), ("shipped", None)):
         await desk.send("order-steps", body or step_body("OP7", step), f"OP7/{step}", session_id="OP7")
@@ -179,7 +179,7 @@ async def test_blocked_session_continues_in_order_after_resubmits(desk, operator
 
 
 async def test_parked_outbox_message_can_be_sent_again(desk, operator):
-    """The message was parked because its destination was missing. After the resend, the subscribers process it."""
+    """The message is saved for an operator (parked) as if its destination were missing, and then sent with the CLI."""
     await desk.hold_feed("orders")
     await place(desk, "OP8")
 
@@ -202,7 +202,7 @@ async def test_parked_outbox_message_can_be_sent_again(desk, operator):
 
 
 async def test_operator_resolves_an_uncertain_charge_as_not_done(desk, operator):
-    """Resolving only updates the claim so that the message can be processed again. It charges nobody."""
+    """`claims resolve` only updates the marker, so that the message can be processed again. It makes no charge."""
     now = datetime.now(UTC) - timedelta(minutes=1)
     key = DeduplicationKey.of("charge_payment", "order-events", "news-OP9")
     marker = Marker(

@@ -17,8 +17,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 async def test_a_new_order_is_written_in_one_round_trip(desk):
     """The order, its lines, the marker and the outbox message are written in one request.
 
-    Of the other five requests, the notification takes one, the payment takes two because it has an effect, and marking
-    the two outbox messages as sent takes two.
+    Five more requests follow: one for the notification, two for the payment (before and after calling the provider),
+    and two to mark the outbox messages as sent.
     """
     await desk.send("orders", place_order_body("A1", lines=3), "A1/placed")
     await desk.until_quiet()

@@ -1,4 +1,4 @@
-"""During a storage or database outage, an Event Hubs partition waits and then continues without losing events."""
+"""Tests that an Event Hubs partition waits during a storage or database outage, and loses no events."""
 
 import logging
 from collections.abc import AsyncIterator
@@ -42,7 +42,7 @@ class ProxiedApp:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def shared_site(tmp_path_factory) -> AsyncIterator[ProxiedApp]:
-    """The whole stack, with the host in this process and proxies in front of storage and the database."""
+    """Start the local services and an in-process host, with proxies in front of storage and the database."""
     logs = tmp_path_factory.mktemp("logs")
     async with AsyncExitStack() as cables, Stack.running(host=False, azurite=True, logs=logs) as stack:
         settings = stack.services.settings()
@@ -65,7 +65,7 @@ def site(shared_site: ProxiedApp) -> ProxiedApp:
 
 
 async def test_storage_outage_holds_the_checkpoint_until_the_event_is_parked(site):
-    """The valid event of the same batch is committed during the outage, and counts once."""
+    """The batch also has a valid event, which is committed during the outage and applied only once."""
     await site.stream.send("A1", movements("A1", 1))
     await site.until_read()
     for cable in site.storage:

@@ -1,4 +1,7 @@
-"""A published message takes effect once at each subscriber if and only if it was committed, even when a relay dies."""
+"""Tests that each subscriber processes a published message once, and only if the publisher's commit succeeded.
+
+Some tests kill the worker while it runs the relay (the function that sends outbox messages to the broker).
+"""
 
 import json
 from collections import Counter
@@ -14,11 +17,11 @@ from .publishing import counts, events, order_event, outbox_of, publish
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 FOREIGN_DOCUMENT = {"orderId": "O5", "type": "stranger"}
-"""A document from another writer. Tests give it an id that makes one of the app's creates fail."""
+"""A document that the app did not write. Tests give it an id that the app needs, to cause a conflict."""
 
 
 async def test_killed_between_commit_and_relay(desk):
-    """The relay had not yet read the commit from the change feed. The next worker reads it and sends once."""
+    """The worker dies before reading the outbox message from the change feed. The next worker sends it once."""
     before = await counts(desk)
     await desk.hold_feed("orders")
     await place(desk, "O1")
@@ -44,7 +47,8 @@ async def test_killed_between_send_and_marking_as_sent(desk, order_id, dropped):
     await desk.stack.cosmos.fault(operation="Batch", partition_key=order_id, delay_ms=1)  # let the first commit pass
     await desk.hold_commits(order_id, drop=True)
     await place(desk, order_id)
-    await desk.until_held(order_id, 3)  # the relay's mark-as-sent write, and both subscribers' writes
+    # Three commits hang: one marks the outbox message as sent, and one comes from each subscriber.
+    await desk.until_held(order_id, 3)
     if not dropped:
         await desk.stack.service_bus.advance_clock(WINDOW_SECONDS)
     killed = await desk.kill_worker()
@@ -57,7 +61,7 @@ async def test_killed_between_send_and_marking_as_sent(desk, order_id, dropped):
 
 
 async def test_a_refused_message_among_good_ones_is_parked(desk):
-    """The oversized message is parked with its reason. The other messages of the same commit arrive."""
+    """The oversized message is saved for an operator (parked). The other messages of the same commit are sent."""
     await publish(desk, "orders", "O4", order_event("O4-a"), order_event("O4-b", padding=300_000), order_event("O4-c"))
     await desk.until_quiet()
     first, refused, last = await outbox_of(desk, "orders", "O4")
@@ -98,7 +102,7 @@ async def test_failed_commit_publishes_nothing(desk):
 
 
 async def test_registration_is_published_once_despite_duplicates(desk):
-    """Here the customer document serves as the marker, and the destination is an event hub."""
+    """The customer document also serves as the deduplication marker, and the event is published to an event hub."""
     for _ in range(3):
         await desk.resend("customers", register_customer_body("O6"), "O6")
         await desk.until_quiet()

@@ -1,4 +1,4 @@
-"""Outbox messages take effect once despite a broker outage, lost leases or competing relays."""
+"""Tests the relays (the functions that send outbox messages) with broker outages, lost leases and two hosts."""
 
 import logging
 from collections import defaultdict
@@ -32,16 +32,16 @@ APP = Path(__file__).parent / "impatient_app"
 LEASE_EXPIRY = timedelta(minutes=2)
 """Longer than the time after which a change feed lease expires if it is not renewed."""
 MAX_RETRY_INTERVAL = timedelta(minutes=1)
-"""The maximum interval in the relay triggers' retry policy."""
+"""The maximum interval in the retry policy of the change feed triggers."""
 LEASE_RENEWAL = timedelta(seconds=20)
 """Longer than the intervals at which a host renews its leases and looks for free ones."""
 COUNT_OWNED_LEASES = "SELECT VALUE COUNT(1) FROM c WHERE IS_STRING(c.Owner)"
-"""Each relay has one lease."""
+"""Counts the change feed leases that a host owns. Each change feed trigger has one lease."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProxiedApp:
-    """The local services, and a host whose relays have a retry budget of zero."""
+    """The local services, and a host whose app fails the invocation as soon as sending an outbox message fails."""
 
     desk: Desk
     broker: Cable
@@ -52,7 +52,6 @@ class ProxiedApp:
     """The host that all tests of this module share."""
 
     async def until_quiet(self, *others: FunctionsHost) -> None:
-        """Wait until all messages are processed and all hosts are idle."""
         await self.desk.until_quiet(self.host, *others)
 
     @asynccontextmanager
@@ -69,7 +68,7 @@ class ProxiedApp:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def site(tmp_path_factory) -> AsyncIterator[ProxiedApp]:
-    """A stack with the host in this process."""
+    """Start the local services and an in-process host that reaches Service Bus through a proxy."""
     logs = tmp_path_factory.mktemp("logs")
     async with (
         AsyncExitStack() as cables,
@@ -126,7 +125,7 @@ async def test_killed_in_the_middle_of_a_send(site):
 
 
 async def test_two_hosts_relay_the_same_messages(site):
-    """The second host takes over the lease before any message is marked as sent, so both hosts send them.
+    """A second host takes over the change feed lease before the messages are marked as sent, so both send them.
 
     Each subscriber still processes each message once.
     """
@@ -138,9 +137,8 @@ async def test_two_hosts_relay_the_same_messages(site):
     await desk.until_held("P3")
 
     async def both_have_sent() -> bool:
-        return (await counts(desk) - before)["sent"] == 3 * len(
-            ids
-        )  # per order: one send by each host, and one payment event
+        # Each order causes three sends: its event from each of the two hosts, and one payment event.
+        return (await counts(desk) - before)["sent"] == 3 * len(ids)
 
     async with site.another_host(ahead=LEASE_EXPIRY) as second:
         await desk.until(both_have_sent)
@@ -157,7 +155,7 @@ async def test_two_hosts_relay_the_same_messages(site):
 
 
 async def test_backlog_of_thousands_of_messages_is_sent_once_and_in_order(site):
-    """Order is guaranteed among the messages of one partition key."""
+    """Ordering is guaranteed only among messages with the same partition key."""
     desk, keys, each = site.desk, [f"P4-{n}" for n in range(25)], 80
     await desk.hold_feed("customers")
     for key in keys:
@@ -172,7 +170,10 @@ async def test_backlog_of_thousands_of_messages_is_sent_once_and_in_order(site):
 
 
 async def test_sweep_sends_messages_while_the_leases_are_missing(site, caplog):
-    """With new leases, the change feed is then read from the beginning, and nothing is sent twice."""
+    """Without leases the change feed stops, so the timer that looks for unsent messages (the sweep) sends them.
+
+    When the lease container is recreated, the feed is read from the beginning, and nothing is sent twice.
+    """
     caplog.set_level(logging.INFO, "local.host")
     desk, ids = site.desk, ["P5-a", "P5-b", "P5-c"]
     before = await counts(desk)
@@ -186,9 +187,8 @@ async def test_sweep_sends_messages_while_the_leases_are_missing(site, caplog):
         return any("lease relay-orders" in text and "is gone" in text for text in logged)
 
     await desk.until(feed_has_stopped)
-    await publish(
-        desk, "orders", "P5-2", order_event("P5-b"), clock=ManualClock()
-    )  # old enough for the sweep to send it
+    # `ManualClock` dates the message in the past, because the sweep timer sends only old messages.
+    await publish(desk, "orders", "P5-2", order_event("P5-b"), clock=ManualClock())
     async with (
         aiohttp.ClientSession() as session,
         session.post(f"{site.host.url}/admin/functions/sweep_outbox", json={}) as response,
@@ -196,7 +196,7 @@ async def test_sweep_sends_messages_while_the_leases_are_missing(site, caplog):
         assert response.status == 202
 
     async def is_swept() -> bool:
-        # The resulting payment event stays unsent, because it is too recent for the sweep.
+        # Processing P5-b publishes a payment event, which stays unsent because the sweep sends only old messages.
         return await document_counts(desk, "P5-b") == SUBSCRIBER_DOCUMENTS and await desk.unsent() == 1
 
     await desk.until(is_swept)

@@ -1,4 +1,8 @@
-"""Each order is charged once despite crashes and timeouts. If the result cannot be determined, an operator decides."""
+"""Tests that each order is charged once despite crashes and timeouts.
+
+Before it calls the payment provider, a worker writes a claim (a time-limited lock on the message). If a later delivery
+cannot find out whether the charge was made, the message is dead-lettered for an operator.
+"""
 
 import json
 import logging
@@ -24,15 +28,15 @@ from .publishing import counts, order_event, outbox_of, publish
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 CLAIM_EXPIRY = timedelta(minutes=1)
-"""Longer than a claim lasts if it is not renewed."""
+"""Longer than a worker's claim (its lock on a message) lasts without renewal."""
 KEY_EXPIRY = timedelta(days=2)
-"""Longer than the effect's `keys_honoured_for`, after which the provider may have forgotten an idempotency key."""
+"""Longer than the payment provider is assumed to remember an idempotency key (`keys_honoured_for`)."""
 MAX_CONCURRENT_CALLS = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]["maxConcurrentCalls"]
 
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def provider(desk: Desk) -> AsyncIterator[Payments]:
-    """A provider that ignores idempotency keys, so that only the app can prevent a second charge."""
+    """Make the payment provider ignore idempotency keys, so that only the app can prevent a second charge."""
     provider = desk.stack.payments
     await provider.switch(honours_keys=False)
     yield provider
@@ -42,7 +46,7 @@ async def provider(desk: Desk) -> AsyncIterator[Payments]:
 
 
 async def kill(desk: Desk, *order_ids: str, after: timedelta = CLAIM_EXPIRY) -> None:
-    """Kill the worker, age the claims of these orders by `after`, and have the broker redeliver the messages."""
+    """Kill the worker, backdate its claims (locks) on these orders by `after`, and have the messages redelivered."""
     killed = await desk.kill_worker()
     for order_id in order_ids:
         await age_claim(desk, order_id, after)
@@ -52,7 +56,7 @@ async def kill(desk: Desk, *order_ids: str, after: timedelta = CLAIM_EXPIRY) -> 
 
 
 async def test_killed_before_the_call(desk, provider):
-    """The claim was written, but the provider was not called. The redelivery looks up the key and then charges."""
+    """The worker dies before it calls the provider. The redelivery finds no charge there, and then makes one."""
     await desk.hold_commits("T1-a", when="after", drop=True)
     await publish(desk, "orders", "T1", order_event("T1-a"))
     await desk.until(partial(claim_of, desk, "T1-a"))
@@ -64,7 +68,7 @@ async def test_killed_before_the_call(desk, provider):
 
 
 async def test_killed_during_the_call(desk, provider):
-    """The charge is still in progress. The redelivery repeats the look-up until it is done, and does not charge."""
+    """The redelivery keeps asking the provider about the unfinished charge, and does not start a second one."""
     await provider.fault(order_id="T2", hold=True)
     await place(desk, "T2")
     await until_called(desk, "T2")
@@ -80,7 +84,7 @@ async def test_killed_during_the_call(desk, provider):
 
 
 async def test_killed_after_the_charge_before_the_confirmation(desk, provider):
-    """The app has no record of the result. The redelivery looks it up and stores the receipt."""
+    """The worker dies before it stores the charge's result. The redelivery fetches the receipt from the provider."""
     await provider.fault(order_id="T3", when="after", hold=True)
     await place(desk, "T3")
     await until_called(desk, "T3")
@@ -113,7 +117,7 @@ async def test_killed_after_the_confirmation_before_the_settlement(desk, provide
 
 
 async def test_charge_whose_response_times_out_is_found_by_look_up(desk, provider):
-    """The worker renews its claim until the call times out, and finishes within the same delivery."""
+    """The worker keeps the message locked until the call times out, and then asks the provider for the result."""
     before = (await desk.stack.service_bus.statistics())[PAYMENTS]
     await provider.fault(order_id="T5", when="after", hold=True)
     await place(desk, "T5")
@@ -139,9 +143,10 @@ async def test_provider_outage_is_retried_within_one_delivery(desk, provider):
 
 
 async def test_two_workers_with_the_same_orders_charge_once(desk, provider, caplog):
-    """The second worker finds the first worker's claims and waits, without calling the provider."""
+    """The second worker sees that the first has locked (claimed) the orders, and waits without charging them."""
     caplog.set_level(logging.INFO, "local.host")
-    ids = [f"T7-{n}" for n in range(MAX_CONCURRENT_CALLS)]  # fills the first host, so the copies go to the second
+    # Use up all concurrent calls of the first host, so that the copies go to the second host.
+    ids = [f"T7-{n}" for n in range(MAX_CONCURRENT_CALLS)]
     await provider.fault(call="charge", hold=True, times=None)
     await place(desk, *ids)
     await until_called(desk, *ids)
@@ -161,7 +166,11 @@ async def test_two_workers_with_the_same_orders_charge_once(desk, provider, capl
 
 
 async def test_uncertain_charge_is_dead_lettered_until_an_operator_resolves_it(desk, provider):
-    """The provider offers no look-up and the keys have expired. One of the two orders was charged, and one was not."""
+    """The worker dies while charging two orders, and only one of the charges is made.
+
+    The app cannot tell which one: the provider cannot be queried, and the idempotency keys are too old for a safe
+    retry.
+    """
     charged, uncharged = ids = ["T8-a", "T8-b"]
     await provider.switch(can_be_asked=False)
     await provider.fault(order_id=charged, when="after", hold=True)

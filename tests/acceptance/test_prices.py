@@ -1,4 +1,4 @@
-"""The newest price from the event hub is kept, even if events arrive late, twice or at another worker."""
+"""Tests that the newest price is kept, even if price events arrive late, twice or at another worker."""
 
 import json
 from typing import Any
@@ -23,14 +23,14 @@ def price(sku: str, revision: int, amount: str | None = None) -> tuple[None, byt
 
 
 async def stored(desk: Desk, sku: str) -> dict[str, Any]:
-    """Return the only document in the article's partition."""
+    """Return the price document of a SKU, which must be the only document in its partition."""
     found = await desk.documents("prices", sku)
     [[document]] = found.values()
     return document
 
 
 async def test_a_batch_is_one_write_and_leaves_no_marker(desk, prices):
-    """The batch has ten unordered prices of one article. Only the newest is written."""
+    """The batch has ten revisions of one SKU's price, out of order. Only the newest is written."""
     await prices.send("R1", [price("R1", revision) for revision in (3, 10, 1, 2, 7, 4, 5, 6, 9, 8)])
     await prices.until_read()
     assert (await stored(desk, "R1"))["price"] == "10.50"
@@ -38,7 +38,7 @@ async def test_a_batch_is_one_write_and_leaves_no_marker(desk, prices):
 
 
 async def test_an_old_price_changes_nothing_on_another_worker(desk, prices):
-    """A restarted worker has only the stored revision to compare with. An equal revision is ignored too."""
+    """After a restart, the worker ignores a price unless its revision is higher than the stored one."""
     await prices.send("R2", [price("R2", 5)])
     await prices.until_read()
     before = await stored(desk, "R2")
@@ -79,7 +79,7 @@ async def test_a_replay_of_the_whole_hub_writes_nothing(desk, prices):
 
 
 async def test_a_price_that_cannot_be_read_is_parked(desk, prices):
-    """The valid event of the same batch is still processed."""
+    """A valid event in the same batch is still processed."""
     await prices.send("R5", [(None, b'{"sku": "R5"'), price("R5", 1)])
     await prices.until_read()
     [row] = await prices.parked("R5")

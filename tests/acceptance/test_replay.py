@@ -27,7 +27,7 @@ def movement_events(sku: str, count: int) -> list[Sent]:
 
 
 async def replay(desk: Desk, *arguments: str) -> tuple[int | None, dict[str, Any], str]:
-    """Run the command, and return its exit status, its JSON report and its standard error."""
+    """Run the replay command, and return its exit status, its JSON report and its standard error."""
     command = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "ops.replay", "record_movement", *arguments),
         cwd=ROOT,
@@ -75,7 +75,7 @@ async def test_a_replay_beside_the_running_app_does_nothing_twice(desk: Desk, tm
 
 
 async def test_blobs_are_replayed_as_files_are(desk: Desk) -> None:
-    """The blobs include empty capture windows, a truncated file, and events so old that their markers have expired."""
+    """Some blobs are empty, one is truncated, and one has events so old that their markers would have expired."""
     storage = desk.stack.services.settings()["AzureWebJobsStorage"]
     recent = captured(movement_events("RP3", 3), at="2099-01-31T12:00:00")
     blobs = {"0": recent, "1": b"", "2": captured([]), "3": recent[:-20], "4": captured(movement_events("RP4", 2))}

@@ -1,6 +1,6 @@
-"""Causes each failure reason on each trigger, and checks that the commands suggested by `status` resolve them all.
+"""Causes every kind of failure on each trigger, and checks that the commands that `status` suggests fix them all.
 
-The app runs in the real worker, and all cases share one run.
+The app runs in Microsoft's Python worker, and all cases share one run.
 """
 
 import asyncio
@@ -39,14 +39,14 @@ FAULTS = {
     "portal": COMMON_FAULTS,
     "agency": ("NoStableKey",),  # the event has neither its id property nor its partition key
     "rates/$Default": ("Malformed",),
-    "desk": ("Unaccounted",),  # HTTP: other failures are returned to the client and leave no record
-    "night-audit": ("Unaccounted",),  # timer: other failures only fail the run
+    "desk": ("Unaccounted",),  # other HTTP failures go to the client, so `status` does not list them
+    "night-audit": ("Unaccounted",),  # other timer failures only fail the run, so `status` does not list them
 }
 NO_MESSAGE = {"desk", "night-audit"}
 REASONS = {"Declined": "Refused", "OutOfOrder": "Blocked"}
-"""The failure reason of each fault whose name differs from its reason."""
+"""The reason that `status` reports for a fault, where it differs from the fault's name."""
 NIGHTS = {"TooLarge": 0, "Unaccounted": 0, "FingerprintMismatch": 3, "Blocked": 2, "OutOfOrder": 3}
-"""The expected final number of nights for each fault; the default is 1. A 0 means that the message is discarded."""
+"""The nights booked for each fault's room at the end; the default is 1. A 0 means that the message was discarded."""
 MAX_ROUNDS = 10
 
 
@@ -133,7 +133,7 @@ class Incident:
         return ran.json["groups"]
 
     def as_typed(self, group):
-        """Return the arguments of the suggested command, with its placeholders filled in."""
+        """Return the arguments of the command that `status` suggests for `group`, with placeholders filled in."""
         blocking = re.match(r"Waits for .* \((\w+)\)", group["description"])
         room = room_of(group["owner"], blocking[1] if blocking else group["reason"])
         (file := self.folder / room).write_bytes(booking(room))
@@ -142,9 +142,9 @@ class Incident:
         return tuple(values.get(word, word) for word in words)
 
     async def follow(self, groups):
-        """Run the suggested commands in order for each consumer, with the consumers in parallel.
+        """Run the commands that `status` suggests. Consumers are handled in parallel, each one's commands in order.
 
-        Each consumer's first command must succeed. A later one may fail and be repeated in the next round.
+        Each consumer's first command must succeed. A later one may fail, because the test calls this method again.
         """
         steps = defaultdict(dict)
         for group in groups:
@@ -188,7 +188,8 @@ async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident)
     listed = {(group["owner"], group["reason"]) for group in groups if group["command"] in ("dead-letters", "parked")}
     assert listed == {(consumer, REASONS.get(fault, fault)) for consumer, fault in cases if consumer not in NO_MESSAGE}
     assert {group["owner"] for group in groups if group["command"] == "effects"} >= NO_MESSAGE
-    for case in cases:  # simulates the manual steps "Remove the cause" and "Fix the code"
+    # Do what `status` asks the operator to do by hand: "Remove the cause" or "Fix the code".
+    for case in cases:
         await incident.rooms.commit(room_of(*case), [Create("fixed", {"id": "fixed"})])
     for _ in range(MAX_ROUNDS):
         await incident.follow(groups)

@@ -1,4 +1,4 @@
-"""An order's steps are processed in session order despite crashes, and a rejected step blocks the later ones."""
+"""Tests that an order's steps (picked, packed, shipped) are processed in order through a Service Bus session."""
 
 import json
 
@@ -28,7 +28,7 @@ async def send(desk: Desk, order_id: str, *steps: str) -> None:
 
 
 async def resend(desk: Desk, order_id: str, step: str) -> None:
-    """Send a step again, as an operator would resubmit a dead-lettered message."""
+    """Send an order's step message again, as an operator would after it was dead-lettered."""
     await desk.resend("order-steps", step_body(order_id, step), f"{order_id}/{step}", session_id=order_id)
 
 
@@ -40,7 +40,7 @@ async def place(desk: Desk, *order_ids: str) -> None:
 
 
 async def steps_of(desk: Desk, order_id: str) -> list[str]:
-    """Return the order's recorded steps, after checking that each has exactly one marker."""
+    """Return the order's recorded steps (such as "picked"), after checking that each has exactly one marker."""
     found = await desk.documents("orders", order_id)
     [order] = found["order"]
     steps = [step["step"] for step in order.get("steps", [])]
@@ -50,7 +50,7 @@ async def steps_of(desk: Desk, order_id: str) -> list[str]:
 
 
 async def test_a_step_waits_for_its_order(desk):
-    """The order arrives later through another queue. The first step is retried, and the others wait behind it."""
+    """The steps arrive before the order itself. "picked" is retried, and the later steps wait in the session."""
     await send(desk, "P1", *STEPS)
 
     async def held() -> bool:
@@ -65,7 +65,7 @@ async def test_a_step_waits_for_its_order(desk):
 
 @pytest.mark.parametrize("when", ["before", "after"])
 async def test_a_worker_dies_in_the_middle_of_a_session(desk, when):
-    """The worker dies before or after it commits the second step. That step is redelivered before the third."""
+    """The worker dies before or after it commits "packed". That message is redelivered before "shipped"."""
     order_id = f"P2-{when}"
     await place(desk, order_id)
     await send(desk, order_id, "picked")
@@ -117,7 +117,7 @@ async def test_two_hosts_share_the_sessions_and_keep_their_order(desk):
 
 
 async def test_rejected_step_blocks_later_steps_until_it_is_resubmitted(desk):
-    """The later steps are dead-lettered as `Blocked`. They succeed when they are resent after the fixed step."""
+    """The session's later messages are dead-lettered as `Blocked`, and succeed when resent after the fixed one."""
     await place(desk, "P5")
     await send(desk, "P5", "picked")
     await desk.send("order-steps", b'{"orderId": "P5"', "P5/packed", session_id="P5")

@@ -1,4 +1,4 @@
-"""Every stock movement from the event hub counts once, and events that can never succeed are parked."""
+"""Tests that each stock movement is applied once, and that invalid events are parked (saved for an operator)."""
 
 from decimal import Decimal
 
@@ -33,7 +33,7 @@ async def test_a_malformed_event_among_ten_is_parked_and_the_nine_are_processed(
 
 
 async def test_every_kind_of_poison_is_parked_with_its_reason(desk, stream):
-    """The three events have no id, another SKU in the body, and a reused id with different content."""
+    """One event has no id, one has a SKU that differs from its partition key, and one reuses another event's id."""
     good = movement("S3-m0", "S3", "5")
     await stream.send("S3", [good])
     await stream.until_read()

@@ -1,4 +1,4 @@
-"""Each scheduled occurrence of a timer takes effect once, despite repeated runs, concurrent hosts and crashes."""
+"""Tests that each scheduled run of a timer takes effect once, despite repeats, concurrent hosts and crashes."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
@@ -23,12 +23,14 @@ HOURLY_APP = Path(__file__).parent / "hourly_app"
 WAREHOUSES = ("north", "south")
 CLOSE = "close_of_day"
 TIMER_DISABLED = {f"AzureWebJobs.{CLOSE}.Disabled": "true"}
-"""Disables the schedule, because a scheduled run could start while a test is still sending movements."""
+"""Turns off the close-of-day timer, which could otherwise fire while a test is still sending stock movements."""
 
 
 async def test_run_repeated_after_a_crash_is_a_duplicate(tmp_path: Path) -> None:
-    """The host repeats the occurrence as past due. A manual run is refused, because its scheduled time is in the
-    future."""
+    """After the crash, the host repeats the run as past due.
+
+    The manual run that follows is refused, because it has no scheduled time.
+    """
     ahead = tmp_path / "ahead"
     ahead.write_text("0")
     async with Stack.running(host=False, azurite=True, logs=tmp_path) as stack, Desk.at(stack) as desk:
@@ -48,7 +50,7 @@ async def test_run_repeated_after_a_crash_is_a_duplicate(tmp_path: Path) -> None
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def desk(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Desk]:
-    """The sample app, with the close of day run only manually. Each test must use later days than the previous test."""
+    """Start the sample app with its timer off. Tests share it, so each must use later dates than the one before."""
     logs = tmp_path_factory.mktemp("days")
     async with Stack.running(azurite=True, settings=TIMER_DISABLED, logs=logs) as stack, Desk.at(stack) as desk:
         yield desk
@@ -69,7 +71,7 @@ async def move(desk: Desk, *days: str) -> None:
 
 
 async def closed(desk: Desk, since: str) -> list[tuple[str, int, str, str]]:
-    """Return the stored summaries from day `since` of March 2026 onwards."""
+    """Return the stored daily warehouse summaries from day `since` of March 2026 onwards."""
     partitions = [await desk.documents("warehouses", warehouse) for warehouse in WAREHOUSES]
     summaries = [each for documents in partitions for each in documents.get("closed-day", [])]
     found = sorted((each["warehouseDay"], each["movements"], each["came"], each["left"]) for each in summaries)
@@ -77,7 +79,7 @@ async def closed(desk: Desk, since: str) -> list[tuple[str, int, str, str]]:
 
 
 def summaries(*days: str) -> list[tuple[str, int, str, str]]:
-    """Return the expected summaries of these days."""
+    """Return what `closed` should return after `move` was called for these days."""
     return [(f"2026-03-{day}/{warehouse}", 2, "1", "2") for day in days for warehouse in WAREHOUSES]
 
 
@@ -100,7 +102,7 @@ async def test_next_run_continues_where_a_killed_run_stopped(desk: Desk) -> None
 
 
 async def test_two_instances_at_once_close_each_day_once(desk: Desk) -> None:
-    """Both instances find the same days due, and only one commit succeeds for each day."""
+    """Both instances try to summarize the same days, and only one commit succeeds for each day."""
     await move(desk, "04", "05")
     await desk.hold_commits("north", container="warehouses")
     async with FunctionsHost.running(ROOT, desk.stack.services.settings() | TIMER_DISABLED) as second:

@@ -1,4 +1,4 @@
-"""A message and a handler for tests to declare in different ways."""
+"""A deposit message and its handler, which the tests register with different decorators."""
 
 from decimal import Decimal
 

@@ -10,5 +10,5 @@ def app():
 
 @pytest.fixture
 def required_options(app):
-    """The `container=` and `partition=` options, which every consumer decorator requires."""
+    """Return the `container=` and `partition=` options, which every consumer decorator requires."""
     return {"container": app.container("accounts", partition_key="/accountId"), "partition": "account_id"}

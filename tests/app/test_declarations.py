@@ -1,4 +1,4 @@
-"""Valid declarations generate the right functions. Invalid ones fail at import, with an error that names the fix."""
+"""Tests that decorators generate the right functions, and that a wrong declaration fails at import with advice."""
 
 from datetime import timedelta
 from uuid import UUID, uuid4
@@ -95,7 +95,7 @@ def test_conflicts_and_invalid_sources_fail(app, required_options, mistake, fix)
 
 
 def test_names_come_from_the_source_and_handlers_are_returned_unchanged(app, required_options):
-    """Consumer names are part of the stored deduplication keys, so the defaults must never change."""
+    """The default consumer names must never change, because they are part of the stored deduplication keys."""
     assert app.on_queue("q", **required_options)(postponed) is postponed
     app.on_subscription("t", "s", function_name="a", **required_options)(deposit)
     app.on_event_hub("h", function_name="b", **required_options)(deposit)

@@ -1,4 +1,4 @@
-"""Bodies are parsed as the handler's annotated type. Errors give the cause and position, but never quote the body."""
+"""Tests that a body is parsed as the handler's annotated type, and that parse errors never quote the body."""
 
 from dataclasses import dataclass
 from datetime import date

@@ -1,4 +1,4 @@
-"""Nested, numeric and hierarchical partition keys, declared through the decorators."""
+"""Tests how the decorators handle nested, numeric and hierarchical partition keys."""
 
 import pytest
 from pydantic import BaseModel

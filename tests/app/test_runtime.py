@@ -1,4 +1,4 @@
-"""How declared consumers behave at run time."""
+"""Tests how the consumers of an `IdempotentApp` process messages and use app settings."""
 
 import asyncio
 import gc

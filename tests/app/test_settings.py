@@ -1,4 +1,4 @@
-"""Connection settings are validated when they are read. Errors list every problem and never contain a secret."""
+"""Tests the validation of connection settings. An error must list every problem and never contain a secret."""
 
 import pytest
 from hypothesis import given
@@ -19,7 +19,7 @@ STORAGE = f"DefaultEndpointsProtocol=https;AccountName=shop;AccountKey={KEY};End
 
 
 def clients(connection_string: str) -> object:
-    """Build the storage SDK's clients, which runs its own connection string parser."""
+    """Build the storage clients, so that the Azure SDK also parses the connection string."""
     return connect(KeyedAccount(connection_string))
 
 
@@ -68,7 +68,6 @@ def test_a_user_assigned_identity_is_named_by_its_client_id() -> None:
 
 
 def test_one_error_lists_the_invalid_settings_of_every_service() -> None:
-    """An operator can then fix them all in one deployment."""
     with pytest.raises(SettingsError) as fault:
         check_all(
             {
@@ -187,7 +186,7 @@ INVALID_HOSTS = [
 
 @pytest.mark.parametrize("host", INVALID_HOSTS)
 def test_an_invalid_host_is_rejected_with_the_name_of_its_setting(host: str) -> None:
-    """Otherwise the first message would fail with an unrelated error."""
+    """Without this check, the first message would fail with an error that does not name the setting."""
     for read, name, value in (
         (cosmos, "CosmosConnection", f"AccountEndpoint=https://{host}/;AccountKey={KEY};"),
         (cosmos, "CosmosConnection__accountEndpoint", f"https://{host}/"),
@@ -253,7 +252,7 @@ def corrupted(connection: str) -> list[str]:
 
 @pytest.mark.parametrize("text", [*corrupted(STORAGE), *corrupted(WITH_ENDPOINTS), *SHORT_FORMS])
 def test_a_corrupted_storage_connection_string_is_rejected_when_it_is_read(text: str) -> None:
-    """Otherwise the health check would pass, and the error would appear only when the first event is parked."""
+    """If the string were accepted, the health check would pass and the first write to storage would fail."""
     with pytest.raises(SettingsError, match="AzureWebJobsStorage: Expected") as fault:
         storage({"AzureWebJobsStorage": text})
     assert "hunter2" not in str(fault.value)
@@ -304,13 +303,13 @@ def test_a_namespace_accepts_the_forms_that_azure_issues(text: str) -> None:
 
 @pytest.mark.parametrize("text", [text for text in corrupted(NAMESPACE) if "hunter2!" not in text])
 def test_a_damaged_namespace_string_is_reported_under_its_own_name(text: str) -> None:
-    """The key's format is not checked, because the emulator's key is not base64."""
+    """A corrupted key is not tested. Keys are not validated, because the emulator's key is not base64."""
     with pytest.raises(SettingsError, match=r"\ABus: Expected Endpoint"):
         ServiceBusSettings.read({"Bus": text}, "Bus")
 
 
 def test_names_ignore_case() -> None:
-    """Python upper-cases the environment on Windows."""
+    """On Windows, Python converts the names of environment variables to upper case."""
     settings = cosmos({"COSMOSCONNECTION__ACCOUNTENDPOINT": URL, "COSMOSCONNECTION__CREDENTIAL": "ManagedIdentity"})
     assert (settings.endpoint, settings.credential) == (URL, "managedidentity")
 

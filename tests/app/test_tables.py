@@ -1,4 +1,4 @@
-"""Declaring a table in place of a container."""
+"""Tests apps that store their documents in Table storage instead of a Cosmos DB container."""
 
 import azure.functions as func
 import pytest

@@ -1,4 +1,4 @@
-"""Reading topology.json."""
+"""Tests how topology.json is read, and the marker TTLs that are computed from it."""
 
 import json
 from datetime import timedelta
@@ -22,13 +22,13 @@ def test_queues_are_read_with_their_limits() -> None:
 
 @pytest.mark.parametrize("queue", ["orders", "customers"])
 def test_markers_outlive_a_message_that_is_resubmitted_at_the_last_moment(queue: str) -> None:
-    """A message can stay in the queue for 7 days, be resubmitted up to 14 days later, and stay for another 7 days."""
+    """Markers must last 28 days: 7 in the queue, 14 until an operator resubmits, and 7 in the queue again."""
     assert Topology.read(FILE).queue(queue).retention().duration >= timedelta(days=28)
 
 
 @pytest.mark.parametrize("subscription", ["notifications", "payments"])
 def test_markers_outlive_every_duplicate_in_a_subscription(subscription: str) -> None:
-    """The message TTL comes from the topic, and the resubmission allowance from the subscription."""
+    """The marker TTL is computed from the topic's message TTL and the subscription's time limit for resubmitting."""
     topic = Topology.read(FILE).topic("order-events")
     assert topic.retention(subscription).duration >= timedelta(days=28)
 
@@ -73,7 +73,6 @@ def test_the_error_for_an_unknown_name_lists_the_known_names() -> None:
 
 
 def test_a_file_with_a_misspelt_setting_is_rejected(tmp_path: Path) -> None:
-    """Otherwise the setting would be silently ignored."""
     content = json.loads(FILE.read_text())
     content["queues"]["orders"]["lockDurations"] = content["queues"]["orders"].pop("lockDuration")
     file = tmp_path / "topology.json"

@@ -1,4 +1,4 @@
-"""Finding and loading the optional topology.json, and merging it with the app's declarations."""
+"""Tests how the optional topology.json is found, loaded and merged with the app's declarations."""
 
 import json
 import runpy

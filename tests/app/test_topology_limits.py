@@ -1,4 +1,4 @@
-"""Values that Azure would not accept are rejected when topology.json is read. Errors give their path in the file."""
+"""Tests that topology.json rejects values that Azure would not accept, with their location in the file."""
 
 import copy
 import json
@@ -23,7 +23,7 @@ HUB = ("eventHubs", "stock-movements")
 
 
 class FakePath:
-    """A stand-in for a `Path` that returns the given content."""
+    """A fake `Path` whose `read_bytes` returns the given content."""
 
     def __init__(self, content: object) -> None:
         self._bytes = content if isinstance(content, bytes) else json.dumps(content).encode()
@@ -47,7 +47,7 @@ def changed(place: tuple[str, ...], value: object) -> dict[str, Any]:
 
 
 def renamed(kind: str, name: str) -> dict[str, Any]:
-    """Return the sample's topology with only the first entity of a section, under a new name."""
+    """Return the sample's topology with the section `kind` reduced to its first entry, renamed to `name`."""
     [first, *_] = VALID[kind].values()
     return changed((kind,), {name: first})
 
@@ -160,7 +160,7 @@ def test_counts_are_accepted_only_within_azure_limits(place: tuple[str, ...], co
 @pytest.mark.parametrize("value", ["10", 10.0, True, None, [10]])
 @pytest.mark.parametrize("place", list(COUNTS))
 def test_counts_are_whole_numbers(place: tuple[str, ...], value: object) -> None:
-    """Values are not coerced, because the deployment reads them from the file exactly as they are written."""
+    """A value such as "10" is not converted to a number, because Bicep reads the file exactly as it is written."""
     assert list(errors_of(changed(place, value))) == [".".join(place)]
 
 
@@ -168,7 +168,7 @@ EXCESSIVE_TTL = {"defaultMessageTimeToLive": "P20000D"}
 
 
 def test_a_message_ttl_that_needs_more_than_the_maximum_marker_ttl_is_rejected() -> None:
-    """A duplicate could then arrive after Cosmos DB has deleted its marker."""
+    """With such a long message TTL, a duplicate could arrive after Cosmos DB has deleted its marker."""
     content = changed(ORDERS, VALID["queues"]["orders"] | EXCESSIVE_TTL)
     assert "retention window" in errors_of(content)["queues.orders"]
     content = changed(TOPIC, VALID["topics"]["order-events"] | EXCESSIVE_TTL)
@@ -177,7 +177,7 @@ def test_a_message_ttl_that_needs_more_than_the_maximum_marker_ttl_is_rejected()
 
 @pytest.mark.parametrize("path", INVALID_PATHS)
 def test_an_invalid_or_reserved_partition_key_path_is_rejected(path: object) -> None:
-    """The store writes the key into every document, so it must not collide with a Cosmos DB or marker field."""
+    """The partition key is written into every document, so it must not overwrite a Cosmos DB or marker field."""
     assert list(errors_of(changed(("containers", "orders", "partitionKeyPath"), path))) == [
         "containers.orders.partitionKeyPath"
     ]
@@ -257,7 +257,7 @@ def test_invalid_duplicate_or_too_many_consumer_groups_are_rejected(groups: obje
 
 
 def test_an_event_hub_may_have_no_consumer_groups() -> None:
-    """An app that only publishes to an event hub needs none."""
+    """An app that only publishes to an event hub needs no consumer group."""
     assert read(changed((*HUB, "consumerGroups"), [])).event_hub("stock-movements").consumer_groups == ()
 
 
@@ -281,19 +281,19 @@ def test_a_subscription_with_rules_must_replace_the_default_rule(rules: object) 
 
 @pytest.mark.parametrize("rule", [{}, {"sqlExpression": "1=1"}, {"correlationFilter": {}}, {"correlationFilter": "x"}])
 def test_a_rule_must_be_a_correlation_filter_with_a_label(rule: object) -> None:
-    """The deployment supports no other kind of rule."""
+    """The Bicep templates can deploy only this kind of subscription rule."""
     assert errors_of(changed((*SUBSCRIPTION, "rules"), {"$Default": rule}))
 
 
 @pytest.mark.parametrize("name", ["orders", "Orders"])
 def test_a_topic_and_a_queue_cannot_share_a_name(name: str) -> None:
-    """They are in the same namespace, where names are case-insensitive."""
+    """Queues and topics share one Service Bus namespace, in which names are case-insensitive."""
     [message] = errors_of(renamed("topics", name)).values()
     assert "A queue and a topic cannot share a name" in message
 
 
 def test_the_lease_container_must_be_separate_and_have_a_valid_name() -> None:
-    """Lease updates in a data container would show up in the change feed that they track."""
+    """If leases were stored in a data container, every lease update would appear in that container's change feed."""
     [message] = errors_of(changed(("leaseContainer",), "orders")).values()
     assert "is also a data container" in message
     assert list(errors_of(changed(("leaseContainer",), "a/b"))) == ["leaseContainer"]

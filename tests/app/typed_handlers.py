@@ -1,4 +1,4 @@
-"""A typing test. If mypy stops detecting one of the mistakes below, it reports that `type: ignore` as unused."""
+"""Checks that mypy detects the mistakes below. If it misses one, it fails on the unused `type: ignore`."""
 
 from typing import assert_type
 

@@ -22,7 +22,7 @@ class Upgraded:
 
     @property
     def sent(self):
-        """The idempotency keys and messages that the release sent to other systems, and the messages it rejected."""
+        """The idempotency keys and messages that the earlier release sent or rejected when its data was recorded."""
         file = self.folder / "sent.json"
         return json.loads(file.read_text()) if file.exists() else {}
 

@@ -1,7 +1,7 @@
 """An app written with the decorators of release cd1b625.
 
-It covers the kinds of partition key and the default consumer names, because both affect the IDs of stored documents.
-Like program.py, it runs first on the release's code and later in the tests, so it imports nothing from the tests.
+It uses each kind of partition key and the default consumer names, because both affect the IDs of stored documents. It
+must import nothing from the tests, because it also runs on that release's code to record the fixtures.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""An application written against the released APIs. A release runs it to write the fixtures; the tests run it again.
+"""An app that runs on each earlier release to record test data, and on the current code to read that data.
 
 It must load in every release, so it imports nothing from the tests and uses newer APIs only inside functions.
 """
@@ -34,7 +34,7 @@ def attributes(id, **more):
 
 
 def messages(n=1):
-    """Map message IDs to (body, properties, content type). A different `n` gives different bodies for the same IDs."""
+    """Return test messages as {id: (body, properties, content type)}. `n` changes the bodies but not the IDs."""
     data = {"n": n}
     return {
         "json": (b'{"b": [1.50, 1e3, null], "a": "\\u00e9", "n": %d}' % n, {}, None),
@@ -53,7 +53,7 @@ def messages(n=1):
 
 
 def reinterpreted(n=1):
-    """Like `messages`, but for messages that the releases identify or validate differently."""
+    """Return test messages whose ID or validity differs between releases, in the same format as `messages`."""
     data = {"n": n}
     return {
         "forwarded": (text(event("f1", data=data)), attributes("f2"), "application/json"),
@@ -119,7 +119,11 @@ async def deliver(consumer, id, body=b"{}", source="q", **more):
 
 
 class Program:
-    """Builds the test consumers. Their handlers return `result`, so a test can tell a stored result from a new one."""
+    """Builds the test consumers.
+
+    Their handlers return `result`. Recording and testing use different values, so a test can tell whether a result was
+    stored by the earlier release or comes from running the handler again.
+    """
 
     def __init__(self, app, result):
         self.app = app
@@ -131,7 +135,10 @@ class Program:
         return lib.IdempotentConsumer(name=name, handler=handler, **parts | more)
 
     async def through_queue(self, kind, id, body, properties, content_type, attempt=1, **more):
-        """Deliver a Service Bus message and return its outcomes. `kind` is the marker type: "inbox" or "entity"."""
+        """Deliver a Service Bus message and return its outcomes.
+
+        `kind` is "inbox" for a separate marker document, or "entity" if the created document serves as the marker.
+        """
 
         async def handler(delivery, work):
             if kind == "entity":

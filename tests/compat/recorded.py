@@ -17,8 +17,9 @@ def folder_of(release):
 def files_of(release):
     """Return the text of a release's recorded files, by name.
 
-    Names are `path` for source files, `page#number` for documentation examples and `init/path` for files from `init`.
-    They share one JSON file because git would treat a plain copy as a renamed file and merge a fork's edits into it.
+    A name is `path` for a source file, `page#number` for a documentation example, or `init/path` for a file that the
+    `init` command created. All are kept in one JSON file, because git would mistake a plain copy for a renamed source
+    file and merge a fork's edits into it.
     """
     return json.loads((folder_of(release) / "files.json").read_text())
 

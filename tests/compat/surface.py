@@ -1,6 +1,6 @@
 """Prints the public API of the source tree in the working directory as JSON: names, flags, routes and parameters.
 
-It runs on a release to record it and on the current code to check it, so it imports nothing from the tests.
+This script must import nothing from the tests, because it also runs in checkouts of earlier releases.
 """
 
 import argparse
@@ -18,7 +18,7 @@ import click
 
 
 def defined_names(path):
-    """Yield the public names that a module defines or lists in `__all__`. Other imported names are not its API."""
+    """Yield the public names that a module defines or lists in `__all__`. Names that it only imports are skipped."""
     for node in ast.parse(path.read_text()).body:
         match node:
             case ast.Assign(targets=[ast.Name(id="__all__")]):

@@ -1,4 +1,4 @@
-"""Forks of the repository that followed the READMEs of version 0.1 keep working with today's other files."""
+"""Tests that a fork that was customized as the READMEs of version 0.1 describe still works after an upgrade."""
 
 import asyncio
 import json
@@ -64,7 +64,7 @@ def second_recipe_with_old_wiring():
 
 @pytest.fixture
 def fork(tmp_path):
-    """Today's files. A test writes the files that the user had edited over them."""
+    """Copy the current project to a folder. Each test then overwrites the files that a fork's owner had edited."""
     folder = tmp_path / "fork"
     for name in ("shared", "ops", "infra/hooks"):
         shutil.copytree(ROOT / name, folder / name)
@@ -144,7 +144,8 @@ async def test_a_readme_recipe_is_provisioned_and_runs_under_the_worker(fork, re
             ) as hub:
                 await hub.send_batch([event], partition_key="A")
             await eventually(lambda: documents("stock", "last-movement"))
-            await eventually(lambda: documents("orders", "1-payment"))  # through the relay and the payment provider
+            # The payment document appears only after the order's event has been sent and the order has been charged.
+            await eventually(lambda: documents("orders", "1-payment"))
             await python(fork, "-m", "ops", "claims", "list", **stack.services.settings())
 
 

@@ -1,4 +1,4 @@
-"""Programs and files from the releases' own documentation run unchanged on the current code."""
+"""Tests that the examples from earlier releases' documentation run unchanged on the current code."""
 
 import inspect
 import json

@@ -1,4 +1,4 @@
-"""Everything that a release stored is still read, and a copy of an old message is still a duplicate."""
+"""Tests that data stored by earlier releases is still readable, and that their markers still stop duplicates."""
 
 import asyncio
 import shutil
@@ -41,7 +41,7 @@ DUPLICATE = {("Duplicate", "recorded")}
 
 class AfterTheLease(lib.SystemClock):
     def now(self):
-        return super().now() + timedelta(days=3650)  # Later than any lease expiry in the recorded data.
+        return super().now() + timedelta(days=3650)  # by then, every lock in the recorded data has expired
 
 
 @pytest.fixture(params=["first", "second", "third"])
@@ -101,7 +101,8 @@ async def test_a_message_resubmitted_by_the_released_tool_is_a_duplicate(later):
     sent = later.sent["resubmitted"]
     message = sent["messageId"], messages()["json"][0], sent["properties"], None
     assert await later.program.through_queue("inbox", *message) == DUPLICATE
-    assert await later.program.through_queue("entity", *message) == set()  # It was resubmitted only for "inbox".
+    # The message was resubmitted only for the "inbox" consumer, so the "entity" consumer ignores it.
+    assert await later.program.through_queue("entity", *message) == set()
 
 
 async def test_a_retried_request_gets_the_recorded_response(later):

@@ -1,4 +1,4 @@
-"""Every public name, parameter, flag, route, template parameter and make target of a release still works."""
+"""Tests that the public names, parameters, flags, routes and make targets of earlier releases still exist."""
 
 import json
 import subprocess
@@ -10,9 +10,9 @@ import pytest
 from tests.compat.recorded import RELEASES, ROOT, folder_of
 
 INTERNAL = (
-    # Internal processing steps. The names that applications use are exported by `shared.idempotency` and checked there.
+    # Internal modules. Applications import their public names from `shared.idempotency`, which is checked.
     *(f"shared.idempotency.{name}" for name in ("flow.*", "attempts", "batch", "course", "intake", "patience")),
-    # Parts of `OutboxRelay`, `Telemetry`, the stores and the transports that no public signature mentions.
+    # Internal helpers of the outbox, telemetry, stores and transports. No public signature mentions them.
     *(f"shared.relay.{name}" for name in ("amqp", "blocks", "connection", "marks", "partitions", "rounds", "sending")),
     *(f"shared.telemetry.{name}" for name in ("bounded", "*_lines", "ends", "harmless", "producers", "underway")),
     *(f"shared.stores.{name}" for name in ("items", "cosmos_errors", "cosmos_round_trips")),
@@ -21,7 +21,7 @@ INTERNAL = (
     "shared.relay.memory",
 )
 EXEMPT = (
-    # Internal processing steps, which only the library's own modules called.
+    # Methods and functions that only the library's own modules called.
     *(f"*:IdempotentConsumer.{name}" for name in ("attempts", "recall", "remember", "settle")),
     *("*.work.lines:with_missing", "*.work.lines:without_done"),
     # These have different parameters in different releases. test_programs.py checks that both forms work.

@@ -1,4 +1,4 @@
-"""Runs on a release's code to store an example of each document, row and file format that the release writes."""
+"""Writes one example of each stored format (documents, table rows and files), using an earlier release's code."""
 
 import asyncio
 import json

@@ -11,7 +11,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 APPS = Path(__file__).with_name("apps")
 SAMPLE = ("shared/retail", "tests/retail", "tests/acceptance", "tests/compat")
-"""The sample, and the tests that run it."""
+"""The folders of the sample app and of the tests that need it."""
 
 
 def run(*command: str | Path, **changes: Any) -> str:
@@ -44,7 +44,7 @@ def build(project: Path, target: Path) -> Path:
 
 @pytest.fixture(scope="session")
 def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An interpreter that has only the standard library and the wheel."""
+    """Return the interpreter of a new virtual environment in which only the wheel is installed."""
     place = tmp_path_factory.mktemp("empty") / "venv"
     run(sys.executable, "-m", "venv", "--without-pip", place)
     python = place / "bin" / "python"
@@ -54,5 +54,4 @@ def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def installed(python: Path) -> Path:
-    """The installed package's folder."""
     return next(python.parents[1].glob("lib/*/site-packages/idempotent_consumers"))

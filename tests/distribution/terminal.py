@@ -53,7 +53,7 @@ class Dev:
     position: int = 0
 
     def until(self, pattern):
-        """Wait until the log matches `pattern`, and return the output from the previous match to this one."""
+        """Wait until new log output matches `pattern`, and return that output up to the end of the match."""
         deadline = time.monotonic() + TIMEOUT_SECONDS / 2
         while not (found := re.search(pattern, text := self.log.read_text()[self.position :])):
             assert self.process.poll() is None, text

@@ -28,7 +28,7 @@ def documented(words):
 
 @pytest.fixture(scope="module")
 def environment(wheel, tmp_path_factory):
-    """The wheel in a new virtual environment. Its dependencies and Azurite are linked in, not downloaded again."""
+    """Install the wheel in a new virtual environment, and link its dependencies and Azurite to avoid downloads."""
     home = tmp_path_factory.mktemp("home")
     run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
     run(sys.executable, "-m", "pip", "--python", home / "venv", "install", "--no-deps", "--no-compile", wheel)
@@ -109,7 +109,8 @@ def test_the_project_is_packaged_and_its_templates_compile(shop, ca_bundle):
     shop.run(documented("topology"))
     shop.run(f"env -u XDG_CACHE_HOME SSL_CERT_FILE={shlex.quote(ca_bundle)} sh infra/hooks/package.sh")
     assert not list(shop.folder.glob(".python_packages/lib/site-packages/watchfiles*"))
-    if sysconfig.get_platform() == "linux-x86_64":  # the package's binaries are for this platform
+    # The deployment package contains Linux x86-64 binaries, so it can be imported only on that platform.
+    if sysconfig.get_platform() == "linux-x86_64":
         names = "import function_app; print([f.get_function_name() for f in function_app.app.get_functions()])"
         assert "relay_customers_outbox" in shop.run(
             f"PYTHONPATH=.python_packages/lib/site-packages python -S -c '{names}'"

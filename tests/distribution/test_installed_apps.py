@@ -1,4 +1,4 @@
-"""Runs example apps on the installed wheel, outside the checkout, in the real worker with this project's host.json."""
+"""Runs example apps in Microsoft's Python worker, using the installed wheel and this project's host.json."""
 
 import asyncio
 import json
@@ -22,7 +22,10 @@ from .conftest import APPS, ROOT
 def running(installed, tmp_path):
     @asynccontextmanager
     async def start(file, declared_in, topology=None):
-        """Yield the stack and a runtime to inspect it with. The app itself has no topology.json."""
+        """Run `file` as a function app, and yield the local services and a `Runtime` for reading the app's data.
+
+        The app gets no topology.json. `topology` only tells the local services which entities to create.
+        """
         app = runpy.run_path(APPS / declared_in)["app"]
         shutil.copy(APPS / file, tmp_path / "function_app.py")
         shutil.copy(ROOT / "host.json", tmp_path)

@@ -69,7 +69,7 @@ def test_every_library_module_imports_from_the_wheel(python: Path, installed: Pa
 
 
 def test_the_tests_and_templates_do_not_need_the_sample(without_sample: Path) -> None:
-    """Pytest imports every remaining test module, but runs only the runtime and template reference tests."""
+    """With the sample deleted, all test modules must still import. Only a few of their tests are run."""
     chosen = "test_runtime or test_references"
     assert " passed" in run(sys.executable, "-m", "pytest", "-k", chosen, cwd=without_sample)
     names = re.compile("retail|place_order|charge_payment|record_movement|register_customer|PaymentsUrl")
@@ -113,7 +113,9 @@ async def test_rejected_message_is_never_completed_by_an_auto_completing_trigger
     If the function takes a `Settlement`, the message is dead-lettered instead.
     """
     (tmp_path / "function_app.py").write_text(APP + SETTLING)
-    (tmp_path / installed.name).symlink_to(installed)  # shadows the checkout, which is on the path for the driver
+    # Link the installed package into the app's folder, so that the app imports it instead of the checkout. The checkout
+    # is on the path only for `tests.run_in_worker`.
+    (tmp_path / installed.name).symlink_to(installed)
     async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
         host, port = service.address.split(":")
 

@@ -1,4 +1,4 @@
-"""The handlers of documents.md and existing-data.md under concurrent delivery."""
+"""Tests the handlers in docs/documents.md and docs/existing-data.md with concurrent messages."""
 
 import asyncio
 from datetime import timedelta

@@ -1,4 +1,4 @@
-"""The handlers of docs/effects.md under concurrent delivery."""
+"""Tests the handlers in docs/effects.md with concurrent messages."""
 
 import asyncio
 from types import SimpleNamespace
@@ -14,7 +14,7 @@ from .pages import load
 
 
 class Provider:
-    """Ignores idempotency keys, throttles the first transfer and loses the response to the second."""
+    """A fake provider that ignores idempotency keys, throttles the first transfer and loses the second's response."""
 
     def __init__(self):
         self.transfers, self._keys, self._statuses = [], set(), [429, 504]

@@ -1,4 +1,4 @@
-"""The handlers of docs/failures.md under concurrent delivery."""
+"""Tests the handlers in docs/failures.md with concurrent messages."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""The routes of docs/http.md, under concurrent requests."""
+"""Tests the routes in docs/http.md with concurrent requests."""
 
 import asyncio
 import re

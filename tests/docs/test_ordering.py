@@ -1,4 +1,4 @@
-"""The handlers of docs/ordering.md under concurrent delivery."""
+"""Tests the handlers in docs/ordering.md with concurrent messages."""
 
 import asyncio
 

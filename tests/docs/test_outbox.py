@@ -1,4 +1,4 @@
-"""The handlers of docs/outbox.md under concurrent delivery."""
+"""Tests the handlers in docs/outbox.md with concurrent messages."""
 
 import asyncio
 from datetime import timedelta

@@ -1,4 +1,4 @@
-"""The examples in the documentation run, and so do the tests that they show."""
+"""Runs the Python examples in the documentation, including the tests among them."""
 
 import inspect
 import re

@@ -1,4 +1,4 @@
-"""The README's handler under concurrent delivery."""
+"""Tests the handler in README.md with concurrent messages."""
 
 import asyncio
 

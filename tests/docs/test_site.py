@@ -1,4 +1,4 @@
-"""Tests the staging of pages for the site that `make docs` builds."""
+"""Tests how `make docs` prepares the documentation site: its navigation, links and command reference."""
 
 import click
 import pytest

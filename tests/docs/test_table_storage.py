@@ -1,4 +1,4 @@
-"""The handler of table-storage.md under concurrent delivery."""
+"""Tests the handler in docs/table-storage.md with concurrent messages."""
 
 import asyncio
 

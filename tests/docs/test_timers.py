@@ -1,4 +1,4 @@
-"""The handlers of docs/timers.md under concurrent delivery."""
+"""Tests the timers in docs/timers.md on two instances at once, before and after downtime."""
 
 import asyncio
 from datetime import UTC, datetime, timedelta

@@ -1,5 +1,6 @@
-// Parses and binds KQL with Microsoft's language service.
-// Standard input: {scopes: {scope: {table: columns}}, queries: {name: {scope, text}}}. Output: {name: {errors, columns}}.
+// Checks the syntax, names and types of KQL queries with Microsoft's language service.
+// Reads JSON from standard input: {scopes: {scope: {table: columns}}, queries: {name: {scope, text}}}.
+// A scope is the set of tables that a query may use. Prints JSON: {name: {errors, columns}}.
 require('@kusto/language-service-next/bridge');
 require('@kusto/language-service-next/Kusto.Language.Bridge');
 const {GlobalState, KustoCode, Symbols} = Kusto.Language;

@@ -1,4 +1,4 @@
-"""Tests when the close-of-day timer writes and corrects summaries, and what they contain."""
+"""Tests the timer that writes and corrects each warehouse's daily summary of stock movements ("closes the day")."""
 
 import asyncio
 from datetime import UTC, datetime, timedelta
@@ -61,7 +61,7 @@ def shop() -> Shop:
 
 
 async def test_a_day_is_closed_an_hour_after_its_end(shop: Shop) -> None:
-    """Each warehouse gets one summary across all articles. Days are in UTC, wherever the warehouse is."""
+    """Each warehouse gets one summary for all SKUs. Days are in UTC, wherever the warehouse is."""
     await shop.move("1", "10", "2026-01-30T23:59:59Z")
     await shop.move("2", "-2.50", "2026-01-31T08:00:00+09:00")
     await shop.move("3", "1", "2026-01-30T12:00:00Z", "south")
@@ -99,7 +99,7 @@ async def test_missed_days_are_caught_up_oldest_first(shop: Shop) -> None:
 
 
 async def test_summary_from_another_writer_is_not_overwritten(shop: Shop) -> None:
-    """The document has no marker fields, so the run fails and an operator has to investigate."""
+    """The existing summary has no deduplication marker, so the run fails and an operator has to investigate."""
     await shop.move("1", "10", "2026-01-30T12:00:00Z")
     await shop.warehouses.commit("north", [Create("closed-2026-01-30", {"id": "closed-2026-01-30"})])
     with pytest.raises(Exception, match="IdentityMismatch"):
@@ -113,7 +113,7 @@ def test_invalid_warehouse_id_is_malformed() -> None:
 
 @pytest.mark.parametrize("moment", ["0001-01-01T00:00:00+05:00", "9999-12-31T23:00:00-05:00"])
 def test_timestamp_that_overflows_in_utc_is_malformed(moment: str) -> None:
-    """Such a movement could not be assigned to a day."""
+    """A movement needs a valid UTC date, because the daily summaries are grouped by it."""
     with pytest.raises(Malformed, match="occurredAt"):
         StockMovement.read(movement_body(occurredAt=moment))
 

@@ -1,4 +1,4 @@
-"""A customer is registered once, whether the PUT or the message arrives first."""
+"""Tests that a customer is registered once, whether the HTTP PUT or the queue message arrives first."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""function_app.py and the released blueprints declare the same app."""
+"""Tests that function_app.py declares the same app as the `shop` blueprint, which earlier releases used."""
 
 import json
 import subprocess

@@ -36,7 +36,7 @@ async def worker(*arguments: str) -> Any:
 
 @pytest.fixture(scope="module")
 def report() -> dict[str, Any]:
-    """The worker's report after it has indexed the app."""
+    """Have the worker load the app and index its functions, and return the worker's report."""
     report = asyncio.run(worker())
     assert "error" not in report, report
     return dict(report)
@@ -44,7 +44,7 @@ def report() -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def functions(report: dict[str, Any]) -> dict[str, list[dict[str, Any]]]:
-    """The bindings of each function, by function name."""
+    """Return the bindings of each function, by function name."""
     return dict(report["functions"])
 
 
@@ -59,7 +59,7 @@ def test_the_app_is_indexed_without_any_setting(functions: dict[str, list[dict[s
 
 
 def test_startup_does_not_import_sdks_that_only_some_functions_use(report: dict[str, Any]) -> None:
-    """These SDKs would be a quarter of all imports. They load when a message is first sent or an event is parked."""
+    """These SDKs would make up a quarter of all start-up imports, so each is imported only when it is first used."""
     late = ("azure.servicebus", "azure.eventhub", "azure.storage", "azure.data.tables", "shared.desk")
     assert not [module for module in report["imported"] if module.startswith(late)]
 
@@ -85,7 +85,7 @@ def test_each_consumer_has_a_function_with_its_name_and_trigger(
 def test_each_container_with_an_outbox_has_a_relay(
     functions: dict[str, list[dict[str, Any]]],
 ) -> None:
-    """Each relay reads the change feed from the beginning, with its own prefix in the deployed lease container."""
+    """Each relay (outbox sender) has its own lease prefix and reads the change feed from the beginning."""
     feeds = triggers(functions, "cosmosDBTrigger")
     assert sorted(trigger["containerName"] for trigger in feeds.values()) == sorted(app().relays)
     for name, trigger in feeds.items():
@@ -131,7 +131,7 @@ def test_service_bus_triggers_disable_auto_complete_and_bind_bytes(functions: di
 
 
 def test_host_json_disables_auto_complete() -> None:
-    """This is the default for any trigger that is added later."""
+    """The value in host.json is the default for any Service Bus trigger that is added later."""
     options = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]
     assert options["autoCompleteMessages"] is False
 
@@ -167,7 +167,7 @@ def test_host_reads_hubs_from_the_start_and_checkpoints_every_batch() -> None:
 
 
 async def test_invocation_fails_if_a_rejected_event_cannot_be_parked() -> None:
-    """Without a storage setting, the event cannot be saved. The invocation must fail to hold back the checkpoint."""
+    """The invocation must fail when the event cannot be saved to storage, so that the checkpoint does not pass it."""
     report = await worker("--invoke", "record_movement")
     assert "TransientFailure" in report["failure"]
     assert "AzureWebJobsStorage" in report["failure"]
@@ -226,7 +226,7 @@ async def test_health_returns_503_with_only_the_exception_class() -> None:
 async def test_typo_in_a_declaration_or_the_topology_fails_indexing(
     tmp_path: Path, file: str, right: str, mistyped: str, error: str
 ) -> None:
-    """The host then starts no listeners, so messages stay in their queues."""
+    """If indexing fails, the host starts no triggers, so messages stay in their queues."""
     shutil.copytree(ROOT / "shared", tmp_path / "shared")
     shutil.copy(ROOT / "function_app.py", tmp_path)
     shutil.copy(ROOT / "topology.json", tmp_path)

@@ -45,7 +45,7 @@ def with_field(member: str, literal: str, body: bytes) -> bytes:
 
 @given(numbers(), st.sampled_from(["movementId", "sku", "warehouse", "quantity", "occurredAt", "unknown"]))
 def test_movement_with_any_number_in_any_field_is_parsed_or_malformed(number: str, member: str) -> None:
-    """Any other exception would count as a bug and be retried, although the event can never succeed."""
+    """Parsing may raise only `Malformed`. Any other exception would be retried, although the event cannot succeed."""
     try:
         movement = StockMovement.read(with_field(member, number, movement_body()))
     except Malformed:
@@ -85,7 +85,7 @@ def test_number_with_too_many_digits_is_malformed_in_an_unbounded_field(number: 
 
 
 def test_a_byte_order_mark_is_ignored() -> None:
-    """Only a single mark at the start is allowed (RFC 8259, section 8.1)."""
+    """Only one byte order mark is allowed, and only at the start of the body (RFC 8259, section 8.1)."""
     mark = codecs.BOM_UTF8
     assert StockMovement.read(mark + movement_body()) == StockMovement.read(movement_body())
     for body in (mark, mark * 2 + movement_body(), movement_body() + mark):
@@ -123,7 +123,7 @@ def test_error_does_not_quote_dictionary_keys() -> None:
     "members", [{"x" * 200_000: 1}, {f"{n}" * 1000: 1 for n in range(90)}, {"lines": [{"y" * 9000: 1}] * 90}]
 )
 def test_error_description_is_short_for_any_input(members: dict[str, Any]) -> None:
-    """The description is written to the logs and to the dead-lettered message."""
+    """The description must be short, because it is written to the logs and to the dead-lettered message."""
     with pytest.raises(Malformed) as refusal:
         PlaceOrder.read(json.dumps(examples.place_order_members() | members).encode())
     assert len(refusal.value.description) < 1024

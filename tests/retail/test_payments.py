@@ -63,7 +63,7 @@ def store() -> MemoryStore:
 
 @pytest.fixture
 async def consumer(provider: Provider, store: MemoryStore) -> AsyncIterator[IdempotentConsumer[Any]]:
-    """The payment consumer. The provider's URL ends in a slash, which the client must tolerate."""
+    """Build the payment consumer. The provider's URL ends in a slash, to check that the client accepts one."""
     payments = HttpPayments(lambda: provider.endpoint + "/")
     till = Till(payments)
     yield IdempotentConsumer(
@@ -109,7 +109,7 @@ async def test_order_is_charged_once_and_the_result_is_published(
 async def test_order_is_charged_once_if_the_provider_fails_before_or_after_charging(
     provider: Provider, consumer: IdempotentConsumer[Any], when: When, effect: dict[str, Any]
 ) -> None:
-    """This provider ignores idempotency keys, so only the look-up prevents a second charge."""
+    """This provider ignores idempotency keys, so the app must ask it about the first charge before it retries."""
     provider.switches.honours_keys = False
     provider.faults.add(Fault(call="charge", when=when, **effect))
     assert isinstance(await consumer.consume(DELIVERY), Processed)
@@ -139,7 +139,7 @@ async def stub_provider(
 
 
 async def test_charge_request_has_idempotency_key_and_traceparent() -> None:
-    """The header holds the effect's key, not the message's key."""
+    """`Idempotency-Key` holds the key that was passed to `charge`, not the message's deduplication key."""
     async with stub_provider(201, json.dumps(TAKEN).encode()) as (payments, requests):
         assert await payments.charge(ORDER, "k1", CAUSE) == Receipt("ch-1", True)
         [request] = requests
@@ -158,7 +158,7 @@ async def test_permanent_failure_status_raises_refused(status: int) -> None:
 
 @pytest.mark.parametrize("status", [204, 302, 401, 403, 404, 409, 429, 500, 501, 503])
 async def test_any_other_status_is_a_transient_failure(status: int) -> None:
-    """This includes configuration errors such as 401, so that messages are retried while an operator fixes them."""
+    """Even a configuration error such as 401 is transient, so that messages are retried until an operator fixes it."""
     async with stub_provider(status, b"", {"Retry-After": "7", "Location": "/"}) as (payments, requests):
         with pytest.raises(TransientFailure) as failure:
             await payments.charge(ORDER, "k1", CAUSE)
@@ -181,7 +181,7 @@ async def test_unreadable_response_is_a_transient_failure_and_is_not_quoted(body
 
 
 async def test_find_distinguishes_not_found_unsupported_and_in_progress() -> None:
-    """Status 409 means that the charge is in progress. Returning None for it would allow a second charge."""
+    """Status 409 means that the charge is in progress. Treating it as "not found" would allow a second charge."""
     async with stub_provider(404) as (payments, _):
         assert await payments.find("k1") is None
     async with stub_provider(501) as (payments, _):

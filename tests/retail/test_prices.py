@@ -23,7 +23,7 @@ def test_state_keeps_the_exact_price_and_uses_the_revision_as_version() -> None:
 
 @pytest.mark.parametrize("changes", [{"revision": 0}, {"revision": 2**53}, {"revision": "7"}, {"price": "0"}])
 def test_invalid_price_or_revision_is_malformed(changes: dict[str, Any]) -> None:
-    """Parsers that read JSON numbers as floats, including the database, would round a revision above 2^53."""
+    """A revision must be below 2^53, because Cosmos DB reads JSON numbers as floats and would round larger ones."""
     with pytest.raises(Malformed):
         PriceChanged.from_delivery(event(**changes))
 

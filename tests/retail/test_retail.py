@@ -36,7 +36,7 @@ def work(partition: str = examples.ORDER_ID) -> UnitOfWork:
 
 
 def business_documents(staged: UnitOfWork) -> dict[str, Any]:
-    """Return the staged documents by id, without the outbox messages."""
+    """Return the documents that the handler has written to the unit of work, by id, without outbox messages."""
     documents = {operation.id: operation.body for operation in staged.operations if hasattr(operation, "body")}
     return {id: body for id, body in documents.items() if body["type"] != "outbox"}
 
@@ -119,7 +119,7 @@ def test_malformed_order_error_names_the_field_but_not_its_value(place: str, cha
     [b"", b"\xff", b"\x1f\x8b\x08", b"{", b"[" * 100_000, b'{"orderId": "1", "orderId": "2"}', b'{"orderId": NaN}'],
 )
 def test_invalid_json_is_malformed(body: bytes) -> None:
-    """Any other exception would count as a bug, and the message would be delivered ten times."""
+    """Parsing must raise `Malformed`. With any other exception, the message would be delivered ten times."""
     with pytest.raises(Malformed, match="Invalid JSON at line 1, column"):
         PlaceOrder.read(body)
 
@@ -160,7 +160,7 @@ def test_an_order_is_read_from_its_delivery() -> None:
 
 
 def test_order_id_that_differs_from_the_message_id_is_rejected() -> None:
-    """Otherwise the marker and the documents would belong to different partitions."""
+    """The ids must match, because the message id selects the marker's partition and the order id the documents'."""
     with pytest.raises(IdentityMismatch):
         PlaceOrder.from_delivery(examples.delivery(examples.place_order_body("1002")))
 
@@ -191,7 +191,6 @@ def test_message_without_an_id_raises_no_stable_key(message_id: str | None) -> N
 
 
 def registration(body: bytes | None = None, message_id: str = examples.CUSTOMER_ID) -> Delivery:
-    """Build the delivery of a customer registration."""
     return examples.delivery(body or examples.register_customer_body(), message_id=message_id, source="customers")
 
 
@@ -209,7 +208,7 @@ def test_customer_id_that_differs_from_the_message_id_is_rejected() -> None:
 
 
 def test_message_id_that_is_not_a_valid_customer_id_is_rejected() -> None:
-    """The message id is used unchanged as the document id."""
+    """The message id must be a valid customer id, because it becomes the id of the customer document."""
     with pytest.raises(IdentityMismatch):
         customer_id_of(registration(message_id="a/b"))
 

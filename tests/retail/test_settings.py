@@ -1,4 +1,4 @@
-"""Tests the sample's `PaymentsUrl` setting through the released `Settings` class."""
+"""Tests how the `Settings` class validates the sample's `PaymentsUrl` setting."""
 
 import pytest
 
@@ -17,7 +17,7 @@ def test_valid_payments_url_is_accepted(url: str) -> None:
     "url", ["", " ", "payments", "ftp://a.example", "https://hunter2@a.example", "https://a.example?key=hunter2"]
 )
 def test_invalid_payments_url_is_reported_without_its_value(url: str) -> None:
-    """One error lists it together with all other invalid settings."""
+    """A single error lists `PaymentsUrl` together with all other invalid settings."""
     with pytest.raises(SettingsError, match=r"CosmosConnection: .* PaymentsUrl: Expected a URL") as fault:
         Settings.read(SERVICES | {"AzureWebJobsStorage": STORAGE, "PaymentsUrl": url}, clients)
     assert "hunter2" not in str(fault.value)

@@ -1,4 +1,4 @@
-"""Tests that an order's steps are recorded in its document, once each and in sequence."""
+"""Tests that an order's steps (picked, packed, shipped) are recorded in its document, once each and in sequence."""
 
 import json
 from typing import Any
@@ -22,7 +22,7 @@ from shared.stores.memory import MemoryStore
 
 
 def step(name: str, order_id: str = "1001", **changes: Any) -> Delivery:
-    """Build the delivery of a step message."""
+    """Build a message that reports one step of an order, such as "picked"."""
     body = json.dumps({"orderId": order_id, "step": name, "at": "2026-01-31T12:00:00Z"}).encode()
     parts: dict[str, Any] = {"source": "order-steps", "message_id": f"1001/{name}", "session_id": "1001"}
     return Delivery(**parts | {"body": body} | changes)
@@ -77,7 +77,7 @@ async def test_step_out_of_sequence_is_rejected(warehouse: Warehouse, name: str)
 
 
 async def test_step_is_retried_until_its_order_exists() -> None:
-    """The order arrives through another queue, so it can be later than its first step."""
+    """Orders and their steps use different queues, so "picked" can arrive before the order itself."""
     warehouse = Warehouse()
     with pytest.raises(TransientFailure, match="not been placed yet"):
         await warehouse.consume(step("picked"))

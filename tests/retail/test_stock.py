@@ -81,21 +81,21 @@ def test_a_movement_is_read_from_its_delivery() -> None:
 
 @pytest.mark.parametrize("changes", [{"message_id": "m-2"}, {"message_id": None}, {"partition_key": "sku-2"}])
 def test_body_that_differs_from_the_message_id_or_partition_key_is_rejected(changes: dict[str, Any]) -> None:
-    """Otherwise a later copy with the correct id and key would not find the marker, and would count again."""
+    """If such an event were processed, a copy with the correct id and key would miss its marker and count again."""
     with pytest.raises(IdentityMismatch):
         StockMovement.from_delivery(delivery(**changes))
 
 
 @pytest.mark.parametrize("key", [None, ""])
 def test_movement_without_a_partition_key_raises_no_stable_key(key: str | None) -> None:
-    """The SKU in the body is not a fallback, because the marker's partition must not depend on the body."""
+    """The SKU in the body is not used instead, because a copy with a changed body must find the same marker."""
     with pytest.raises(NoStableKey):
         sku_of(delivery(partition_key=key))
 
 
 @pytest.mark.parametrize("key", ["a/b", "marker-1", "sku-1\n", "x" * 65])
 def test_partition_key_that_is_not_a_valid_sku_is_rejected(key: str) -> None:
-    """The event's key is used unchanged as the Cosmos DB partition key."""
+    """The event's partition key must be a valid SKU, because it is used unchanged as the Cosmos DB partition key."""
     with pytest.raises(IdentityMismatch):
         sku_of(delivery(partition_key=key))
 

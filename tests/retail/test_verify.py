@@ -1,4 +1,4 @@
-"""The sample's handlers pass `verify`."""
+"""Runs `verify` on the sample's handlers, to test them under duplicates, races and crashes."""
 
 from datetime import UTC, datetime
 

@@ -1,4 +1,4 @@
-"""Tests the assembled sample app with the real Cosmos DB SDK and the local Cosmos DB stand-in."""
+"""Tests the whole sample app with the real Cosmos DB SDK, against a local server that imitates Cosmos DB."""
 
 import asyncio
 import json
@@ -70,7 +70,7 @@ CONSUMERS = App({}).consumers
 
 @pytest.mark.parametrize("name", CONSUMERS)
 async def test_consumer_has_its_handlers_name_and_its_sources_retention(name: str) -> None:
-    """This catches a declaration that was copied from another and kept its name, handler or retention."""
+    """Catches a copy-and-paste mistake: a consumer that kept another consumer's name, handler or marker TTL."""
     match declared := CONSUMERS[name]:
         case QueueConsumer(queue=queue):
             retention = TOPOLOGY.queue(queue).retention()
@@ -80,7 +80,9 @@ async def test_consumer_has_its_handlers_name_and_its_sources_retention(name: st
             retention = TOPOLOGY.event_hub(hub).retention()
         case WebhookConsumer():
             retention = WEBHOOK_RETENTION
-        case HttpConsumer() | CatchUpConsumer():  # the entity is the marker; only its tombstone expires
+        # These use the created document as the marker. The TTL applies only to the record that is left when that
+        # document is deleted (its tombstone).
+        case HttpConsumer() | CatchUpConsumer():
             retention = DEFAULT_RETENTION
     consumer = declared.consumer
     assert consumer.name == name
@@ -114,7 +116,7 @@ def test_unknown_entity_or_duplicate_consumer_name_is_rejected() -> None:
 
 
 def test_failed_lookup_lists_the_declared_names() -> None:
-    """A look-up also fails if the name belongs to another type of consumer."""
+    """Asking for an existing consumer as the wrong type raises the same error as an unknown name."""
     app = App({})
     with pytest.raises(LookupError, match=r"no QueueConsumer 'place_orders', only .*place_order"):
         app.consumer("place_orders")
@@ -134,7 +136,7 @@ class HourBehindClock(SystemClock):
 
 
 async def test_reconciliation_records_the_charge_of_a_crashed_worker(cosmos: Cosmos) -> None:
-    """The timer looks up the charge, so the redelivered message succeeds even while the provider is down."""
+    """A timer fetches the charge's result from the provider, so the redelivery succeeds while the provider is down."""
     async with Provider.serving() as provider, started(settings(cosmos) | {"PaymentsUrl": provider.endpoint}) as app:
         charging = app.subscription_consumer("charge_payment").consumer
         provider.faults.add(Fault(when="after", hold=True))
@@ -150,12 +152,12 @@ async def test_reconciliation_records_the_charge_of_a_crashed_worker(cosmos: Cos
 
 
 async def test_batch_of_movements_takes_one_commit_per_article(cosmos: Cosmos) -> None:
-    """When another worker retries the batch, it finds the markers with one query per article."""
+    """When another worker retries the batch, it finds the markers with one query per SKU."""
     sent = [movement(f"{sku}-{n}", sku, quantity=1) for n in range(10) for sku in ("sku-1", "sku-2")]
     for retry, expected in ((0, {"Read": 2, "Batch": 2}), (1, {"Query": 2})):
         async with started(settings(cosmos)) as app:
             movements = app.stream_consumer("record_movement")
-            # The SDK learns the container's layout from its first requests.
+            # Warm up before counting requests, because the SDK fetches the container's metadata on first use.
             await event_hubs.consume(movements, batch(movement(f"first-{retry}", "sku-9")), context(retry))
             cosmos.requests.clear()
             await event_hubs.consume(movements, batch(*sent), context(retry))
@@ -169,7 +171,7 @@ async def test_batch_of_movements_takes_one_commit_per_article(cosmos: Cosmos) -
 async def test_invalid_storage_setting_is_a_transient_failure_at_the_first_delivery(
     cosmos: Cosmos, storage: str
 ) -> None:
-    """The health check and the first message report it, instead of the first event that has to be parked."""
+    """The health check and the first message report the bad setting, long before the app first needs storage."""
     async with started(settings(cosmos) | {"AzureWebJobsStorage": storage}) as app:
         assert await app.ailment() == "SettingsError"
         with pytest.raises(TransientFailure, match="AzureWebJobsStorage"):
@@ -198,7 +200,7 @@ async def test_storage_outage_fails_a_batch_with_a_poison_event_but_commits_vali
 
 @pytest.mark.parametrize("name", ["CosmosConnection", "AzureWebJobsStorage"])
 async def test_invalid_host_name_is_reported_as_a_settings_error(cosmos: Cosmos, name: str) -> None:
-    """Without the check, an empty label in the host name would raise an obscure codec error."""
+    """Without validation, the two consecutive dots in the host name would raise an obscure codec error."""
     connection = {
         "CosmosConnection": "AccountEndpoint=https://shop..documents.azure.com:443/;AccountKey=a2V5;",
         "AzureWebJobsStorage": "AccountName=shop;AccountKey=a2V5;EndpointSuffix=core..windows.net",
@@ -225,7 +227,7 @@ async def test_unexpected_error_opening_a_container_is_transient_and_shows_only_
 
 
 async def test_health_reports_an_unexpected_error_from_a_read(cosmos: Cosmos, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An unhandled exception would return an empty 500 response, which explains nothing."""
+    """The health check must catch every exception, because the host would otherwise return an empty 500 response."""
 
     async def broken(*_: object, **__: object) -> None:
         raise ZeroDivisionError
@@ -236,7 +238,7 @@ async def test_health_reports_an_unexpected_error_from_a_read(cosmos: Cosmos, mo
 
 
 async def test_settings_are_read_once(cosmos: Cosmos) -> None:
-    """If later changes took effect, parts of a running app would use different settings."""
+    """If settings were read again, parts of a running app could use different values."""
     environment = settings(cosmos)
     async with started(environment) as app:
         assert await app.ailment() is None

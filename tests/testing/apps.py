@@ -1,4 +1,4 @@
-"""Small apps for testing the test kit."""
+"""Small apps for the tests of `Harness` and `verify`."""
 
 from idempotent_consumers.app import IdempotentApp
 
@@ -10,7 +10,7 @@ def bank(**options):
 
 
 def queue_app(handler, **options):
-    """An app whose handler reads queue `in` and may publish to topic `out`."""
+    """Return an app whose handler reads queue `in` and may publish to topic `out`."""
     app, required_options = bank()
     app.on_queue("in", **required_options, publishes=[app.topic("out")], **options)(handler)
     return app

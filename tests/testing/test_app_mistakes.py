@@ -1,4 +1,4 @@
-"""Common mistakes in an app are reported with their cause, and the test kit treats time as production does."""
+"""Tests that common mistakes in an app are reported with their cause, and that `Harness` simulates time correctly."""
 
 import hmac
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Mistakes with effects fail loudly, whether the effect is real or faked."""
+"""Tests that mistakes in a handler's external calls (effects) are reported, whether the call is real or faked."""
 
 import asyncio
 from contextlib import suppress

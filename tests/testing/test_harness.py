@@ -1,4 +1,4 @@
-"""`Harness` runs an app in memory."""
+"""Tests `Harness`, which runs an app in memory."""
 
 import asyncio
 from datetime import timedelta

@@ -1,4 +1,4 @@
-"""`verify` detects incorrect handlers and explains the failure."""
+"""Tests that `verify` detects incorrect handlers and explains the failure."""
 
 import asyncio
 import itertools
@@ -18,7 +18,7 @@ CHARGE = [Effect(name="charge", look_up=real_call)]
 
 
 async def failure(app, messages=TWO, **options):
-    """Return the failure report of `verify`. Random schedules are off by default, so the result is not due to luck."""
+    """Return the failure report of `verify`. Random interleavings are off by default, so it never depends on luck."""
     with pytest.raises(AssertionError) as raised:
         await verify(app, messages, **{"schedules": 0} | options)
     return str(raised.value)

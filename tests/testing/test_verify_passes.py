@@ -1,4 +1,4 @@
-"""`verify` raises no false alarm for correct handlers."""
+"""Tests that `verify` accepts correct handlers."""
 
 import asyncio
 import itertools

@@ -17,7 +17,7 @@ app = func.FunctionApp()
 
 
 class DyingSettlement:
-    """Writes the worker's process id to a file and kills the worker, instead of completing the first message."""
+    """Kills the worker instead of completing the first message, after writing the worker's process id to a file."""
 
     def __init__(self, settlement: Settlement, pid_file: Path) -> None:
         self._settlement = settlement

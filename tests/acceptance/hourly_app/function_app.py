@@ -21,7 +21,7 @@ runs = Path(os.environ["SEEN"])
 
 
 class HostsClock(SystemClock):
-    """Runs ahead of real time by as much as the test has advanced the host's clock."""
+    """A clock that matches the Functions host's clock, which the test moves ahead of real time."""
 
     def now(self) -> datetime:
         return super().now() + timedelta(seconds=float(Path(os.environ["AHEAD"]).read_text()))

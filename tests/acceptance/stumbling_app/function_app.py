@@ -1,6 +1,7 @@
-"""The sample's consumers with a planted bug: their handlers raise for any message that contains `stumble`.
+"""The sample's consumers with a deliberate bug: their handlers raise for any message that contains `stumble`.
 
-The retry budget for unexpected exceptions allows one retry, which is long enough for the next message to succeed.
+The worker retries such a message for only 1.5 seconds. That allows one retry, and gives the next message time to
+succeed, which shows that the failure is specific to one message.
 """
 
 import typing

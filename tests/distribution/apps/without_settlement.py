@@ -30,7 +30,8 @@ def read(delivery: Delivery) -> dict[str, Any]:
 
 
 async def keep(order: dict[str, Any], work: UnitOfWork) -> None:
-    work.create({"id": "order", "order": order})  # the partition comes from the message id, not the body
+    # A fixed document id is enough, because each order has its own partition.
+    work.create({"id": "order", "order": order})
 
 
 ORDERS = service_bus.QueueConsumer(

@@ -69,7 +69,7 @@ def test_queues_detect_duplicates_and_dead_letter_expired_messages():
 
 @pytest.mark.parametrize("queue", topology()["queues"])
 def test_queue_settings_are_deployed_from_the_topology(queue):
-    """The resubmission allowance is the exception: it is a setting of this library, not of Service Bus."""
+    """`LIBRARY_ONLY_SETTINGS` are not deployed, because they configure this library and not Service Bus."""
     deployed = {key for key, value in queue_properties().items() if text(value) == f"entry.value.{key}"}
     assert deployed == set(topology()["queues"][queue]) - LIBRARY_ONLY_SETTINGS - {"requiresSession"}
 
@@ -79,7 +79,10 @@ def test_queue_sessions_are_deployed_from_the_topology_and_default_to_off():
 
 
 def test_trigger_enables_sessions_if_its_queue_requires_them():
-    """With a mismatch, the trigger receives nothing. Concurrent calls within a session would break its ordering."""
+    """A trigger whose session setting differs from its queue's receives nothing.
+
+    Each session also allows only one call at a time, because concurrent calls would break its ordering.
+    """
     with_sessions = {trigger["queueName"]: trigger.get("isSessionsEnabled", False) for trigger in queue_triggers()}
     assert with_sessions == {name: TOPOLOGY.queue(name).requires_session for name in topology()["queues"]}
     assert HOST["serviceBus"]["maxConcurrentCallsPerSession"] == 1
@@ -95,7 +98,6 @@ def test_queue_settings_are_within_service_bus_limits(queue):
 
 
 def test_namespace_tier_supports_duplicate_detection():
-    """The Basic tier has no duplicate detection."""
     sku = FILES["service-bus"].the("Microsoft.ServiceBus/namespaces").body["sku"]
     assert "Basic" not in text(sku["name"])
     assert text(sku["name"]) == text(sku["tier"])
@@ -137,7 +139,7 @@ def test_containers_enable_ttl_without_a_default_expiry():
 def test_lease_container_meets_the_change_feed_triggers_requirements():
     """The trigger needs the partition key `/id`, and TTL for the lock that it holds while creating the first leases.
 
-    The template must create the container, because the app's identity has no permission to.
+    The Bicep template must create the lease container, because the app's identity may not create containers.
     """
     leases = container("leases").body
     assert text(leases["name"]) == text(at(leases, "properties.resource.id")) == "leaseContainer"
@@ -152,7 +154,10 @@ def test_lease_container_meets_the_change_feed_triggers_requirements():
 
 
 def test_every_container_with_an_outbox_has_an_always_ready_relay():
-    """Each relay has its own function and lease prefix. The plan keeps an instance ready for each listed name."""
+    """Each container's outbox is sent by its own change feed function (relay), with its own lease prefix.
+
+    The hosting plan keeps an always-ready instance for each function in `deployment.relays` of topology.json.
+    """
     indexed = {name for name, one in topology()["containers"].items() if "/unsent/?" in one["indexedPaths"]}
     relays = {
         one.get_function_name(): one.get_trigger().get_dict_repr()
@@ -206,7 +211,7 @@ def test_auto_complete_is_off_in_host_json_and_on_every_trigger():
 
 
 def test_lock_renewal_outlasts_the_retry_budget():
-    """The transport's constant must match host.json. Prefetch is off, because buffered messages use up their locks."""
+    """`LOCK_RENEWAL` must match host.json. Prefetch must be off, because locks expire while messages are buffered."""
     renewal = DURATION.validate_python(HOST["serviceBus"]["maxAutoLockRenewalDuration"])
     assert renewal.total_seconds() == service_bus.LOCK_RENEWAL
     assert service_bus.PATIENCE < service_bus.LOCK_RENEWAL

@@ -64,13 +64,13 @@ def test_names_excluded_at_the_top_level_are_kept_in_subfolders(tool, path):
 @pytest.mark.parametrize("folder", [Path(), Path("shared/retail"), LIBRARIES / "azure/core"])
 @pytest.mark.parametrize("tool", TOOLS)
 def test_compiled_files_are_deployed(tool, folder):
-    """An instance that has to compile takes three times as long to start."""
+    """An instance takes three times as long to start if the package has no .pyc files."""
     assert not TOOLS[tool](str(folder / "__pycache__" / "x.cpython-313.pyc"))
 
 
 @pytest.fixture(scope="module", params=TOOLS)
 def package(request, tmp_path_factory) -> Path:
-    """A folder with the files that one tool packages, and the dependencies from requirements.txt."""
+    """Build a folder with the files that azd or Core Tools would deploy, plus the libraries in requirements.txt."""
     folder = tmp_path_factory.mktemp("package")
     for name in kept(TOOLS[request.param]):
         if Path(name).parts[0] != ".python_packages":
@@ -105,7 +105,7 @@ def test_the_worker_indexes_every_function_of_the_package(package, tmp_path):
 
 
 def test_package_without_pydantic_does_not_load(package, tmp_path):
-    """This shows that the two tests above would notice a missing dependency."""
+    """Removing a dependency must break the import. Otherwise the tests that load the package would prove nothing."""
     link_libraries(tmp_path, installed_for([one for one in requirements() if one.name != "pydantic"]))
     result = subprocess.run(  # noqa: S603 - our own interpreter and script
         command(LOAD, path=[str(package), str(tmp_path)]), cwd=package, capture_output=True, text=True, check=False
