@@ -54,15 +54,15 @@ class Desk:
         return self._brokers.event_hubs().client(hub)
 
     async def spans(self, hub: str) -> Mapping[str, tuple[int, int]]:
-        """Return two sequence numbers for each partition: the one before its oldest retained event, and its latest."""
+        """Return each partition's range of sequence numbers: (oldest retained event - 1, latest event)."""
         return await self._brokers.event_hubs().spans(hub)
 
     def parked(self) -> ParkedRows:
-        """Return a reader for the parked events in the storage account."""
+        """Return a reader for parked events: failed events that were saved in the storage account for an operator."""
         return ParkedRows(self._clients())
 
     def table(self, name: str) -> TableClient:
-        """Return a client for a table in the storage account that holds the parked events."""
+        """Return a client for the named table in the app's storage account."""
         if name not in self._tables:
             parked_events = self._clients().table
             self._tables[name] = TableClient(parked_events.url, name, credential=parked_events.credential)

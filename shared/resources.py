@@ -1,4 +1,4 @@
-"""Alias of a released import path."""
+"""Re-exports names that have moved, so that imports written for earlier releases keep working."""
 
 from .retail.compat import resources
 

@@ -1,4 +1,4 @@
-"""Declare idempotent consumers with decorators. Requires the extra `app`."""
+"""Decorators for declaring idempotent consumers. To use them, install `idempotent-consumers[app]`."""
 
 from ..transports.http_answers import Answer, created
 from ..transports.signatures import GitHubSignature, StripeSignature

@@ -1,4 +1,4 @@
-"""`IdempotentApp` and `IdempotentBlueprint`, which collect declarations and generate Azure functions from them."""
+"""Defines `IdempotentApp` and `IdempotentBlueprint`, which turn decorated handlers into Azure functions."""
 
 import logging
 import os
@@ -31,7 +31,7 @@ class _Registry(ConsumerApi):
     declarations: Declarations
     _function_builders: list[FunctionBuilder]
     _closed_reason: str | None = None
-    """The error message for a declaration that comes too late to run. None while declarations are accepted."""
+    """Why no more consumers can be declared, such as that the app has started. None while they still can be."""
 
     def _configure(
         self, database: str | None, topology: Topology | Path | str | None, connections: Connections | None
@@ -76,7 +76,7 @@ class _Registry(ConsumerApi):
         self.declarations = merged
 
     def _check(self, declarations: Declarations) -> None:
-        """Do nothing by default. `IdempotentApp` overrides this with the checks that need the whole app's topology."""
+        """Validate the combined declarations. Only `IdempotentApp` does this, because a blueprint is incomplete."""
 
     def _generate(self, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
         declarations = self.declarations
@@ -117,7 +117,7 @@ class IdempotentApp(_Registry, func.FunctionApp):
         self._indexed = False
 
     def get_functions(self) -> list[Function]:
-        """Return the ordinary and the generated functions. The worker calls this after importing the app."""
+        """Return the user's own functions and those generated for consumers. The worker calls this after import."""
         if self._strict_topology and (drift := self.declarations.drift):
             raise DeclarationError(
                 f"topology.json has no {', no '.join(drift)}. "
@@ -140,7 +140,7 @@ class IdempotentBlueprint(_Registry, func.Blueprint):
     """A `Blueprint` with the decorators and arguments of `IdempotentApp`.
 
     When registered on an `IdempotentApp` or another blueprint, it shares the parent's configuration. When registered on
-    a plain `FunctionApp`, it has its own connections, outbox relays and timers.
+    a plain `FunctionApp`, it opens its own connections and adds its own timers and outbox-sending functions.
     """
 
     def __init__(

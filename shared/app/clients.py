@@ -1,4 +1,4 @@
-"""The Azure clients of one runtime, opened on first use."""
+"""Opens the app's Azure SDK clients on first use, and closes them when the app stops."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -61,12 +61,12 @@ class AzureClients:
         )
 
     def settings[S: ConnectionSettings](self, kind: type[S]) -> S:
-        """Return the settings of one connection. Valid settings are read only once."""
+        """Return the settings of one connection. They are cached once they are valid."""
         try:
             if self._unchecked:
                 with suppress(SettingsError):
                     self._check_connections()
-            if self._unchecked:  # A connection is invalid, so also list any invalid `app.setting` in the same error.
+            if self._unchecked:  # The connection check failed. Raise one error that lists all invalid settings.
                 self.check_settings()
             return self._read(kind)
         except SettingsError as error:
@@ -80,7 +80,7 @@ class AzureClients:
             return self._cosmos
 
     async def open_store(self, container: Container, hook: Hook) -> CosmosStore:
-        """Check a container's configuration and return it as a store. Raises `ContainerUnusable`."""
+        """Return a document store for a Cosmos DB container. Raises `ContainerUnusable` if it is misconfigured."""
         database = self._declarations.topology.database
         key = container.partition_key
         proxy = (await self.cosmos()).get_database_client(database).get_container_client(container.name)
@@ -90,7 +90,7 @@ class AzureClients:
         return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook)
 
     def open_table(self, table: Table, hook: Hook, clock: Clock) -> "TableStore":
-        """Return a table as a store, without making a request."""
+        """Return a document store that is backed by an Azure table. This makes no network request."""
         from ..stores.table import TableStore  # imported here so that apps without a table skip its SDK
 
         clients = self.storage(table=table.name)

@@ -1,4 +1,4 @@
-"""Syntax checks for URLs and connection strings, so that a bad setting is reported before the first request."""
+"""Checks the syntax of URLs and connection strings, so that a bad setting is reported before the first request."""
 
 import base64
 import re
@@ -9,7 +9,8 @@ from urllib.parse import urlsplit
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", re.IGNORECASE)
 """One label of a host name, the text between two dots (RFC 1123, section 2.1; RFC 1035, section 2.3.4)."""
 _MAX_HOST_LENGTH = 253
-"""In characters. RFC 1035, section 2.3.4, allows 255 octets, which include the length prefix and the terminator."""
+"""The longest host name, in characters. The 255 octets of RFC 1035, section 2.3.4, include a length prefix and a
+terminator."""
 _SCHEMES = frozenset({"https", "http"})
 
 

@@ -1,4 +1,4 @@
-"""Builds the core's consumer and its transport from a declaration."""
+"""Builds a consumer from a decorated handler, together with the adapter (transport) for its kind of trigger."""
 
 import functools
 from collections.abc import Callable, Mapping
@@ -54,20 +54,20 @@ type Declared = (
     | TimerConsumer[Any]
     | CatchUpConsumer[Any]
 )
-"""A consumer together with its transport."""
+"""A consumer wrapped in the adapter for its trigger, such as a queue or an HTTP route."""
 
 DEFAULT_RETENTION = RetentionWindow(28 * 86_400)
-"""The marker lifetime for triggers without a broker. It equals that of a queue with default settings."""
+"""The default marker TTL for HTTP routes, webhooks and timers. A queue with default settings gets the same TTL."""
 _CACHE_SIZE = 10_000
-"""The default number of cached markers, about 10 MB per consumer. It applies only to brokers, which redeliver in
-bulk."""
+"""How many markers a queue, subscription or event hub consumer caches by default, which takes about 10 MB. Other
+triggers have no cache by default, because only brokers redeliver messages in bulk."""
 _EVENT_GRID = "eventgrid.azure.net"
 _MARKER_OPTIONS = {"entity_id", "retention", "cache_size", "after_rejection"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsumerFactory:
-    """The parts that the consumers of one runtime share."""
+    """Builds consumers that share the same stores, telemetry and clock."""
 
     topology: Topology
     scope: Scope
@@ -118,7 +118,7 @@ class ConsumerFactory:
         )
 
     def transport(self, declaration: ConsumerDeclaration, consumer: Consumer) -> Declared:
-        """Connect a consumer to its source."""
+        """Wrap a consumer in the adapter for its trigger, such as `QueueConsumer` for a queue."""
         source, telemetry = declaration.source, self.telemetry
         session = self._session_entity(declaration)
         values = {
@@ -236,5 +236,5 @@ def _fields(cls: Any) -> set[str]:
 
 
 def _construct[T](cls: type[T], values: Mapping[str, Any], **overrides: Any) -> T:
-    """Instantiate a dataclass from those `values` that it has a field for."""
+    """Create an instance of the dataclass `cls` from `values`, ignoring keys that are not its fields."""
     return cls(**{name: values[name] for name in _fields(cls).intersection(values)} | overrides)

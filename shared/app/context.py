@@ -1,4 +1,7 @@
-"""Tracks which runtime is calling a handler, so one app can run against Azure and in a test at the same time."""
+"""Gives a running handler access to the stores, settings and dependencies of the `Runtime` that called it.
+
+They are kept in a context variable, so that one app can run against Azure and in a test at the same time.
+"""
 
 import functools
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
@@ -30,7 +33,7 @@ class Scope:
             try:
                 return await function(*args, **kwargs)
             finally:
-                # Avoid `reset`: its token is invalid if an abandoned coroutine is closed in another context.
+                # `ContextVar.reset` would raise here if an unfinished coroutine were closed from another context.
                 if _current.get() is self:
                     _current.set(outer)
 
@@ -59,7 +62,7 @@ _current: ContextVar[Scope | None] = ContextVar("idempotent_consumers.scope", de
 
 
 def current_scope() -> Scope:
-    """Return the calling runtime's scope. Raises `LookupError` outside a handler."""
+    """Return the stores, settings and dependencies of the running handler. Raises `LookupError` outside one."""
     if scope := _current.get():
         return scope
     raise LookupError(

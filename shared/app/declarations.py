@@ -1,4 +1,4 @@
-"""An app's declarations as plain data, for the runtime, the test harness and the command line."""
+"""Records what an app declares with its decorators. The runtime, the test harness and the CLI read these records."""
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,9 +18,9 @@ from .topology import Topology
 from .topology_merge import TopologyMerge
 
 OUTBOX_PATHS = ("/unsent/?", "/parked/at/?")
-"""The Cosmos DB index paths that the outbox sweep and the operator commands need for their queries."""
+"""The Cosmos DB index paths that are needed to query for outgoing messages that have not been sent."""
 CLAIM_PATHS = ("/claimedUntil/?",)
-"""The Cosmos DB index paths that reconciliation needs to find external calls with an unknown outcome."""
+"""The Cosmos DB index paths that are needed to query for external calls whose outcome is unknown."""
 ROUTE_PARAMETER = re.compile(r"\{\**(\w+)(?:[^{}]|\{\{|\}\})*\}")
 """Matches an ASP.NET route parameter with any constraints, such as `{id:int}`, and captures its name."""
 
@@ -42,7 +42,7 @@ SOURCE_KINDS = {
     Trigger.EVENT_HUB: DestinationKind.EVENT_HUB,
 }
 _PARKING_TRIGGERS = frozenset({Trigger.EVENT_HUB, Trigger.WEBHOOK})
-"""These triggers have no dead-letter queue, so their rejected messages are parked in Azure Storage."""
+"""These triggers have no dead-letter queue, so rejected messages are saved (parked) in Azure Storage instead."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -86,7 +86,7 @@ class ConsumerDeclaration:
 class ResourceDeclaration:
     """An HTTP route that serves documents with GET and, if `read` is set, replaces them with PUT.
 
-    `is_name`, `show` and `read` are passed to `HttpResource`, which describes them.
+    `is_name` validates an id, `show` selects the fields that clients may see, and `read` parses the body of a PUT.
     """
 
     name: str
@@ -117,15 +117,16 @@ class Declarations:
     database: str | None = None
     connections: Connections = field(default_factory=Connections)
     configured: Topology | None = None
-    """The topology as the user wrote it."""
+    """The queues, topics, event hubs and containers from topology.json or `topology=`, before declared ones are
+    added."""
     topology_file: Path | None = None
     consumers: Mapping[str, ConsumerDeclaration] = field(default_factory=dict)
     containers: Mapping[str, Container] = field(default_factory=dict)
     """Cosmos DB containers and tables."""
     entities: Mapping[str, Destination] = field(default_factory=dict)
-    """The entities declared with `app.queue`, `app.topic` or `app.event_hub`.
+    """The queues, topics and event hubs that are declared with `app.queue`, `app.topic` or `app.event_hub`.
 
-    An entity that is named only in a trigger decorator is not listed here, but it is in `topology`.
+    One that is named only in a trigger decorator is not listed here, but it is in `topology`.
     """
     resources: Mapping[str, ResourceDeclaration] = field(default_factory=dict)
     settings: Mapping[str, Setting] = field(default_factory=dict)
@@ -138,7 +139,7 @@ class Declarations:
     """
 
     def merged(self, other: "Declarations") -> Self:
-        """Return the union with `other`. Raises `DeclarationError` if the two conflict."""
+        """Combine these declarations with `other`. Raises `DeclarationError` if the two conflict."""
         default = Connections()
         connections = [each.connections for each in (self, other) if each.connections != default]
         return type(self)(
@@ -175,18 +176,18 @@ class Declarations:
 
     @property
     def relay_functions(self) -> Mapping[str, str]:
-        """The name of the relay function of each container that has an outbox."""
+        """For each container with an outbox, the name of the change feed function (relay) that sends its messages."""
         containers = [each.container.name for each in self.consumers.values() if each.publishes]
         return {name: f"relay_{re.sub(r'[^A-Za-z0-9_-]', '_', name)}_outbox" for name in containers}
 
     @cached_property
     def topology(self) -> Topology:
-        """The effective topology: the file's settings, plus defaults for declared entities that the file lacks."""
+        """The Azure resources that the app uses: those in topology.json, plus other declared ones with defaults."""
         return self._merge.result()
 
     @property
     def drift(self) -> Sequence[str]:
-        """The declared entities and index paths that the topology file lacks."""
+        """The resources and index paths that the code declares but topology.json lacks."""
         return self._merge.added
 
     @cached_property

@@ -1,4 +1,4 @@
-"""The methods that `IdempotentApp` and `IdempotentBlueprint` share."""
+"""Defines the `on_*` decorators and the other declaration methods of `IdempotentApp` and `IdempotentBlueprint`."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -199,7 +199,7 @@ class ConsumerApi(ABC):
         version: str = "1",
         auth_level: func.AuthLevel | None = None,
     ) -> None:
-        """Serve an OpenAPI document of the `on_http` routes and resources."""
+        """Serve an OpenAPI document that describes the routes declared with `on_http` and `resource`."""
         endpoint = Endpoint(route, auth_level, {"title": title, "version": version})
         self._declare(Declarations(endpoints={"openapi": endpoint}))
 

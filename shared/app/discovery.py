@@ -1,4 +1,4 @@
-"""Finds the declarations of an app object, and its topology file."""
+"""Finds the consumers that an app object declares, and the app's topology.json."""
 
 import inspect
 from functools import reduce
@@ -9,7 +9,7 @@ from .declarations import Declarations
 from .errors import DeclarationError
 
 GENERATED: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
-"""Maps each generated function to the declarations that it was generated from.
+"""For each Azure function that the library generated, the declarations of the app or blueprint that it came from.
 
 A plain `FunctionApp` keeps a blueprint's functions but not the blueprint, so its declarations are looked up here.
 """

@@ -1,4 +1,4 @@
-"""Reads the partition, entity id and version from fields of the parsed message."""
+"""Reads the message fields that decorator options name, such as `account_id` in `partition="account_id"`."""
 
 import dataclasses
 import weakref
@@ -59,7 +59,8 @@ def _value(message: object, path: str) -> object:
 def field_types(message_type: Any, path: str) -> list[Any]:
     """Return the possible types of the field at a dotted path.
 
-    Raises `DeclarationError` if the field does not exist, or has a default factory and so could differ between copies.
+    Raises `DeclarationError` if the field does not exist or has a default factory. A generated default could differ
+    between copies of one message.
     """
     types = _alternatives(message_type)
     for name in path.split("."):

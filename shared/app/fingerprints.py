@@ -1,4 +1,4 @@
-"""Checks the fields of `fingerprint=Include(...)` against the message type."""
+"""Checks that the fields named in `fingerprint=Include(...)` exist in the handler's message type."""
 
 import dataclasses
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ from .errors import DeclarationError
 def check_included(include: Include, message_type: Any) -> None:
     """Raise `DeclarationError` if `include` names a field that the message type does not have.
 
-    A misspelt field would be left out of the fingerprint, so different messages could be mistaken for duplicates.
+    A misspelt field would never be compared, so two different messages with one id could be mistaken for duplicates.
     """
     for path in include.paths:
         types = [message_type]
@@ -32,11 +32,11 @@ def check_included(include: Include, message_type: Any) -> None:
 
 
 def _owners(annotation: Any) -> list[Any]:
-    """Return the types in which to look up the next name of a path. For a list, these are its element types."""
+    """Expand a union into its members and a list into its element types. `Any` means that the fields are unknown."""
     if isinstance(annotation, TypeAliasType):
         return [Any]  # a type alias may be recursive, so do not expand it
     if get_origin(annotation) is Annotated:
-        return [Any]  # a validator may reshape the input
+        return [Any]  # an attached validator may accept other JSON fields than the type declares
     if get_origin(annotation) in (Union, UnionType, list) and get_args(annotation):
         return [owner for each in get_args(annotation) if each is not NoneType for owner in _owners(each)]
     return [annotation]

@@ -1,4 +1,4 @@
-"""The objects that `app.container`, `app.topic`, `app.setting` and `app.dependency` return."""
+"""Defines the objects that `app.container`, `app.topic`, `app.setting` and `app.dependency` return."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
@@ -21,7 +21,7 @@ class Container:
     partition_key: str
     """The partition key path, such as `/accountId`."""
     indexed: tuple[str, ...] = ()
-    """Index paths for the app's own queries. The library adds those it needs."""
+    """The index paths that the app's own queries need. The library adds the paths for its queries itself."""
 
     @property
     def partition_property(self) -> str:
@@ -30,7 +30,7 @@ class Container:
 
     @property
     def store(self) -> SearchedStore:
-        """The container's store, with which a handler can read other partitions, outside its transaction."""
+        """A store through which a handler can read any partition. These reads are not part of its transaction."""
         return current_scope().stores[self.name]
 
 
@@ -73,16 +73,16 @@ class Setting:
 
     name: str
     check: Callable[[str], object] | None = None
-    """Returns whether a value is valid."""
+    """A function that returns whether a value of the setting is valid."""
     expected: str = "a valid value"
-    """Describes a valid value in errors."""
+    """A description of a valid value. Error messages show it after "Expected"."""
 
     def read(self, environment: Mapping[str, str]) -> str:
         """Return the value from `environment`. Raises `SettingsError` if it is missing or invalid."""
         value = environment.get(self.name, "")
         try:
             valid = value.strip() and (self.check is None or self.check(value))
-        except ValueError:  # not passed on, because the exception's text may contain the value
+        except ValueError:  # Do not re-raise: the exception's text may contain a secret value.
             valid = False
         if not valid:
             missing = "" if value.strip() else ", but the setting is missing or empty"

@@ -1,4 +1,4 @@
-"""Strict JSON reading. Errors give the cause, line and column, and never quote the content."""
+"""Parses JSON strictly. Errors give the cause, line and column, and never quote the content."""
 
 import json
 import re
@@ -26,7 +26,7 @@ class InvalidJson(ValueError):
 
 
 def finite_float(text: str) -> float:
-    """Parse a number. Raises `ValueError` if it would become infinity."""
+    """Parse a number. Raises `ValueError` if it is too large for a float."""
     if not isfinite(number := float(text)):
         raise ValueError("number out of range")
     return number
@@ -44,7 +44,7 @@ def read_text(content: bytes) -> str:
 def read_json(content: bytes, parse_float: Callable[[str], object] = finite_float, *, quote_names: bool = False) -> Any:
     """Parse JSON, rejecting duplicate fields, NaN and Infinity. Raises `InvalidJson`.
 
-    Set `quote_names` for configuration files, where an error may name a duplicate field.
+    With `quote_names`, the error includes the name of a duplicate field. Use it only for configuration files.
     """
     if cause := _other_format(content):
         raise InvalidJson(f"Invalid JSON at line 1, column 1: {cause}.")
@@ -89,7 +89,7 @@ def _syntax_error(text: str, error: json.JSONDecodeError) -> tuple[int, str]:
         return error.pos, "unexpected end of the content" if before else "the content is empty"
     if after.startswith(("//", "/*", "#")):
         return error.pos, "comments are not allowed"
-    if before.endswith(",") and after[0] in "]}":  # Python 3.12 has no message for this
+    if before.endswith(",") and after[0] in "]}":  # Python 3.12 does not report a trailing comma as such
         return len(before) - 1, "trailing comma"
     return error.pos, next((cause for start, cause in _CAUSES.items() if error.msg.startswith(start)), "syntax error")
 
@@ -97,7 +97,7 @@ def _syntax_error(text: str, error: json.JSONDecodeError) -> tuple[int, str]:
 def _rejected_token(text: str, parse_float: Callable[[str], object], quote_names: bool) -> tuple[int, str]:
     """Return the offset and the cause of the duplicate field or invalid number that stopped the decoder.
 
-    The decoder does not give its hooks a position, so this scans the text. The syntax before that token is valid.
+    `json.loads` reports no position for these errors, so scan the text again. It is valid JSON up to the error.
     """
     objects: list[set[str]] = []
     for token in _TOKEN.finditer(text):

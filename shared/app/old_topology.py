@@ -1,4 +1,7 @@
-"""Detects settings in shared/topology.json, where version 0.1 kept the topology, that the app does not use."""
+"""Detects settings that were left behind in shared/topology.json.
+
+Version 0.1 read that file. The app now reads topology.json in the project root.
+"""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -8,11 +11,11 @@ from .declarations import Declarations
 from .topology import Topology
 
 OLD_FILE = Path(__file__).resolve().parents[1] / "topology.json"
-"""It can exist only in a copy of the repository. The wheel never has it."""
+"""Where version 0.1 kept topology.json. This file can exist in a fork of the repository, but never in the wheel."""
 
 
 def old_file_conflict(declarations: Declarations) -> str | None:
-    """Describe the settings of the old file that the root topology.json lacks, if the app reads the root file."""
+    """Return a warning if the app reads the root topology.json but shared/topology.json has other settings."""
     used = declarations.topology_file
     if not (used and used.resolve().parent == OLD_FILE.parents[1] and OLD_FILE.exists()):
         return None

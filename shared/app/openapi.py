@@ -1,4 +1,4 @@
-"""Generates the OpenAPI document of an app's `on_http` routes and resources."""
+"""Generates the OpenAPI document for the routes that an app declares with `on_http` and `resource`."""
 
 import inspect
 from collections.abc import Iterable, Mapping
@@ -35,7 +35,7 @@ _RAW = {str: "text/plain", bytes: "application/octet-stream", Delivery: "*/*"}
 _KEYWORDS = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
 _ARRAY_KEYWORDS = {"minLength": "minItems", "maxLength": "maxItems"}
 _DROPPED = frozenset({"decimal_places", "max_digits"})
-"""Constraints that pydantic leaves in the schema of a type with a custom validator, but that JSON Schema lacks."""
+"""Keywords to remove because they are not JSON Schema. Pydantic emits them for types with a custom validator."""
 
 
 def openapi_document(app: object) -> _Object:
@@ -73,7 +73,7 @@ class _Schemas:
         try:
             adapter = TypeAdapter(annotation)
             adapter.json_schema(mode=mode)
-        except PydanticUserError:  # a type with a custom parser
+        except PydanticUserError:  # pydantic cannot describe this type, so allow any JSON
             adapter = TypeAdapter(Any)
         self._wanted.append((len(self._wanted), mode, adapter))
         self._placeholders.append({})
@@ -185,7 +185,7 @@ def _to_standard_schema(schema: Any, arrays: set[str]) -> Any:
             result[name] = {field: _to_standard_schema(each, arrays) for field, each in value.items()}
         elif name == "pattern":
             result[name] = value.replace("\\A", "^").replace("\\Z", "$")
-        elif name in ("default", "const", "enum", "examples", "discriminator"):  # data, not schemas
+        elif name in ("default", "const", "enum", "examples", "discriminator"):  # these hold literal values
             result[name] = value
         elif name not in _DROPPED:
             result[keywords.get(name) or name] = _to_standard_schema(value, arrays)

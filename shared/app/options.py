@@ -1,7 +1,7 @@
-"""The keyword arguments of the decorators."""
+"""Lists the keyword arguments that the `on_*` decorators accept."""
 
-# An option named like a field of the consumer class or of the transport's class is passed to that field, so exposing a
-# new field takes one line here. `consumers.py` translates the others.
+# To expose a field of `IdempotentConsumer` or of a trigger's class (such as `QueueConsumer`), add an option with the
+# same name here. It is passed to that field automatically. Any other option needs code in `consumers.py`.
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from datetime import datetime, timedelta
@@ -15,125 +15,156 @@ from ..transports.timer import Every
 from .handles import Container
 
 type Selector = str | Callable[[Delivery], object]
-"""A route parameter, a field of the message (dotted if nested), or a function of the delivery."""
+"""Says where to read a value: the name of a route parameter, the name of a message field (dotted if nested, such as
+`"hotel.code"`), or a function that takes the `Delivery` and returns the value."""
 
 
 class ConsumerOptions(TypedDict, total=False):
-    """Options of every decorator."""
+    """Options that every `on_*` decorator accepts."""
 
     container: Required[Container]
-    """Where documents and markers are committed."""
+    """The result of `app.container(...)` or `app.table(...)`. The handler's documents and the deduplication markers are
+    stored there."""
     partition: Selector | tuple[Selector, ...]
-    """The partition key value; a tuple for a hierarchical key. Required, but a timer defaults to its name."""
+    """The message field that holds the partition key value, such as `"account_id"`, or a function of the `Delivery`.
+    Pass a tuple for a hierarchical key. Required, except for a timer, which uses its `name` by default."""
     name: str
-    """Part of every deduplication key: after a change, old messages are processed again. Defaults to the source."""
+    """The consumer's name, which is part of every deduplication key. If you change it, copies of earlier messages are
+    processed again. Defaults to the queue name, the route, `topic/subscription` or `hub/consumer group`."""
     function_name: str
     """The name of the Azure function. Defaults to the handler's name."""
     parse: Callable[[Delivery], Any]
-    """Replaces the parser derived from the handler's first annotation."""
+    """A function that turns the `Delivery` into the handler's first argument. By default, the body is parsed into the
+    type that this argument is annotated with."""
     identity: Selector | Sequence[Selector]
-    """Where the producer puts the id: a field, `BodyField`, `ApplicationProperty`, `SystemProperty`, `Header`, or a
-    tuple of them. Defaults to the message id."""
+    """Where to find the id that the producer repeats on every copy. Pass the name of a message field, a `BodyField`,
+    `ApplicationProperty`, `SystemProperty` or `Header`, or a tuple of them. Defaults to the message id."""
     fingerprint: Callable[[Delivery], bytes]
-    """The fields that must be equal in every copy: `Ignore(...)` or `Include(...)`. Defaults to the whole body."""
+    """Pass `Ignore("field")` or `Include("field")` to choose which body fields are compared when an id is seen again.
+    If they differ, the message is rejected instead of being skipped as a duplicate. Defaults to the whole body."""
     legacy_markers: bool
-    """False skips the extra read for the few kinds of message that an earlier release gave another key."""
+    """Whether to also look for a marker under the deduplication key that an earlier release used. This costs one read,
+    only for the few kinds of message whose key has changed. Defaults to True; pass False once the old markers have
+    expired."""
     meaning: Callable[[Delivery], Sequence[Property]]
-    """Returns values outside the body, such as the subject, that must also be equal in every copy."""
+    """A function that returns values from outside the body, such as the subject. When an id is seen again, they are
+    compared along with the body, and a message with different values is rejected."""
     publishes: Sequence[Destination]
-    """The entities that the handler may publish to. Registers the relay and the sweep."""
+    """The destinations that the handler may publish to, from `app.queue`, `app.topic` or `app.event_hub`. The app gains
+    a change feed function that sends the committed messages, and a timer that sends any that were missed."""
     effects: Sequence[Effect]
-    """The handler's external calls. Registers reconciliation."""
+    """One `Effect(...)` for each external call that must not repeat, such as a payment. The app gains a timer that
+    looks up calls whose outcome is unknown, for example after a crash."""
     claims: Claims
-    """Settings of the lease that keeps other workers from processing a message while its effects run."""
+    """Pass `Claims(lease=..., skew=...)` to set how long a worker holds a message exclusively while it makes external
+    calls (`effects`). The defaults are a 30-second lease, renewed during a call, and one minute of clock skew."""
     entity_id: Selector
-    """The id of a document that the handler creates. That document then carries the marker, which never expires."""
+    """The message field, or a function of the `Delivery`, that gives the id of a document that the handler creates. The
+    deduplication marker is then stored inside that document, and never expires."""
     versions: Selector | Versions
-    """The message's version. Older versions end as `Stale`."""
+    """The message field that holds an increasing version number, a function of the `Delivery`, or `Versions(...)`. A
+    message that is older than the last one applied is skipped, with the outcome `Stale`."""
     retention: timedelta
-    """How long markers live. Defaults to the window derived from the topology, and cannot be shorter."""
+    """How long to keep deduplication markers. For a queue, subscription or event hub, the default and the minimum is
+    the time during which a copy can still arrive, calculated from topology.json. Other triggers default to 28 days."""
     max_body_bytes: int
-    """Larger bodies are rejected without parsing."""
+    """The largest body to accept, in bytes. A larger one is rejected without being parsed. Defaults to 1 MiB, or to 64
+    KiB with `latest_state`."""
     holding: Holding
-    """How unexpected exceptions are retried."""
+    """Pass `Holding(seconds=..., tries=..., longest=...)` to set how long and how often a message is retried when its
+    handler raises an unexpected exception."""
     transient: Sequence[type[Exception]]
-    """Exception types that mean "retry later", such as `[ConnectionError]`."""
+    """The exception types to treat as temporary failures, such as `[ConnectionError]`. If the handler raises one, the
+    message is retried as for `TransientFailure`."""
     cache_size: int
-    """Completed markers cached per process; 0 turns the cache off."""
+    """How many markers of processed messages each worker keeps in memory, to skip duplicates without a database
+    request. 0 turns the cache off. Defaults to 10,000 for queues, subscriptions and event hubs, and otherwise to 0."""
 
 
 class BrokerOptions(ConsumerOptions, total=False):
     """Options shared by queues, subscriptions and event hubs."""
 
     latest_state: bool
-    """Keep only the newest state, without markers. The handler is then `def handler(message) -> State`."""
+    """Pass True if each message holds the complete state of one document. The document is replaced only by a higher
+    version, so no markers are needed. Define the handler as `def handler(message) -> State`."""
     trust_original_message_id: bool
-    """Whether the properties `originalMessageId` and `originalSource` identify a resent message. By default they are
-    ignored with one warning; False ignores them silently."""
+    """Pass True if a tool resends messages with a new id, and puts the old id and source in the application properties
+    `originalMessageId` and `originalSource`. Such a message is then deduplicated by its old id. By default these
+    properties are ignored with one warning; False ignores them silently."""
 
 
 class QueueOptions(BrokerOptions, total=False):
     """Options of `on_queue`."""
 
     sessions: bool
-    """Whether the entity requires sessions. Defaults to its setting in the topology."""
+    """Pass True if the queue or subscription uses Service Bus sessions. Defaults to its setting in topology.json."""
     after_rejection: AfterRejection
-    """Whether a rejected message blocks the rest of its session, which is the default."""
+    """What happens to the later messages of a session after one is rejected. `AfterRejection.STOP`, the default,
+    rejects them too, so that they can be resubmitted in order. `AfterRejection.GO_ON` processes them."""
 
 
 class SubscriptionOptions(QueueOptions, total=False):
     """Options of `on_subscription`."""
 
     subject: str
-    """The subject that the subscription's rule matches when it is provisioned. Defaults to all messages."""
+    """Receive only messages with this subject. The filter is a subscription rule, so it takes effect when the
+    subscription is provisioned. By default, no rule is added."""
 
 
 class EventHubOptions(BrokerOptions, total=False):
     """Options of `on_event_hub`."""
 
     consumer_group: str
-    """Defaults to `$Default`."""
+    """The name of the consumer group to read from. Defaults to `$Default`."""
     keyless: bool
-    """Identify events without an id by their position. This detects re-reads, but not a producer's retries."""
+    """Pass True to identify an event that has no id by its position in the event hub, instead of rejecting it. This
+    detects an event that is read twice, but not one that the producer sent twice."""
 
 
 class RouteOptions(ConsumerOptions, total=False):
     """Options shared by HTTP routes and webhooks."""
 
     auth_level: func.AuthLevel
-    """Defaults to the app's level."""
+    """The route's authorization level, such as `func.AuthLevel.ANONYMOUS`. Defaults to the app's `http_auth_level`."""
     headers: Collection[str]
-    """The request headers to expose in `work.delivery.headers`."""
+    """The names of the request headers that the handler can read from `work.delivery.headers`."""
     credential_parameters: Collection[str]
-    """Query parameters to keep out of fingerprints and storage, besides `code` and other well-known ones."""
+    """The names of query parameters that hold secrets. They are never stored or compared between retries. `code` and
+    other well-known names are always treated this way."""
 
 
 class HttpOptions(RouteOptions, total=False):
     """Options of `on_http`."""
 
     caller: Callable[[func.HttpRequest], str | Awaitable[str | None] | None]
-    """Returns the client's name; keys are unique per client. Defaults to the principal, or else the function key."""
+    """A function that takes the request and returns the client's name, or None to respond with 401. Each client has its
+    own idempotency keys. By default, a client is identified by its App Service authentication principal, or else by its
+    function key."""
     methods: Sequence[str]
-    """Defaults to POST."""
+    """The HTTP methods to accept, such as `["PUT"]`. Defaults to POST."""
     status: int
     """The status of a successful response, whose body is the handler's result. Defaults to 200."""
     respond: Respond
-    """Builds the response from the result. `status` then only documents it in OpenAPI."""
+    """A function that builds the response from the handler's result, such as `created("orders/{orderId}")`. If it is
+    set, `status` is used only in the OpenAPI document."""
 
 
 class WebhookOptions(RouteOptions, total=False):
     """Options of `on_webhook`."""
 
     verify: Callable[[func.HttpRequest], bool | Awaitable[bool]]
-    """Checks the signature. Unless it returns True, the response is 401 and nothing is stored."""
+    """A function that checks the request's signature, such as `GitHubSignature(secret)`. Unless it returns True, the
+    response is 401 and nothing is stored."""
     allowed_origins: Collection[str]
-    """The origins accepted in the CloudEvents handshake. Defaults to Event Grid."""
+    """The senders' host names to accept in the CloudEvents validation handshake. Defaults to `eventgrid.azure.net`."""
 
 
 class TimerOptions(ConsumerOptions, total=False):
     """Options of `on_timer`, which requires `name`."""
 
     every: Every
-    """Maps a manual or start-up run to the latest scheduled time. Without it, such runs fail."""
+    """The timer's interval, such as `Every(timedelta(hours=1))`. Manual and start-up runs have no scheduled time, so
+    this is used to compute the most recent one. Without it, such runs fail."""
     due: Callable[[datetime], AsyncGenerator[Occurrence]]
-    """Yields the occurrences that are due and not done, oldest first. Each run then catches up on them."""
+    """An async generator function that lets the timer catch up after downtime. It takes the current time and yields
+    each `Occurrence` that is due but not yet processed, oldest first. The handler is called for each one."""

@@ -15,7 +15,8 @@ from .json_reader import InvalidJson, finite_float, read_json, read_text
 
 _MAX_ERRORS = 10
 _MAX_ERROR_LENGTH = 200
-"""These two limits keep an error within the 4,096 characters that a dead-letter description can hold."""
+"""At most `_MAX_ERRORS` validation errors of this length are listed, so that they fit in the 4,096 characters of a
+dead-letter description."""
 _BUILT_IN = frozenset(get_args(ErrorType))
 _SAFE_MESSAGES = {
     "value_error": "Input was rejected by a validator",
@@ -25,7 +26,7 @@ _SAFE_MESSAGES = {
     "zoneinfo_str": "Input should be a valid time zone",
     "byte_size_unit": "Input should have a valid unit",
 }
-"""Replacements for pydantic messages that can quote the input."""
+"""Error texts to use instead of pydantic's own, which could reveal the content of the message."""
 
 
 class _Number(float):
@@ -108,7 +109,7 @@ def _describe(error: Mapping[str, Any], names: frozenset[str]) -> str:
 def _field_names(message_type: Any) -> frozenset[str]:
     try:
         schema = TypeAdapter(message_type).core_schema
-    except PydanticUserError:  # a type with a custom parser
+    except PydanticUserError:  # not a type that pydantic supports, so its field names are unknown
         return frozenset()
     names: list[object] = []
     for node in _nodes(schema):

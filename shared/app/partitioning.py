@@ -1,4 +1,4 @@
-"""Checks at import that a consumer fits the partition key of its container."""
+"""Checks, when the app is imported, that a consumer's options are compatible with its container's partition key."""
 
 from ..idempotency.partition_key import Level, PartitionKey
 from .declarations import ConsumerDeclaration
@@ -13,13 +13,14 @@ _FIELDS = {
     "latest_state": {"version"},
     "entity_id": {"deleted"},
 }
-"""For each consumer option, the top-level fields that the library writes. They cannot also be the partition key."""
+"""The top-level document fields that the library writes when each option is used. A consumer with that option cannot
+use a container that is partitioned by one of these fields."""
 _ADD_DOCUMENTS = ("publishes", "effects", "versions", "sessions")
 _NEVER_A_KEY = (bool, bytes, list, dict)
 
 
 def stores_library_documents(declaration: ConsumerDeclaration) -> bool:
-    """Return whether the consumer writes separate library documents, such as markers, to its container."""
+    """Return whether the library stores documents of its own, such as markers, in this consumer's container."""
     options = declaration.options
     return not options.get("latest_state") and (not options.get("entity_id") or any(map(options.get, _ADD_DOCUMENTS)))
 

@@ -1,4 +1,4 @@
-"""Checks and translates the options that describe a producer: `identity`, `fingerprint`, `verify` and `caller`."""
+"""Checks the options `identity`, `fingerprint`, `verify` and `caller`, and turns them into constructor arguments."""
 
 import inspect
 from collections.abc import Callable, Mapping
@@ -30,7 +30,10 @@ _FUNCTIONS = {
 
 
 def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _Select]) -> dict[str, Any]:
-    """Values for the consumer's fields. Raises `DeclarationError` for options that would reject every message."""
+    """Return the consumer's `identity` argument, if that option is set.
+
+    Raises `DeclarationError` for options that would reject every message, such as a `Header` id on a queue.
+    """
     options = declaration.options
     for selector in _selectors(declaration):
         if declaration.trigger not in _TRIGGERS.get(type(selector), set(Trigger)):
@@ -51,7 +54,10 @@ def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _S
 
 
 def transport_values(declaration: ConsumerDeclaration, scope: Scope) -> dict[str, Any]:
-    """Values for the fields of a route. Its callbacks can read settings and dependencies."""
+    """Return the `headers`, `verify` and `caller` arguments for an HTTP route or webhook.
+
+    The two callbacks are wrapped so that they can read the app's settings and dependencies, as a handler can.
+    """
     options = declaration.options
     selected = [each.name for each in _selectors(declaration) if isinstance(each, Header)]
     callbacks = {name: scope.bind(_awaitable(options[name])) for name in ("verify", "caller") if name in options}

@@ -1,4 +1,4 @@
-"""Derives a resource's GET and PUT behaviour from a pydantic model."""
+"""Converts between stored documents and the GET and PUT bodies of an `app.resource` route, using a pydantic model."""
 
 from collections.abc import Callable
 
@@ -13,7 +13,7 @@ from .parsing import body_parser
 
 
 def is_document_id(name: str) -> bool:
-    """Whether a business document can have this id."""
+    """Return whether `name` is allowed as the id of one of the app's own documents."""
     try:
         return bool(document_id(name))
     except (ValueError, Rejection):
@@ -21,7 +21,7 @@ def is_document_id(name: str) -> bool:
 
 
 def projection(model: type[BaseModel]) -> Callable[[Body], Json]:
-    """Return a function that keeps only the model's fields of a document."""
+    """Return a function that reduces a document to the fields that `model` declares."""
     names = [field.serialization_alias or name for name, field in model.model_fields.items() if not field.exclude]
     names += [field.alias or name for name, field in model.model_computed_fields.items()]
     return lambda document: {name: document[name] for name in names if name in document}
@@ -33,7 +33,7 @@ def document_reader(model: type[BaseModel], container: Container) -> Callable[[s
 
     def read(name: str, body: bytes) -> Body:
         document = dict(to_json(body_parser(model)(body)))
-        # An optional id or partition key that the client omitted is None. Drop it so that the URL supplies it.
+        # If the client omitted an optional id or partition key, remove its None value so that the URL's id is used.
         own = {"id", *(level.names[0] for level in key.levels)}
         document = {field: value for field, value in document.items() if value is not None or field not in own}
         if document.setdefault("id", name) != name:

@@ -51,7 +51,7 @@ class Adapters:
     random: Callable[[], float] = random.random
     dependencies: Mapping[Dependency[Any], object] = field(default_factory=dict)
     customize: Callable[[ConsumerDeclaration, Consumer], Consumer] | None = None
-    """Receives each consumer and returns the one to use."""
+    """A function that can replace or wrap each consumer after it is built."""
     settings_advice: str = "Set it in the function app's settings, or in local.settings.json."
     """The advice that is appended to the error message for a missing or invalid `app.setting`."""
 
@@ -62,10 +62,10 @@ class Runtime:
     def __init__(
         self, app: object, environment: Mapping[str, str], adapters: Adapters | None = None, *, check_all: bool = False
     ) -> None:
-        """`app` is anything that `declarations_of` accepts.
+        """`app` is a function app, a blueprint or a `Declarations` object. `environment` holds the app settings.
 
         With `check_all`, the first message validates every setting, so a worker reports a bad deployment at once.
-        Outbox relays and maintenance timers still require only the connection settings.
+        The functions that send outbox messages, and the library's timers, still need only the connection settings.
         """
         self.declarations = declarations = declarations_of(app)
         self.topology = declarations.topology
@@ -160,7 +160,10 @@ class Runtime:
         await _run_all(purge(self.table(name).requests) for name in self.declarations.tables)
 
     async def ailment(self) -> str | None:
-        """Check the settings and every store. Return None if healthy; else log the cause and return its class name."""
+        """Run the health check on the settings and on every store.
+
+        Returns None if all is well. Otherwise it logs the cause and returns the name of the exception's class.
+        """
         try:
             if self._adapters.store is None:
                 self.clients.check_settings()

@@ -1,4 +1,4 @@
-"""Connection settings, which follow the naming rules of Azure Functions (Microsoft Learn, "Connections")."""
+"""Reads and validates connection settings, named as in Azure Functions (Microsoft Learn, "Connections")."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -96,7 +96,7 @@ def _service_uri(text: str) -> str:
 
 
 def _namespace_string(secret: SecretStr) -> SecretStr:
-    # A shared access signature is the only value that contains a space.
+    # `_parts` rejects white space, so first remove the "SharedAccessSignature " prefix of a SAS token.
     parts = _parts(SecretStr(secret.get_secret_value().replace("=SharedAccessSignature ", "=")))
     scheme, _, host = parts.get("endpoint", "").partition("://")
     credentials = {name.removeprefix("sharedaccess") for name in parts if name.startswith("sharedaccess")}
@@ -133,14 +133,15 @@ class ConnectionSettings(BaseModel):
     model_config = ConfigDict(frozen=True)
     service: ClassVar[Service]
     keyless: ClassVar[tuple[tuple[str, ...], ...]]
-    """The setting suffixes of an identity-based connection. Any one complete group replaces the connection string."""
+    """The groups of setting suffixes that configure an identity-based connection, such as `__accountEndpoint`. Without
+    a connection string, every setting of at least one group is required."""
     address: ClassVar[str]
-    """How error messages describe the value of these settings, such as "a URL"."""
+    """What an identity-based connection needs in place of a connection string, such as "a URL". Used in errors."""
 
     connection_string: SecretStr | None = None
     credential: Annotated[Literal["managedidentity"], BeforeValidator(str.lower)] | None = None
     client_id: Annotated[str, AfterValidator(_client_id)] | None = None
-    """Selects a user-assigned identity. Without it, the default Azure credential is used."""
+    """The client id of a user-assigned managed identity. Without it, the default Azure credential is used."""
 
     @classmethod
     def read(cls, environment: Mapping[str, str], connection: str | None = None) -> Self:
@@ -198,7 +199,7 @@ class CosmosSettings(ConnectionSettings):
 
 
 class StorageSettings(ConnectionSettings):
-    """The connection to the storage account that holds parked events."""
+    """The connection to the storage account that holds the app's tables and its failed (parked) events."""
 
     model_config = _setting_names(Connections().storage)
     service = Service.STORAGE

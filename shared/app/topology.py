@@ -1,4 +1,4 @@
-"""The queues, topics, event hubs and containers of the app, read from topology.json.
+"""Models topology.json, which lists the app's queues, topics, event hubs and containers.
 
 The same file configures the local broker and the deployment, so marker TTLs are calculated from the settings that the
 broker really has.
@@ -44,7 +44,8 @@ _DEFAULT_MAX_DELIVERIES = 10
 _DEFAULT_DETECTION_WINDOW = timedelta(minutes=10)
 """The lock duration, delivery count and duplicate detection window above are the Service Bus defaults."""
 _DEFAULT_TTL = timedelta(days=7)
-"""The longest retention of Event Hubs Standard. Also used for Service Bus, where Azure's default TTL is unlimited."""
+"""The default message TTL and event retention. Seven days is the maximum of Event Hubs Standard. Service Bus uses it
+here too, instead of Azure's unlimited default."""
 _DEFAULT_RESUBMISSION = timedelta(days=14)
 
 
@@ -71,7 +72,7 @@ class Queue:
     """
 
     def retention(self) -> RetentionWindow:
-        """Return the marker TTL that covers the latest time at which a duplicate of a message can arrive."""
+        """Return how long to keep markers so that they outlive the last possible duplicate from this queue."""
         return RetentionWindow.covering(
             lock_duration=self.lock_duration,
             max_deliveries=self.max_delivery_count,
@@ -127,7 +128,7 @@ class Topic:
     subscriptions: ByName[SubscriptionName, Subscription] = field(default_factory=dict)
 
     def retention(self, subscription: str) -> RetentionWindow:
-        """Return the marker TTL that covers a subscription's duplicates. Raises `LookupError` for an unknown name."""
+        """Return how long to keep markers for a subscription. Raises `LookupError` for an unknown name."""
         if subscription not in self.subscriptions:
             raise LookupError(f"topology.json has no subscription {subscription!r}, only {sorted(self.subscriptions)}.")
         reader = self.subscriptions[subscription]
@@ -151,16 +152,16 @@ class EventHub:
     __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     partition_count: PartitionCount = 4
-    """Below the Premium tier, the partition count cannot be changed after the event hub is created."""
+    """The number of partitions. Below the Premium tier, it cannot be changed after the event hub is created."""
     message_retention: EventRetention = _DEFAULT_TTL
     """How long the event hub keeps an event. Consumers can read it again during that time."""
     parked_event_resubmission_allowance: Duration = _DEFAULT_RESUBMISSION
-    """How long operators have to resubmit a parked event. It adds to the marker TTL; Azure ignores it."""
+    """How long operators have to resubmit a failed (parked) event. It adds to the marker TTL; Azure ignores it."""
     consumer_groups: ConsumerGroups = ()
     """The consumer groups that the app reads from. Empty if the app only publishes to this event hub."""
 
     def retention(self) -> RetentionWindow:
-        """Return the marker TTL that covers the latest time at which an event can be read again or resubmitted."""
+        """Return how long to keep markers: for as long as an event can be read again or resubmitted."""
         return RetentionWindow.covering_stream(
             event_retention=self.message_retention, resubmission_allowance=self.parked_event_resubmission_allowance
         )
@@ -173,7 +174,8 @@ class Container:
     __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     partition_key_path: PartitionKeyPath
-    """For example `/orderId`, `/hotel/code`, `/hotelId:number`, or `/tenantId,/userId` for a hierarchical key."""
+    """The partition key path, such as `/orderId`, `/hotel/code`, `/hotelId:number` (a numeric key) or
+    `/tenantId,/userId` (a hierarchical key)."""
     indexed_paths: tuple[IndexedPath, ...] = ()
     """Index paths such as `/unsent/?`. Each adds to the cost of a write. Ids and partition keys are always indexed."""
 
@@ -190,7 +192,7 @@ class Table:
     __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     partition_key_path: PartitionKeyPath
-    """Takes the same forms as `Container.partition_key_path`."""
+    """The path of the document field that is used as the partition key, written as for a `Container`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -201,7 +203,7 @@ class Topology:
 
     queues: ByName[QueueName, Annotated[Queue, covered(Queue.retention)]] = field(default_factory=dict)
     topics: ByName[QueueName, Annotated[Topic, covered(Topic.retentions)]] = field(default_factory=dict)
-    """A topic and a queue cannot share a name."""
+    """The Service Bus topics. A topic cannot have the same name as a queue."""
     event_hubs: ByName[HubName, Annotated[EventHub, covered(EventHub.retention)]] = field(default_factory=dict)
     database: DatabaseName = ""
     """The Cosmos DB database of all containers. Empty if it is set only by `database=` in the code."""

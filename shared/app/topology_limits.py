@@ -24,7 +24,7 @@ _DURATION = re.compile(
     r"P(?=[0-9]|T[0-9])(?:([0-9]{1,8})D)?"
     r"(?:T(?=[0-9])(?:([0-9]{1,9})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,9}(?:\.[0-9]{1,7})?)S)?)?"
 )
-"""An ISO 8601 duration as Azure Resource Manager writes it. Months and years vary in length, so are rejected."""
+"""Matches an ISO 8601 duration as Azure Resource Manager writes it, except months and years, whose length varies."""
 _RESERVED = frozenset({"id", "ttl", "type", "marker", "_rid", "_self", "_etag", "_ts", "_attachments", "_lsn"})
 """Document fields that Cosmos DB or the library's markers use. Except for `id`, they cannot be partition keys."""
 _MAX_CONSUMER_GROUPS = 20
@@ -85,7 +85,7 @@ type DetectionWindow = Annotated[
 type EventRetention = Annotated[
     Duration, _within(timedelta(hours=1), timedelta(days=7), "1 hour to 7 days, as in the Standard tier: PT1H to P7D")
 ]
-# These set `strict` themselves, because the `strict` setting of a class does not reach a shared type alias.
+# These two aliases need `strict=True`, because pydantic does not apply a class's `strict` setting to a type alias.
 type MaxDeliveryCount = Annotated[int, Field(strict=True, ge=1, le=2000)]
 type PartitionCount = Annotated[int, Field(strict=True, ge=1, le=32)]
 
@@ -146,7 +146,7 @@ type DatabaseName = Annotated[
 
 
 def _partition_key_path(path: str) -> str:
-    """Accept the syntax of `PartitionKey.parse`, but only names that need no quotes in an indexing policy."""
+    """Validate a partition key path. Only field names that need no quotes in an indexing policy are allowed."""
     level = r"(/[A-Za-z_][A-Za-z0-9_]{0,99})+(:number)?"
     if not re.fullmatch(rf"{level}(,{level}){{0,2}}", path):
         raise PydanticCustomError(

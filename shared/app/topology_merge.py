@@ -1,4 +1,4 @@
-"""Adds the entities that the code declares to the topology from topology.json."""
+"""Combines topology.json with the queues, topics, event hubs and containers that the code declares."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -14,7 +14,7 @@ _SECTIONS = {DestinationKind.QUEUE: "queues", DestinationKind.TOPIC: "topics", D
 
 
 class TopologyMerge:
-    """Edits the topology as JSON, so that declared entities are validated exactly like those in the file.
+    """Adds declared resources to the JSON from topology.json, so that they are validated like those in the file.
 
     Each method raises `DeclarationError` if a declaration contradicts the file.
     """

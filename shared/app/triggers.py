@@ -1,7 +1,7 @@
-"""Generates the Azure functions of a runtime.
+"""Generates the Azure functions, with their triggers, for everything that an app declares.
 
-The worker inspects each function's signature. It accepts only plain closures with exactly these parameters: no
-`functools.wraps`, no defaults, and `typing.List` instead of `list`.
+The Python worker inspects each function's signature. Each must therefore be a plain closure with exactly the parameters
+of its bindings: no `functools.wraps`, no defaults, and `typing.List` instead of `list`.
 """
 
 import json
@@ -22,9 +22,9 @@ from .openapi import openapi_document
 from .runtime import Runtime
 
 FEED_POLL_MILLISECONDS = 500
-"""Short enough for a published message to be sent within a second of its commit."""
+"""How often the change feed is polled. At this interval, a published message is sent within a second of its commit."""
 FEED_PAGE = 100
-"""Change feed documents per invocation: about as many messages as a broker accepts in one request."""
+"""The most change feed documents per invocation. A broker accepts about this many messages in one request."""
 SWEEP_SCHEDULE = "0 * * * * *"
 RECONCILE_SCHEDULE = "30 * * * * *"
 PURGE_SCHEDULE = "45 */15 * * * *"
@@ -138,7 +138,7 @@ class _Functions:
             "connection": self._connections.service_bus,
             # Without BINARY, the host decodes the body as text, and a `MessageId` field in it replaces the real id.
             "data_type": func.DataType.BINARY,
-            # Override host.json: the function settles each message itself, to dead-letter a rejected one at once.
+            # The function settles each message itself, whatever host.json says, so that it can dead-letter at once.
             "auto_complete_messages": False,
             "is_sessions_enabled": True if subscribed.session_lock else None,
         }

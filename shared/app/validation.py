@@ -42,7 +42,7 @@ _SELECTORS = {
     "entity_id": ("a string", (int, float, bool, bytes, list, dict)),
     "versions": ("an integer", (float, bool, bytes, list, dict)),
 }
-"""Options that can name a message field, each with a description of the required type and the types to reject."""
+"""The options that can name a message field. Each value is (the expected type in words, the types to reject)."""
 
 
 def declare(
@@ -177,7 +177,10 @@ def _handler_types(handler: Callable[..., Any], options: Mapping[str, Any]) -> t
 
 
 def _resolve(annotation: Any, handler: Callable[..., Any]) -> Any:
-    """Resolve a single annotation, because the handler's others may name types imported only for type checking."""
+    """Evaluate one of the handler's type annotations.
+
+    Evaluating them all at once could fail, because the others may name types that are imported only for type checking.
+    """
     if annotation is inspect.Signature.empty:
         return Any
     namespace = getattr(inspect.unwrap(getattr(handler, "func", handler)), "__globals__", {})

@@ -1,1 +1,1 @@
-"""The `idempotent-consumers` command: one module for each command, with parsing and output only."""
+"""Implements the `idempotent-consumers` CLI. Each command's module only parses arguments and prints results."""

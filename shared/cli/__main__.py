@@ -1,4 +1,4 @@
-"""`python -m` entry point of the command."""
+"""Runs the CLI when this package is started with `python -m`."""
 
 import sys
 

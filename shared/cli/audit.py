@@ -1,4 +1,4 @@
-"""The `audit` command."""
+"""The `audit` command shows the changes that operators have made, and the original messages."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The `completion` command."""
+"""The `completion` command prints a tab completion script for bash, zsh or fish."""
 
 import click
 from click.shell_completion import BashComplete, FishComplete, ZshComplete

@@ -1,4 +1,4 @@
-"""The `console` command."""
+"""The `console` command serves the operators' web console on this machine."""
 
 import asyncio
 from contextlib import suppress
@@ -17,5 +17,5 @@ async def command(operator: Operator) -> None:
         operator.show_target()
         operator.out.text(f"Open  {url}\n\nThe link works once. Press Ctrl-C to stop.")
         operator.finish({"url": url})
-        with suppress(asyncio.CancelledError):  # Ctrl-C is the normal way to end it
+        with suppress(asyncio.CancelledError):  # Ctrl-C is the normal way to stop the server
             await asyncio.Event().wait()

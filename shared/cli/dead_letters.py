@@ -1,4 +1,4 @@
-"""The `dead-letters` command."""
+"""The `dead-letters` command lists, shows, resubmits and discards dead-lettered Service Bus messages."""
 
 import click
 

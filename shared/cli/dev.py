@@ -1,4 +1,4 @@
-"""The `dev` command."""
+"""The `dev` command runs the app on this machine, with local replacements for the Azure services."""
 
 import sys
 from pathlib import Path
@@ -11,7 +11,7 @@ from ..operations.target import DEV_SETTINGS
 from .invocation import Invocation, common_options
 
 _WORKER_PYTHON = (3, 13)
-"""The oldest version that Microsoft's worker library, azure-functions-runtime, supports."""
+"""The oldest Python version that Microsoft's worker library, azure-functions-runtime, supports."""
 _SETTINGS = {"IDEMPOTENCY_LOG_TRACEBACKS": "true", "IDEMPOTENCY_LOG_EVERY_EVENT": "true"}
 
 
@@ -31,7 +31,7 @@ def command(invocation: Invocation, no_host: bool, free_ports: bool, data: Path 
     Prints one line for each delivery and reloads the app when a file is saved.
     """
     _check(invocation, host=not no_host)
-    if TYPE_CHECKING or __package__ == "shared.cli":  # in a checkout, the stand-ins are a top-level package
+    if TYPE_CHECKING or __package__ == "shared.cli":  # `local` is a top-level package in a clone, but not in the wheel
         from local import dev
     else:
         from ..local import dev

@@ -1,4 +1,7 @@
-"""Prints what the app in the current folder needs, as JSON. `dev` runs it in a new process after each change."""
+"""Prints the Azure resources, settings and consumers of the app in the current folder, as JSON.
+
+The `dev` command runs this module in a new process after each change to the app.
+"""
 
 import json
 import sys

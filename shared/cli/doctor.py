@@ -1,4 +1,4 @@
-"""The `doctor` command."""
+"""The `doctor` command checks the app's configuration and its connections to Azure."""
 
 import click
 

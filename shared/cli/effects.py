@@ -1,4 +1,4 @@
-"""The `effects` command."""
+"""The `effects` command lists and resolves external calls (effects), such as payments, that need an operator."""
 
 import click
 

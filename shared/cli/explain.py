@@ -1,4 +1,4 @@
-"""The `explain` command."""
+"""The `explain` command shows the history of one message."""
 
 import click
 

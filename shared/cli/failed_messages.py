@@ -1,4 +1,4 @@
-"""The actions that `dead-letters` and `parked` share: list, show, resubmit and discard."""
+"""Implements `list`, `show`, `resubmit` and `discard` for both the `dead-letters` and the `parked` command."""
 
 import asyncio
 from collections import Counter
@@ -21,9 +21,9 @@ from .operating import Operator, change_options, limit_option, limited, operator
 from .progress import Bar
 
 _DETAILED = 50
-"""The most results printed individually. Of a larger selection, only messages that still need attention are printed."""
+"""The most results to print one by one. If there are more, only messages that still need attention are printed."""
 _MAX_BODY_BYTES = 100 * 2**20
-"""The largest message of Service Bus Premium."""
+"""The largest message size that Service Bus Premium allows."""
 
 
 def _duration(text: str) -> timedelta:
@@ -63,7 +63,7 @@ save_body_option = click.option(
 
 
 def save(path: Path | None, body: bytes) -> None:
-    """Implement --save-body. An existing file may hold the operator's edits, so it is not overwritten."""
+    """Write `body` to the --save-body file, if any. An existing file may hold edits, so it is never overwritten."""
     if path:
         with path.open("xb") as file:
             file.write(body)
@@ -195,7 +195,7 @@ def _selection(filters: dict[str, Any], *, everything: bool) -> Selection:
 
 
 async def _run(operator: Operator, work: Resubmission | Discard, selection: Selection) -> ExitCode:
-    """Run with a progress bar, and print the results even if it is interrupted."""
+    """Resubmit or discard the selected messages with a progress bar. Print the results even after an interruption."""
     messages, results, gaps = await work.source.find(selection), list[Result](), Gaps()
     if missing := ", ".join(sorted(selection.names - {message.name for message in messages})):
         gaps.errors.append(InvalidRequest(f"Not found: {missing}. `{work.source.command} list` shows the names."))

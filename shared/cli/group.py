@@ -1,4 +1,4 @@
-"""The command group: finds commands, imports only the one that runs, and turns errors into exit codes."""
+"""Finds the requested command, imports only that command's module, and turns errors into exit codes."""
 
 from collections.abc import Mapping, Sequence
 from importlib import import_module, metadata
@@ -27,7 +27,8 @@ COMMANDS = {
     "console": "Serve the web console.",
     "completion": "Print the shell completion script.",
 }
-"""Summaries, in the order of `--help`. Command `a-b` is the attribute `command` of the module `a_b`."""
+"""Each command's summary, in the order that `--help` lists them. A command such as `dead-letters` is loaded from
+`dead_letters.command`."""
 
 
 class _LazyGroup(click.Group):
@@ -54,7 +55,7 @@ def _version() -> str:
 
 @click.group(
     cls=_LazyGroup,
-    # Help, completion and spelling suggestions need only names and summaries.
+    # These placeholders give click the names and summaries for help, completion and suggestions, without any import.
     commands=[click.Command(name, short_help=summary) for name, summary in COMMANDS.items()],
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )
@@ -77,7 +78,7 @@ def group() -> None:
 
 
 def _expand(arguments: Sequence[str], error: click.ClickException) -> list[str]:
-    """Replace the unknown option that `error` names, if exactly one option starts with it."""
+    """Expand the abbreviated option that caused `error` to its full name, if exactly one option starts with it."""
     if not isinstance(error, click.NoSuchOption) or error.ctx is None:
         return list(arguments)
     short = error.option_name

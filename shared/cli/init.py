@@ -1,4 +1,4 @@
-"""The `init` command."""
+"""The `init` command creates a new project, or adds the missing files to an existing one."""
 
 from dataclasses import replace
 from pathlib import Path

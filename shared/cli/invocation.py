@@ -1,4 +1,4 @@
-"""The options and exit codes that all commands share, and the loading of the user's app and target environment."""
+"""Defines the options and exit codes that all commands share, and loads the user's app and its settings."""
 
 import os
 import sys
@@ -48,7 +48,7 @@ class Invocation:
 
     @cached_property
     def target(self) -> Target:
-        """The environment to act on. Raises `InvalidRequest`."""
+        """The deployment or local setup that the command connects to. Raises `InvalidRequest` if none can be chosen."""
         return find_target(self.folder, os.environ, self.settings_option, from_env=self.from_env_option)
 
     def load_app(self) -> Any:
@@ -79,7 +79,10 @@ class Invocation:
 
     @contextmanager
     def exported_settings(self) -> Iterator[None]:
-        """Temporarily replace the exported connections with the target's settings, for app code that reads them."""
+        """Temporarily put the target's settings in `os.environ`, because the user's code may read them from there.
+
+        Connection settings that were already in the environment are hidden meanwhile.
+        """
         settings = dict(self.target.settings)
         before = {name: os.environ.pop(name, None) for name in {*connections_in(os.environ), *settings}}
         os.environ.update(settings)
@@ -99,9 +102,10 @@ class Invocation:
         if self.from_env_option:
             return ("--from-env",)
         file = self.settings_option
-        # Once the app is deployed, a command that was meant for `dev` must not reach Azure after `dev` has stopped.
+        # If the app has an azd environment, name the settings file in suggested commands. Otherwise a command that
+        # was suggested for a local `dev` run would connect to Azure if it were pasted after `dev` has stopped.
         if not file and (self.folder / ".azure").exists():
-            with suppress(InvalidRequest):  # `topology` connects to nothing, so it also runs without a valid target
+            with suppress(InvalidRequest):  # the `topology` command must work without valid connection settings
                 file = self.target.file
         return ("--settings", str(file)) if file else ()
 
@@ -119,7 +123,10 @@ class Invocation:
 
 
 def _with_hand_wired_consumers(app: object, wiring: Any) -> object:
-    """A fork of version 0.1 has a plain `FunctionApp`, whose triggers get their consumers from `shared.wiring`."""
+    """Return the app or, for a fork of version 0.1, the declarations of the consumers in its `shared.wiring`.
+
+    Such a fork has a plain `FunctionApp`, from which the consumers cannot be discovered.
+    """
     from ..app import DeclarationError, declarations_of
 
     package = __package__.rpartition(".")[0]

@@ -1,4 +1,4 @@
-"""The entry point. It imports no optional dependency, so that a missing extra is reported in one line."""
+"""Starts the CLI. This module imports no optional package, so that it can report a missing one without a traceback."""
 
 import atexit
 import gc
@@ -7,19 +7,20 @@ from collections.abc import Sequence
 from io import TextIOWrapper
 
 _ALLOCATIONS_PER_COLLECTION = 50_000
-"""The garbage collector's threshold. A command mostly imports SDKs, which creates little garbage but would trigger a
-hundred collections at the default."""
+"""The garbage collector's threshold. Importing the Azure SDKs creates little garbage, but would trigger about a hundred
+collections at Python's default threshold."""
 
 
 def main(
     arguments: Sequence[str] | None = None, *, program: str = "idempotent-consumers", abbreviations: bool = False
 ) -> int:
-    """Run a command and return its exit code. `program` starts usage lines and suggested commands.
+    """Run a command and return its exit code.
 
-    `abbreviations` accepts a unique prefix of an option, as the commands of version 0.1 did.
+    `program` is the program name to show in usage lines and suggested commands. With `abbreviations`, an option can be
+    shortened to a unique prefix, as in version 0.1.
     """
     reduce_garbage_collection()
-    if isinstance(sys.stdout, TextIOWrapper):  # the encoding of a Windows pipe lacks characters that ids may contain
+    if isinstance(sys.stdout, TextIOWrapper):  # escape characters that stdout cannot encode, as in a Windows pipe
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
         from .group import run

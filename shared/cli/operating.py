@@ -1,4 +1,4 @@
-"""The decorator, options and helpers shared by all commands that connect to Azure services."""
+"""Provides the decorator, options and helpers for all commands that connect to Azure services."""
 
 import asyncio
 import functools
@@ -19,14 +19,14 @@ from .output import Output
 
 _DEFAULT_LIMIT = 50
 
-# Failures are reported in one line. Without a handler, Python would also print the log records about them.
+# Silence these loggers. Commands print each failure themselves, and Python would otherwise print its log record too.
 for _name in ("azure", "idempotency"):
     logging.getLogger(_name).addHandler(logging.NullHandler())
 
 
 @dataclass(frozen=True, slots=True)
 class Operator:
-    """The first argument of an `operator_command`."""
+    """Gives a command its common options, its Azure clients and its output. `operator_command` passes it in."""
 
     invocation: Invocation
     services: Services
@@ -36,19 +36,22 @@ class Operator:
         self.out.line(f"Target: {self.services.target}")
 
     async def begin_change(self, why: str | None, *, dry_run: bool) -> Audit | None:
-        """Print the target, and start the audit trail unless this is a dry run."""
+        """Print which environment will be changed, and start the audit trail unless this is a dry run."""
         self.show_target()
         return await Audit.begin(self.services, why, dry_run=dry_run)
 
     def show_step(self, step: Step) -> dict[str, Any]:
-        """Print a next step, with its command on a line of its own. Returns it for JSON."""
+        """Print what the operator should do next and the command for it. Return the same advice for --json."""
         command = self.invocation.command_line(step.arguments)
         self.out.line(f"  Next: {step.advice}")
         self.out.line(f"    {command}")
         return {"advice": step.advice, "command": command, "arguments": step.arguments}
 
     def finish(self, result: Mapping[str, Any], gaps: Gaps | None = None) -> None:
-        """Print the JSON document and the notes in `gaps`. Raises the first error in `gaps`."""
+        """Print `result` if --json is set, and any reasons (`gaps`) why it is incomplete.
+
+        If `gaps` has errors, the first one is raised.
+        """
         gaps = gaps or Gaps()
         errors = {"error": " ".join(map(str, gaps.errors))} if gaps.errors else {}
         self.out.json({"target": str(self.services.target), **result, "notes": gaps.notes, **errors})
@@ -93,7 +96,7 @@ limit_option = click.option("--limit", type=click.IntRange(0), help="Items to sh
 
 
 def limited[T](operator: Operator, items: Sequence[T], limit: int | None, gaps: Gaps) -> Sequence[T]:
-    """Return the items that --limit allows, and add a note to `gaps` if some are left out."""
+    """Return the items that --limit allows. If some are left out, add a note to `gaps` that tells the user."""
     shown = items[: _DEFAULT_LIMIT if limit is None and not operator.out.as_json else limit]
     if len(shown) < len(items):
         gaps.note(f"Showing {len(shown):,} of {len(items):,}. --limit {len(items)} shows all.")

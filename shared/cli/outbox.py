@@ -1,4 +1,4 @@
-"""The `outbox` command."""
+"""The `outbox` command lists, sends and discards outgoing messages that were committed but have not been sent."""
 
 import click
 

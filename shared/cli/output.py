@@ -1,4 +1,4 @@
-"""All printing: text with control characters escaped, or one JSON document."""
+"""Prints a command's output, either as text with control characters escaped or as one JSON document."""
 
 import json
 import os
@@ -12,12 +12,13 @@ import click
 from ..operations.text import escaped, plain
 
 _COLUMNS = "OPS_COLUMNS"
-"""Sets the width of tables in a pipe. Not `COLUMNS`: GNU readline sets that for every child process."""
+"""The environment variable that sets the width of tables, even in a pipe. The usual `COLUMNS` is not used, because GNU
+readline sets it for every child process."""
 
 
 @dataclass(slots=True)
 class Output:
-    """A command calls both the text methods and `json`. --json decides which of the two prints anything."""
+    """Prints text or JSON. Commands produce both: with --json only `json` prints, and otherwise only the text does."""
 
     as_json: bool = False
     _stream: TextIO = field(default_factory=lambda: sys.stdout)
@@ -66,7 +67,7 @@ class Output:
 
         table = Table(box=None, pad_edge=False, show_header=False)
         for position in range(columns):
-            table.add_column(overflow="fold", no_wrap=position == 0)  # keep names whole for copying
+            table.add_column(overflow="fold", no_wrap=position == 0)  # the first column holds names to copy
         for row in rows:
             table.add_row(*row)
         Console(file=self._stream, width=width, highlight=False, markup=False, emoji=False).print(table)

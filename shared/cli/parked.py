@@ -1,4 +1,4 @@
-"""The `parked` command."""
+"""The `parked` command manages event hub and webhook events that failed and were saved (parked) for an operator."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""The actions that `effects`, `sessions` and `outbox` share."""
+"""Builds the subcommands of `effects`, `sessions` and `outbox`, which all list stuck items and change one by name."""
 
 import json
 
@@ -13,13 +13,13 @@ from .operating import Operator, change_options, limit_option, limited, operator
 
 
 def list_command(group: str, if_none: str) -> click.Command:
-    """The `list` action of a group."""
+    """Build the `list` subcommand of the command `group`. It prints `if_none` when there is nothing to list."""
 
     @click.command("list")
     @limit_option
     @operator_command
     async def command(operator: Operator, limit: int | None) -> ExitCode:
-        """List them, oldest first. Exit code 1 if there are any."""
+        """List the items that need attention, oldest first. Exit code 1 if there are any."""
         gaps, out, listed = Gaps(), operator.out, []
         items = sorted(await PENDING[group](operator.services), key=lambda item: item.since)
         for item in await with_next_steps(operator.services, group, limited(operator, items, limit, gaps), gaps):
@@ -38,7 +38,10 @@ def list_command(group: str, if_none: str) -> click.Command:
 
 
 def change_command(action: str, change: Change, done: str) -> click.Command:
-    """Build an action on one item. The docstring of `change` is its help, and `done` is the result that it prints."""
+    """Build a subcommand that applies `change` to one named item.
+
+    The docstring of `change` becomes the help text. `done` is printed on success, for example "discarded".
+    """
 
     @click.command(action, help=change.__doc__)
     @click.argument("name")
@@ -52,7 +55,7 @@ def change_command(action: str, change: Change, done: str) -> click.Command:
 
 
 def report(operator: Operator, item: Pending, done: str, *, dry_run: bool) -> None:
-    """Print the outcome of a change."""
+    """Print that `item` was changed or, in a dry run, would be. `done` names the change, for example "discarded"."""
     operator.out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
     if not dry_run:
         operator.show_step(Step("See what is left to do.", ("status",)))
@@ -60,5 +63,4 @@ def report(operator: Operator, item: Pending, done: str, *, dry_run: bool) -> No
 
 
 def subject(item: Pending) -> str:
-    """Name an item's message, owner and partition."""
     return f"Message {item.message_id} ({item.owner}, partition {item.partition})"

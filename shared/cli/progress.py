@@ -1,4 +1,4 @@
-"""A progress bar with the message rate and the remaining time."""
+"""Shows a progress bar with the message rate and the remaining time."""
 
 from typing import Self
 
@@ -15,7 +15,7 @@ class _Rate(ProgressColumn):
 
 
 class Bar:
-    """Drawn on standard error, and only on a terminal, so that it does not mix with the report on standard output."""
+    """A progress bar. It is drawn only on a terminal, and on standard error so that it stays out of the report."""
 
     def __init__(self, total: int, *, transient: bool = False) -> None:
         """`total` is the number of messages, or the number of bytes if the messages have not been counted."""

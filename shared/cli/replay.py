@@ -1,4 +1,4 @@
-"""The `replay` command."""
+"""The `replay` command passes recorded messages from files or blobs to a consumer."""
 
 import json
 from collections.abc import Sequence
@@ -65,7 +65,7 @@ async def command(
     size = sum(file.size for file in files)
     out.note(f"Files: {len(files):,} ({size:,} bytes)")
     for file in files:
-        if not file.size and not file.name.lower().endswith(".avro"):  # Capture writes empty files
+        if not file.size and not file.name.lower().endswith(".avro"):  # empty Event Hubs Capture files are normal
             out.note(f"{file.name} is empty. Check the export that wrote it.")
     if expired := replay.expired(files):
         out.note(

@@ -1,4 +1,4 @@
-"""The `send` command."""
+"""The `send` command sends one or more copies of a message to a queue, topic or event hub."""
 
 from typing import Any, BinaryIO
 from uuid import uuid4
@@ -13,7 +13,7 @@ from .invocation import ExitCode
 from .operating import Operator, operator_command
 
 _MAX_BODY_BYTES = 1024 * 1024
-"""The largest event of Event Hubs Standard. Service Bus Standard allows only 256 KB."""
+"""The largest event size that Event Hubs Standard allows. Service Bus Standard allows only 256 KB."""
 
 
 def _body(_context: click.Context, _parameter: click.Parameter, file: BinaryIO) -> bytes:

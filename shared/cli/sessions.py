@@ -1,4 +1,4 @@
-"""The `sessions` command."""
+"""The `sessions` command lists and unblocks Service Bus sessions that are blocked behind a failed message."""
 
 import click
 

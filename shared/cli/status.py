@@ -1,4 +1,4 @@
-"""The `status` command."""
+"""The `status` command shows everything that needs an operator's attention, and what to do about it."""
 
 import click
 

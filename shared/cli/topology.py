@@ -1,4 +1,4 @@
-"""The `topology` command."""
+"""The `topology` command adds the Azure resources that the code declares to topology.json."""
 
 import click
 

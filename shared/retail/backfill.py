@@ -1,4 +1,4 @@
-"""Upgrade step: add `warehouseDay` to stock movements that lack it, so that the daily summaries count them.
+"""Adds `warehouseDay` to older stock movements, so that the daily summaries include them. Run it after upgrading:
 
     python -m shared.retail.backfill
 
@@ -19,7 +19,10 @@ from .shop import shop
 
 
 async def backfill(movements: IndexedStore, clock: Clock) -> int:
-    """Update the movements and return how many changed. The close-of-day timer then corrects the affected summaries."""
+    """Add `warehouseDay` to the movements that lack it, and return how many were changed.
+
+    The close-of-day timer later corrects the affected summaries.
+    """
     updated = 0
     async for movement in movements.having("type", "movement"):
         if WAREHOUSE_DAY not in (body := movement.body):

@@ -1,4 +1,4 @@
-"""The close of day: a timer writes one summary of stock movements for each warehouse and day.
+"""Runs a timer that writes one summary of stock movements for each warehouse and day (the close of day).
 
 A movement that is recorded too late for its day's summary causes a correction, which computes the summary again.
 """
@@ -17,9 +17,11 @@ from .messages import ID
 WAREHOUSE_DAY = "warehouseDay"
 """The indexed field for querying movements and summaries across partitions. Its value is `<day>/<warehouse>`."""
 SCHEDULE = "end-of-day"
-"""The name of the daily schedule. It is due at midnight UTC for each warehouse that had movements on the day before."""
+"""The name of the schedule for daily summaries. One is due at midnight UTC for each warehouse that had movements on the
+day before."""
 CORRECTION = "correction"
-"""The indexed field that assigns a late movement to a correction. The correction's record has the same value."""
+"""The indexed field that marks a movement as too late for its day's summary. Its value, `<hour>/<day>/<warehouse>`,
+says when to recompute which summary. The document that records this correction gets the same value."""
 _CORRECTION_SCHEDULE = "end-of-day-correction"
 _HOUR_FORMAT = "%Y-%m-%dT%H"
 _VISIBLE_WITHIN = timedelta(minutes=10)
@@ -61,7 +63,7 @@ class WarehouseDay:
 
     @property
     def proof_id(self) -> str:
-        """The id of the document that shows this work is done: the summary, or the record of the correction."""
+        """The id of the document whose existence prevents a second run: the summary, or the correction's record."""
         return f"correction-{self.day}-at-{self.corrected_at:{_HOUR_FORMAT}}" if self.corrected_at else self.summary_id
 
     def fields(self, recorded_at: datetime | None) -> dict[str, str]:
@@ -112,7 +114,7 @@ def summary_id(delivery: Delivery) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Days:
-    """Finds the days that need a summary or a correction, and computes it from the movements of all articles."""
+    """Finds the days whose stock summary is missing or needs correcting, and computes it from the day's movements."""
 
     movements: IndexedStore
     summaries: IndexedStore
@@ -120,7 +122,7 @@ class Days:
     async def due(self, now: datetime) -> AsyncGenerator[Occurrence]:
         """Yield the summaries that are due, oldest first, and then the corrections that are due.
 
-        Both searches start after the newest stored result, so the next run catches up after downtime or a crash.
+        The search resumes after the newest stored summary and correction, so it catches up after downtime or a crash.
         """
         today = (now - _GRACE_PERIOD).astimezone(UTC).date().isoformat()
         last = await self.summaries.highest(WAREHOUSE_DAY) or ""

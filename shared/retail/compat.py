@@ -57,7 +57,7 @@ def _user_editable_function(module: str, function: str) -> Any:
 
 @functools.cache
 def declarations() -> Declarations:
-    """Return the declarations for shared/consumers.py. They are the sample's unless the user has edited that file."""
+    """Return the sample's declarations or, if the user has edited shared/consumers.py, those of that file."""
     users_declared = _user_editable_function("consumers", "declared")
     if users_declared is declared:
         return replace(shop.declarations, configured=TOPOLOGY, topology_file=TOPOLOGY_FILE)
@@ -74,7 +74,7 @@ def declarations() -> Declarations:
         return by_name(users_declared(TOPOLOGY, scope.stores, parking, provider, telemetry)).values()
 
     found, sample = describe(build), shop.declarations
-    # The current handlers query index paths that an older topology file lacks.
+    # Add the sample's index paths, because its handlers need them and an older topology.json may lack them.
     indexed = {
         name: replace(each, indexed=sample.containers.get(name, each).indexed)
         for name, each in found.containers.items()
@@ -150,7 +150,7 @@ def declared(
     provider: payments.PaymentProvider,
     telemetry: Telemetry,
 ) -> Iterator[Declared]:
-    """Build the sample's consumers with the given stores, parking lot, payment provider and telemetry."""
+    """Build the sample's consumers on the given services. `parking` stores failed events for an operator."""
     adapters = Adapters(
         store=lambda container: cast(SearchedStore, stores[container.name]),
         parking=parking,

@@ -1,4 +1,4 @@
-"""The shop's Cosmos DB containers, and the Service Bus topic and the event hub that it publishes to."""
+"""Declares the shop's Cosmos DB containers, and the Service Bus topic and the event hub that it publishes to."""
 
 from ..app import IdempotentBlueprint
 from ..idempotency import WhenRefused

@@ -9,18 +9,19 @@ from .other_consumers import DECLARED_IN_FUNCTION_APP
 from .shop import shop
 
 _HAND_WIRED = {"consumers.py": b"def declared(", "resources.py": b"def resources(", "wiring.py": b"def _consumers("}
-"""The modules in shared/ that version 0.1 told users to edit, and a definition that only such an old copy contains."""
+"""The modules in shared/ that version 0.1 told users to edit. Each value is text that only the old version of that file
+contains."""
 
 
 def released_attributes(app: IdempotentApp) -> Callable[[str], object]:
     """Return a module `__getattr__` for the functions and constants that function_app.py had in version 0.1.
 
-    It also logs a warning for each declaration elsewhere in a fork that `app` does not use.
+    It also logs a warning if a fork declares consumers or resources under shared/ that `app` ignores.
     """
     _warn_about_unused_declarations(app)
 
     def attribute(name: str) -> object:
-        from .compat import entry_point_attribute  # the worker does not need this module
+        from .compat import entry_point_attribute  # imported late, because the Functions worker never needs it
 
         return entry_point_attribute(app, name)
 

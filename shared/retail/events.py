@@ -1,4 +1,4 @@
-"""The events that the shop publishes. Its own subscribers parse them with the same models."""
+"""Defines the events that the shop publishes. Its own subscribers parse them with the same models."""
 
 from datetime import datetime
 from decimal import Decimal
@@ -122,6 +122,6 @@ def _serialize(event: Message) -> bytes:
 
 
 def publish(work: UnitOfWork, event: OutboxMessage) -> None:
-    """Publish the event. A consumer from the first release has no outbox, so it only writes its documents."""
+    """Publish the event, unless the consumer declares no destinations, as was the case in the first release."""
     if work.destinations:
         work.publish(event)

@@ -1,7 +1,7 @@
-"""Declarations for consumers that are built by hand, as the READMEs of version 0.1 taught.
+"""Supports apps from version 0.1, which build their consumer objects by hand instead of using decorators.
 
-They let the runtime, the relays and the commands treat those consumers like decorated ones. This module imports nothing
-from the sample, whose files the user may have replaced.
+This module derives declarations from those objects, so that the runtime and the CLI can treat them like decorated
+consumers. It imports nothing from the sample, whose files the user may have replaced.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -33,7 +33,7 @@ def declarations_behind(wiring: ModuleType) -> Declarations:
         return declarations()
 
     def build(scope: Scope, parking: ParkingLot, telemetry: Telemetry) -> Iterator[Declared]:
-        """The first release declared its consumers in wiring.py itself."""
+        """Yield the consumers of an app from the first release, which defined them in wiring.py itself."""
         yield from wiring._consumers(scope.stores, telemetry).values()
         yield from wiring._stream_consumers(scope.stores, parking, telemetry).values()
 
@@ -41,7 +41,10 @@ def declarations_behind(wiring: ModuleType) -> Declarations:
 
 
 def describe(build: Callable[[Scope, ParkingLot, Telemetry], Iterable[Declared]]) -> Declarations:
-    """Build the consumers once on stores that cannot be opened, to learn what each of them reads and writes."""
+    """Return declarations for the consumers that `build` creates.
+
+    `build` is called once with placeholder stores, only to find each consumer's source, container and destinations.
+    """
     containers = {name: Container(name, each.partition_key_path) for name, each in TOPOLOGY.containers.items()}
     stores = {name: LateStore(_not_opened, each.partition_property) for name, each in containers.items()}
     scope = Scope(stores, environment={}, on_close=lambda _: None, settings_advice="")
@@ -80,7 +83,8 @@ def _source(declared: Declared) -> tuple[Trigger, str, str]:
         case SubscriptionConsumer():
             return Trigger.SUBSCRIPTION, declared.topic, declared.subscription
         case StreamConsumer():
-            # Only the trigger knows its consumer group. Naming one that exists adds nothing to the topology.
+            # The consumer object does not record its consumer group. Use a group that topology.json already lists,
+            # so that no group is reported as missing from that file.
             groups = TOPOLOGY.event_hub(declared.hub).consumer_groups
             return Trigger.EVENT_HUB, declared.hub, next(iter(groups), "$Default")
         case HttpConsumer():

@@ -1,4 +1,4 @@
-"""The base class and field types of the sample's messages.
+"""Defines the base class and field types of the sample's messages.
 
 Parsing is strict, numbers keep every digit, and validation errors never quote the content of a message.
 """

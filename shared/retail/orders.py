@@ -16,15 +16,16 @@ from .events import order_placed, publish
 from .messages import ID, Exact, Id, Items, Message, Moment
 
 _MESSAGE_ID_SUFFIX = "/placed"
-"""Follows the order id in the message id. The order id alone is not unique, because an order has several messages."""
+"""The end of a message id such as `1001/placed`. The order id alone is not unique: an order has several messages."""
 _HTTP_ORDER_PREFIX = "web-"
 """The prefix of the order ids that the shop generates for HTTP requests."""
 _MAX_LINES = 90
-"""Leaves room for the order, the marker and the outbox message within the 100 operations of a Cosmos DB batch."""
+"""The most lines in an order. A Cosmos DB batch allows 100 operations, and it must also hold the order, the marker and
+the outbox message."""
 _MAX_QUANTITY = 1_000_000
 """With 15-digit prices and 90 lines, this limit keeps totals within the 28 digits that `Decimal` computes exactly."""
 _MAX_REQUEST_BYTES = 64 * 1024
-"""An order with 90 lines takes about 6,000 bytes."""
+"""The size limit for an HTTP request body. The largest order, with 90 lines, takes about 6,000 bytes."""
 
 blueprint = IdempotentBlueprint()
 

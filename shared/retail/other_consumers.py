@@ -1,6 +1,6 @@
-"""The sample without the two consumers that function_app.py declares itself.
+"""Provides a blueprint with all of the sample except the two consumers that function_app.py declares itself.
 
-It is derived from `shop`, so that it includes any consumer that a user has added there.
+It is derived from the `shop` blueprint, so that it includes any consumer that a user has added there.
 """
 
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""The HTTP client for the shop's payment provider.
+"""Calls the shop's payment provider over HTTP.
 
 A failure to connect or status 429 means that nothing was charged. After any other transient failure the customer may
 have been charged, so the library calls `find` before it uses the same idempotency key again.
@@ -19,11 +19,11 @@ from .events import OrderPlaced
 _DEADLINE = aiohttp.ClientTimeout(total=10.0)
 """The timeout for a request, including its response. A card issuer usually takes a second or two."""
 _MAX_RESPONSE_BYTES = 16 * 1024
-"""A normal response takes about 100 bytes."""
+"""The size limit for the provider's response. A normal one takes about 100 bytes."""
 _PERMANENT_FAILURES = frozenset({400, 422})
 """The statuses for which a retry cannot succeed: the charge is invalid, or its key was used for a different charge.
 
-See RFC 9110 and the IETF draft "The Idempotency-Key HTTP Header Field". Statuses 401, 403 and 404 count as transient,
+See RFC 9110 and the IETF draft "The Idempotency-Key HTTP Header Field". Statuses 401, 403 and 404 are not listed,
 so that messages are retried while an operator fixes the configuration.
 """
 _MAX_RETRY_AFTER_SECONDS = 60.0
@@ -40,7 +40,7 @@ class Receipt:
     """True if the customer was charged, and False if the charge was declined. A decline is final."""
 
     def to_json(self) -> Json:
-        """Return the JSON that the library stores as the effect's result, and replays if the handler runs again."""
+        """Return the receipt as JSON. The library stores it, so that a retried handler does not charge again."""
         return {"chargeId": self.charge_id, "isTaken": self.is_taken}
 
     @classmethod

@@ -14,9 +14,11 @@ from .payment_client import Receipt as Receipt
 CHARGE = "charge"
 """The name of the effect (the external call). It is part of the idempotency key that is sent to the provider."""
 _CLAIMS = Claims(lease=timedelta(seconds=10), skew=timedelta(seconds=5))
-"""A worker claims a message before it calls the provider. If the worker crashes, Service Bus redelivers the message
-when its one-minute lock expires, and the claim should have expired by then. Synchronised clocks differ by far less than
-five seconds."""
+"""The lease (claim) that stops two workers from charging for one message at the same time.
+
+It is short so that, after a crash, it expires before the one-minute Service Bus lock does and the message is
+redelivered. `skew` allows for differences between the workers' clocks, which are far below five seconds.
+"""
 
 blueprint = IdempotentBlueprint()
 provider_url = blueprint.setting(
@@ -65,7 +67,7 @@ class Till:
     async def look_up(self, key: str) -> Done | None:
         """Return the result of a charge, or None if it was not made.
 
-        The library calls this `LookUp` when a charge was started but no result was recorded, for example after a crash.
+        The library calls this when a charge was started but no result was recorded, for example after a crash.
         """
         receipt = await self._provider.find(key)
         return Done(receipt.to_json()) if receipt else None

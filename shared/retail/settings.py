@@ -1,6 +1,7 @@
-"""The `Settings` class of version 0.1, which `shared.settings` exports.
+"""Keeps the `Settings` class of version 0.1 available. `shared.settings` exports it.
 
-`payments` is imported late, because the first README told users to write a module of their own with that name.
+`payments.py` is imported only inside functions, because users may have replaced it: the first README told them to write
+their own module with that name.
 """
 
 from collections.abc import Callable, Mapping
@@ -43,7 +44,11 @@ class Settings:
 
     @classmethod
     def read(cls, environment: Mapping[str, str], storage_clients: Callable[[str], object] | None = None) -> Self:
-        """Raises `SettingsError`. Without `storage_clients`, only Cosmos DB and storage are read."""
+        """Read the settings from `environment`. Raises `SettingsError` if any are missing or invalid.
+
+        `storage_clients` creates SDK clients from the storage connection string, to validate it. Without this argument,
+        only the Cosmos DB and storage settings are read.
+        """
         if storage_clients is None:
             return cls(*read_all(lambda: CosmosSettings.read(environment), lambda: StorageSettings.read(environment)))
         from .payments import provider_url

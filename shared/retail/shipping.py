@@ -1,4 +1,4 @@
-"""Receives a carrier's webhook events about shipped parcels."""
+"""Receives a parcel delivery company's webhook events about shipped parcels."""
 
 from typing import Any, Self
 

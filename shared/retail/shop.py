@@ -1,4 +1,4 @@
-"""The whole sample as one blueprint, for registering on another app. function_app.py declares the same consumers."""
+"""Combines the sample into one blueprint that another app can register. function_app.py declares the same consumers."""
 
 from ..app import IdempotentBlueprint
 from . import closing, customers, entities, notifications, orders, payments, prices, shipping, steps, stock

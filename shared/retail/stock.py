@@ -20,9 +20,9 @@ from .messages import ID, Exact, Id, Message, Moment
 LEVEL_ID = "level"
 """The id of the stock level document. Each article has its own partition, so all articles can use the same id."""
 _MOVEMENT_ID_PREFIX = "movement-"
-"""Keeps the id of a movement document from colliding with `LEVEL_ID`."""
+"""The prefix of movement document ids. It keeps them from colliding with `LEVEL_ID`."""
 MAX_EVENT_BYTES = 64 * 1024
-"""A typical movement takes about 300 bytes."""
+"""The size limit for an event's body. A typical stock movement takes about 300 bytes."""
 
 blueprint = IdempotentBlueprint()
 
