@@ -1,4 +1,7 @@
-"""The requests that change data. Each is previewed by a dry run, and then confirmed with a reason in a second form."""
+"""Handles the console requests that change data.
+
+Each change is previewed by a dry run. The operator then confirms it, with a reason, in a second form.
+"""
 
 import secrets
 from collections import Counter
@@ -19,7 +22,7 @@ from .pending_operations import OPERATIONS, resolution
 from .rendering import Renderer, explanation, section_of
 
 _MAX_MESSAGES = 1_000
-"""The most messages in one action. That many take a few seconds, and the page cannot show progress."""
+"""The maximum number of messages in one action. It keeps an action to a few seconds, as pages cannot show progress."""
 _MAX_PLANS = 100
 """The most unconfirmed previews that are kept. The oldest is dropped first."""
 _MAX_ROWS = 100
@@ -28,7 +31,7 @@ _MAX_ROWS = 100
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """What happened to one item, or would happen."""
+    """One row of the results table: what an action did to one item or, in a preview, would do."""
 
     name: str
     outcome: str
@@ -42,7 +45,7 @@ class Plan:
     title: str
     section: str
     run: Callable[[Audit | None, list[Row]], Awaitable[None]]
-    """Appends a row for each finished item. Without an audit it is a dry run."""
+    """Performs the action and appends a row for each finished item. If the `Audit` is None, it is a dry run."""
     destructive: bool
     filters: Mapping[str, str] = field(default_factory=dict)
     """The filters of the list page that the operator returns to afterwards."""

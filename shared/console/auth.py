@@ -1,4 +1,7 @@
-"""Accepts requests only from the browser that opened the printed link, and forms only from the console's own pages."""
+"""Authenticates console requests.
+
+Only the browser that opened the sign-in link has access, and forms are accepted only from the console's own pages.
+"""
 
 import secrets
 from dataclasses import dataclass, field
@@ -51,7 +54,8 @@ class Auth:
         port = request.transport.get_extra_info("sockname")[1] if request.transport else 0
         if request.host not in (f"127.0.0.1:{port}", f"localhost:{port}"):  # prevents DNS rebinding
             raise web.HTTPForbidden(text="Invalid Host header. Open the console at 127.0.0.1.")
-        cookie = f"console-{port}"  # browsers send a cookie to all ports
+        # Browsers share cookies between ports, so the port in the name keeps two consoles apart.
+        cookie = f"console-{port}"
         if self.token and _same(request.query.get("token"), self.token):
             self.token = None
             # Use a refresh, not a redirect: a redirect that started on another site would omit the SameSite cookie.

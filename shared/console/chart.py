@@ -1,4 +1,4 @@
-"""The bars of the throughput chart."""
+"""Computes the bars of the throughput chart."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ class Chart:
 
     @classmethod
     def of(cls, times: Iterable[datetime], since: datetime, now: datetime) -> Self:
-        """Times after `now` come from another machine's clock, and count in the last bar."""
+        """Count the times in each interval. A time after `now`, caused by clock skew, goes into the last bar."""
         interval, counts = max(now - since, timedelta(seconds=1)) / _BARS, [0] * _BARS
         for at in times:
             if at >= since:

@@ -1,4 +1,7 @@
-"""Lays out a message history: a lane for each consumer or operator, and an arrow for each published message."""
+"""Lays out the diagram of a message's history.
+
+Each consumer or operator has a vertical lane, and each published message is an arrow between lanes.
+"""
 
 import math
 from collections.abc import Sequence
@@ -11,9 +14,9 @@ from ..operations.history import Event
 _LEFT, _LANE, _TOP, _ROW = 210, 190, 30, 30
 """In pixels: the left margin, the width of a lane, the top margin and the height of an event."""
 _LONGEST_GAP = 60
-"""The most extra pixels between two events. The gap grows with the logarithm of the time between them."""
+"""The maximum extra space between two events, in pixels. It grows with the logarithm of the time between them."""
 _MAX_LABEL = 22
-"""The most characters that fit beside a point."""
+"""The maximum length of a label, in characters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,9 +25,9 @@ class Point:
 
     event: Event
     x: int
-    """The position of the event's lane."""
+    """The x coordinate of the event's lane."""
     y: int
-    """Increases with time."""
+    """The y coordinate. Later events are further down."""
     label: str
     later: str
     """The time since the previous event, such as `+1.5 s`."""
@@ -37,7 +40,7 @@ class Diagram:
     lanes: Sequence[tuple[int, str]]
     """The x coordinate and the label of each lane."""
     points: Sequence[Point]
-    """In chronological order."""
+    """The events, in chronological order."""
     arrows: Sequence[tuple[Point, Point]]
     """Each arrow leads from the publication of a message to the first event of one of its receivers."""
     width: int
@@ -60,7 +63,7 @@ class Diagram:
 
 
 def _receptions(start: Point, points: Sequence[Point]) -> list[Point]:
-    """In each other lane, the first event about the message that was published at `start`."""
+    """Find where the message published at `start` was received: its first event in each of the other lanes."""
     first: dict[int, Point] = {}
     for point in points:
         if point.event.message_id == start.event.sends and point.x != start.x:

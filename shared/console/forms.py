@@ -1,4 +1,4 @@
-"""Reads forms: filters, and a body, which is replaced only if the operator changed it."""
+"""Parses the console's forms: the filters of a message list, and an operator's edits to a failed message."""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -14,14 +14,14 @@ MAX_BODY = 2**20
 
 
 def filters_of(values: Mapping[str, object]) -> dict[str, str]:
-    """The filters in a query or form. An empty one matches all."""
+    """Read the message filters from a query string or form. An empty filter matches every message."""
     return {name: str(values.get(name, "")) for name in ("consumer", "reason", "message_id", "text")}
 
 
 async def matching(
     source: FailedMessages, filters: Mapping[str, str], gaps: Gaps | None = None
 ) -> Sequence[FailedMessage]:
-    """The messages that match the filters. A list page and its "all" buttons use the same selection."""
+    """Find the messages that match the filters, both for a list page and for its buttons that act on all of them."""
     consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
     found = await source.find(Selection(consumer=consumer, reason=reason, message_id=message_id), gaps)
     return [message for message in found if _lines(filters["text"]) in _lines(message.description)]
@@ -50,12 +50,12 @@ def edit_of(form: Mapping[str, object]) -> Edit:
 
 @dataclass(frozen=True, slots=True)
 class EditableBody:
-    """A body as a page shows it."""
+    """A message body, prepared for display in the edit form."""
 
     text: str
     """The body as text, with invalid bytes escaped. A large body is truncated."""
     digest: str | None
-    """Submitted with the form, to detect whether the text was changed. None if the body cannot be edited in a form."""
+    """A hash of `text`, submitted with the form to detect an edit. None if the body is too large or binary."""
 
     @classmethod
     def of(cls, body: bytes) -> Self:
@@ -70,7 +70,7 @@ class EditableBody:
 
 
 def _edited_body(form: Mapping[str, object]) -> bytes | None:
-    """The body that the operator entered; None if it is as it was shown, or was not shown."""
+    """Return the body that the operator entered, or None if the form has no body or its text is unchanged."""
     if "body" not in form or _digest(text := str(form["body"])) == form.get("digest"):
         return None
     return _lines(text).encode()

@@ -1,4 +1,7 @@
-"""The pages that only read. Bodies and header values are shown only on request."""
+"""Serves the console's read-only pages.
+
+Message bodies and header values stay hidden until the operator asks for them.
+"""
 
 import asyncio
 import re
@@ -43,7 +46,10 @@ class Page[Row]:
 
     @classmethod
     def of(cls, rows: Sequence[Row], request: web.Request) -> "Page[Row]":
-        """The page that the request asks for. A number out of range gives the first or the last page."""
+        """Return the page selected by the `page` query parameter.
+
+        An out-of-range number gives the first or last page.
+        """
         asked, last = request.query.get("page", ""), max(1, -(-len(rows) // _ROWS))
         number = min(max(int(asked) if re.fullmatch(r"[0-9]{1,6}", asked) else 1, 1), last)
         return cls(rows[(number - 1) * _ROWS : number * _ROWS], number, last, len(rows))
@@ -60,7 +66,8 @@ class Pages:
             web.get("/queued", self._queued),
             web.get("/{section:dead-letters|parked}", self._messages),
             web.get("/{section:dead-letters|parked}/one", self._message),
-            web.post("/{section:dead-letters|parked}/one", self._message),  # a POST carries unsaved edits
+            # A POST restores the operator's unsaved edits in the form.
+            web.post("/{section:dead-letters|parked}/one", self._message),
             web.get("/{section:effects|outbox|sessions|claims|lines}", self._pending),
             web.get("/{section:history|story}", self._history),
             web.get("/audit", self._audit),
@@ -172,5 +179,8 @@ class Pages:
 
 
 def _cause(message: FailedMessage) -> tuple[str, str]:
-    """The key for grouping by cause. It omits the retry counts after the semicolon of a `Failed` description."""
+    """Return a key that groups messages with the same cause of failure.
+
+    The description is cut at the first semicolon, because for the reason `Failed` the rest holds varying retry counts.
+    """
     return message.reason, message.description.partition(";")[0][:_CAUSE_LENGTH]

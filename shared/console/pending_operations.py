@@ -1,4 +1,4 @@
-"""The buttons for external calls, blocked sessions and outbox messages."""
+"""Defines the console buttons that act on unfinished external calls, blocked sessions and unsent outbox messages."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ class Operation:
     outcome: str
     consequence: str
     states: tuple[str, ...] = ()
-    """The states of an item in which the button is shown. If empty, it is always shown."""
+    """The button is shown only for items in one of these states. If there are none, it is always shown."""
     destructive: bool = False
 
 
@@ -57,7 +57,7 @@ OPERATIONS = {
         destructive=True,
     ),
 }
-"""Keyed by the URL path that the button posts to."""
+"""The operation behind each button, keyed by the URL path that the button posts to."""
 
 
 def offered(section: str, item: Pending) -> dict[str, Operation]:
@@ -69,7 +69,10 @@ def offered(section: str, item: Pending) -> dict[str, Operation]:
 
 
 def resolution(form: Mapping[str, object]) -> Operation:
-    """Resolve or correct one call. Raises `InvalidRequest` for a result that is not JSON."""
+    """Build the operation that records whether an external call happened, from the operator's form.
+
+    Raises `InvalidRequest` if the entered result is not JSON.
+    """
     effect, text, correct = str(form.get("effect", "")), str(form.get("result", "")), bool(form.get("correct"))
     result = None if form.get("answer") == "not-done" else effects.parse_result(text)
     return Operation(

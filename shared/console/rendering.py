@@ -1,4 +1,4 @@
-"""Renders pages, including those for errors."""
+"""Renders the console's HTML pages, including error pages."""
 
 import json
 import re
@@ -41,7 +41,7 @@ def section_of(request: web.Request) -> str:
 
 
 class Renderer:
-    """Escapes markup and control characters in every value."""
+    """Renders Jinja templates, escaping HTML and control characters in every value."""
 
     def __init__(self, auth: Auth, target: Target, command_line: CommandLine) -> None:
         self._templates = templates = Environment(

@@ -16,11 +16,11 @@ from .rendering import CommandLine, Renderer
 
 _LOOPBACK = "127.0.0.1"
 _LARGEST_FORM = 7 * MAX_BODY
-"""The largest request, in bytes. Form encoding turns a one-byte line break into six bytes."""
+"""The maximum request size in bytes. It allows for form encoding, which turns a one-byte line break into six bytes."""
 
 
 def site(services: Services, auth: Auth, command_line: CommandLine = shell_words) -> web.Application:
-    """All pages, behind authentication."""
+    """Build the console's web application. Every route requires authentication."""
     renderer = Renderer(auth, services.target, command_line)
     application = web.Application(middlewares=[auth.guard, renderer.explained], client_max_size=_LARGEST_FORM)
     application.add_routes(Pages(services, renderer).routes())
@@ -35,7 +35,7 @@ async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - ai
 
 @asynccontextmanager
 async def serving(services: Services, command_line: CommandLine = shell_words) -> AsyncIterator[str]:
-    """Yields the URL that signs one browser in."""
+    """Serve the console on a free loopback port, and yield its single-use sign-in URL."""
     auth = Auth()
     runner = web.AppRunner(site(services, auth, command_line), access_log=None)  # an access log would contain the token
     await runner.setup()

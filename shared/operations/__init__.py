@@ -1,1 +1,1 @@
-"""Operator tasks, without any printing. The command line and the web console both call these modules."""
+"""Implements the operator tasks that the command line and the web console share. These modules print nothing."""

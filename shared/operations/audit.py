@@ -1,4 +1,4 @@
-"""The audit trail: who changed what, when, why, with which parameters and with what outcome."""
+"""Writes and reads the audit trail, a storage table that records each operator action with its reason and outcome."""
 
 import base64
 import getpass
@@ -22,27 +22,36 @@ from .text import escaped
 
 TABLE = "OperatorActions"
 _SCHEMA = 2
-"""Rows without a `Schema` column have no parameters and no outcome. Both formats store subjects the same way."""
+"""The version of the row format.
+
+Older rows have no `Schema`, parameters or outcome, but store subjects the same way.
+"""
 _MAX_COLUMN = 30_000
-"""A string column holds 32,768 characters (Microsoft Learn, "Understanding the Table service data model")."""
+"""The most characters written to one column.
+
+Table storage allows 32,768 (Microsoft Learn, "Understanding the Table service data model").
+"""
 _MAX_ID = 200
 _MAX_TERMS = 8
 _MAX_REASON = 1_000
 _PERIODS_DAYS = (1, 7, 30, 365)
-"""Rows are returned oldest first, so a search with a row limit reads these periods one by one, newest first."""
+"""The age ranges, in days, that a search with a row limit reads one after another.
+
+Table storage returns the oldest rows first, so a single query would reach the limit before the recent rows.
+"""
 _SCOPE = "https://storage.azure.com/.default"
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """The message, session, claim or outbox document that an action changes."""
+    """The item that an operator changes: a failed message, a session, an external call or an outbox message."""
 
     name: str
     message_id: str | None
     terms: Collection[str] = ()
-    """Other ids, keys and partitions by which `explain` finds the action."""
+    """Related ids, keys and partition key values. The `explain` command also finds the action by these."""
     original: Mapping[str, Any] | None = None
-    """Content that the action edits or removes."""
+    """The item's content before the action edited or removed it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +65,7 @@ class Action:
     message_id: str
     why: str
     outcome: str
-    """`succeeded`, `failed`, `failed: <cause>`, `started` if the command was killed, or `not recorded`."""
+    """One of `succeeded`, `failed`, `failed: <cause>`, `started` (the command was killed) and `not recorded`."""
     parameters: Mapping[str, Any]
     terms: Collection[str] = field(repr=False)
     originals_key: str | None = field(repr=False)
@@ -99,7 +108,10 @@ class Audit:
     async def recording(
         self, action: str, subjects: Sequence[Subject], parameters: Mapping[str, Any] | None = None
     ) -> AsyncIterator[set[str]]:
-        """Record an action before the block, and its outcome after it. Add subjects that failed to the yielded set."""
+        """Write audit rows before the `async with` block runs, and add the outcome afterwards.
+
+        The block reports individual failures by adding subject names to the yielded set.
+        """
         groups = list(_groups(subjects))
         rows = await gather(self._start(action, group, parameters or {}) for group in groups)
         for subject in subjects:
@@ -114,7 +126,7 @@ class Audit:
         try:
             yield failed
         except Exception as error:
-            with suppress(InvalidRequest, ServiceUnavailable):  # the first error is the one to report
+            with suppress(InvalidRequest, ServiceUnavailable):  # A failed audit write must not hide the original error.
                 await finish(f"failed: {escaped(first_line(error))[:_MAX_REASON]}")
             raise
         await finish("succeeded")
@@ -144,7 +156,10 @@ class Audit:
 async def find_actions(
     services: Services, terms: Collection[str] | None = None, *, max_rows: int | None = None, gaps: Gaps | None = None
 ) -> list[Action]:
-    """The actions that concern one of `terms`, or all, oldest first. `max_rows` limits the search to recent ones."""
+    """Find the actions that mention one of the ids in `terms`, or all actions if it is None. The oldest comes first.
+
+    With `max_rows`, only that many recent rows are searched.
+    """
     now, found, read = datetime.now(UTC), list[Action](), 0
     bounds = ["~", *(_sortable(now - timedelta(days=days)) for days in _PERIODS_DAYS if max_rows), "0"]
     for end, start in pairwise(bounds):
@@ -161,7 +176,10 @@ async def find_actions(
 
 
 async def find_original(services: Services, name: str) -> tuple[Action, dict[str, Any]]:
-    """The last action that edited or removed a subject, and the content before it. Raises `InvalidRequest`."""
+    """Return the last action that edited or removed the item `name`, and the item's content before that action.
+
+    Raises `InvalidRequest` if the audit trail has no such content.
+    """
     for action in reversed(await find_actions(services, {name})):
         if action.originals_key and (original := await originals.load(services, action.originals_key, name)):
             return action, original
@@ -180,7 +198,10 @@ def _actions(row: Mapping[str, Any]) -> Iterator[Action]:
 
 
 def _groups(subjects: Sequence[Subject]) -> Iterator[list[Subject]]:
-    """Group as many subjects as fit into one row. One row per subject would cost as much as the change itself."""
+    """Split the subjects into groups that each fit into one audit row.
+
+    Writing one row per subject would cost as much as the audited change itself.
+    """
     group, size = list[Subject](), 0
     for subject in subjects:
         length = len(json.dumps([_pair(subject), _terms(subject)]))

@@ -13,7 +13,10 @@ _DISABLE_EXPORTER_EXTRAS = (
     "APPLICATIONINSIGHTS_SDKSTATS_DISABLED",
     "APPLICATIONINSIGHTS_CONTROLPLANE_DISABLED",
 )
-"""These variables turn off the exporter's own usage statistics and remote configuration. A command runs for seconds."""
+"""Environment variables that turn off the Azure Monitor exporter's usage statistics and remote configuration.
+
+Neither is useful in a command that runs for only a few seconds.
+"""
 
 
 def log(who: str, action: str, subject: str, message_id: str, why: str) -> None:

@@ -10,7 +10,10 @@ from azure.core.exceptions import ResourceNotFoundError
 from .services import Services
 
 _CONTAINER = "azure-webjobs-eventhub"
-"""From `EventHubOptions` in Azure/azure-sdk-for-net. `BlobCheckpointStoreInternal` there defines the blob names."""
+"""The blob container in which the Functions host stores Event Hubs checkpoints.
+
+In Azure/azure-sdk-for-net, `EventHubOptions` defines this name and `BlobCheckpointStoreInternal` the blob names.
+"""
 
 
 @dataclass(slots=True)
@@ -26,7 +29,10 @@ class Reading:
 
 
 async def readings(services: Services, hub: str, group: str) -> Mapping[str, Reading]:
-    """The state of each partition by its id; empty if the hub has never been read. SDK exceptions are not caught."""
+    """Read the ownership and checkpoint of each partition, keyed by partition id.
+
+    The result is empty if the consumer group has never read the hub. SDK exceptions are not caught.
+    """
     found: dict[str, Reading] = {}
     storage = services.runtime.clients.storage(_CONTAINER)
     try:

@@ -1,6 +1,6 @@
-"""Every Cosmos DB query that operations run.
+"""Defines the Cosmos DB queries that the operator commands and the console run.
 
-Each one uses an index or stays within one partition. All except `markers_of_schema` have a limit.
+Each query uses an index or stays within one partition. All except `markers_of_schema` limit the number of results.
 """
 
 import json
@@ -24,7 +24,7 @@ from .errors import InvalidRequest
 
 MAX_RESULTS = 10_000
 MESSAGE_ID_PATH = "/marker/messageId/?"
-"""With this index, a marker can be found without knowing its message's source."""
+"""The index path that lets a query find a marker by message id alone, without knowing the message's source."""
 _PAGE = 1_000
 _OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "parked")
 
@@ -52,7 +52,7 @@ class Stored:
 
     @property
     def marker(self) -> Marker | None:
-        """None if the document has no marker, or has one that only a newer version of the app can read."""
+        """The document's marker, or None if it has none or the marker is in the format of a newer version."""
         with suppress(KeyError, TypeError, ValueError):
             return Marker.from_json(self.body["marker"])
         return None
@@ -66,7 +66,7 @@ class CosmosQueries:
         self._calling = calling
 
     async def by_id(self, container: str, ids: Collection[str]) -> list[Stored]:
-        """Documents with one of these ids, in any partition."""
+        """Find the documents that have one of these ids, in any partition."""
         values = {f"id{position}": id for position, id in enumerate(sorted(ids))}
         return await self._select(container, f"c.id IN ({', '.join('@' + name for name in values)})", values)
 
@@ -74,14 +74,17 @@ class CosmosQueries:
         return MESSAGE_ID_PATH in self._runtime.topology.container(container).indexed_paths
 
     async def by_message_id(self, container: str, message_id: str, limit: int) -> list[Stored]:
-        """Markers of a message id from any source. Without the index, searches the newest `limit` documents."""
+        """Find the markers for a message id, whichever source the message came from.
+
+        If the container does not index message ids, only its newest `limit` documents are searched.
+        """
         if self.indexes_message_ids(container):
             return await self._select(container, "c.marker.messageId = @id", {"id": message_id}, limit=limit)
         newest = await self._select(container, "true ORDER BY c._ts DESC", {}, fields=("marker", "ttl"), limit=limit)
         return [each for each in newest if (marker := each.marker) and marker.message_id == message_id]
 
     async def newest(self, container: str, partition: str, limit: int) -> list[Stored]:
-        """The id, type and marker of a partition's newest documents; empty if `partition` is not a valid key value."""
+        """Read the id, type, marker and TTL of a partition's newest documents. An invalid `partition` has none."""
         try:
             self._key(container).value(partition)
         except ValueError:
@@ -92,33 +95,33 @@ class CosmosQueries:
         )
 
     async def published(self, container: str, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
-        """The outbox documents that were committed with these markers."""
+        """Find the outbox documents that were committed together with the markers that have these keys."""
         values = {f"key{position}": key for position, key in enumerate(sorted(keys))}
         listed = ", ".join("@" + name for name in values)
         where = f"STARTSWITH(c.id, '{OUTBOX_PREFIX}') AND (c.key IN ({listed}) OR c.outboxKey IN ({listed}))"
         return await self._select(container, where, values, partition=partition, limit=limit)
 
     async def unsent(self, container: str, before: datetime, limit: int = MAX_RESULTS) -> list[Stored]:
-        """Outbox documents that wait to be sent, oldest first, without their content."""
+        """Find the unsent outbox documents queued by the time `before`, oldest first, without their bodies."""
         where = "c.type = 'outbox' AND c.unsent <= @before ORDER BY c.unsent"
         return await self._select(container, where, {"before": before.timestamp()}, fields=_OUTBOX_FIELDS, limit=limit)
 
     async def parked_outbox(self, container: str) -> list[Stored]:
-        """Outbox documents that the relay no longer tries to send, without their content."""
+        """Find the parked outbox documents (no longer retried until an operator acts), without their bodies."""
         return await self._select(container, "c.type = 'outbox' AND c.parked.at > ''", {}, fields=_OUTBOX_FIELDS)
 
     async def idle_claims(self, container: str, now: datetime) -> list[Stored]:
-        """Markers of messages that started an external call, and that no worker is processing."""
+        """Find the markers of unfinished messages that started an external call and that no worker is processing."""
         idle = "c.claimedUntil <= @now OR IS_DEFINED(c.marker.claim.refusal.reason)"
         return await self._select(
             container, f"c.type = 'marker' AND c.claimedUntil > 0 AND ({idle})", {"now": now.timestamp()}
         )
 
     async def markers_of_schema(self, container: str, schema: int) -> AsyncGenerator[Stored]:
-        """The id and partition of each marker with this schema. Reads all markers, with a deadline for each page.
+        """Yield the id and partition of each marker with this schema version. Each page has its own deadline.
 
-        The schema is not indexed, and is compared here. As a filter it would produce empty pages, which the SDK skips
-        within one call, so that a large container would exceed the deadline of that call.
+        The version is not indexed, so all markers are read and filtered here. A filter in the query would produce empty
+        pages. The SDK skips those within a single call, which would time out on a large container.
         """
         key = self._key(container)
         names = ", ".join(f"c[{json.dumps(name)}]" for name in {"id", *(level.names[0] for level in key.levels)})
@@ -135,11 +138,11 @@ class CosmosQueries:
                     yield Stored(container, key.of(row), row)
 
     async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
-        """The session state documents with this id whose session is blocked behind a failed message."""
+        """Find the state documents of sessions that are blocked by a failed message. They all have the id `id`."""
         return await self._select(container, "c.id = @id AND ARRAY_LENGTH(c.awaited) > 0", {"id": id})
 
     async def processed_since(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
-        """The consumer and the processing time of the most recently committed messages."""
+        """Return the consumer name and processing time of the newest messages committed since `since`."""
         where = "c._ts >= @second AND c.marker.processedAt >= @since AND NOT IS_DEFINED(c.marker.claim.until)"
         where += " ORDER BY c._ts DESC"
         values = {"second": int(since.timestamp()), "since": since.isoformat()}
@@ -166,7 +169,7 @@ class CosmosQueries:
         scope = {} if partition is None else {"partition_key": key.value(partition)}
         found = []
         for row in await self._rows(container, selected, where, values, limit, **scope):
-            with suppress(ValueError):  # another writer's document, without a valid partition key
+            with suppress(ValueError):  # Skip documents that other code wrote without a valid partition key.
                 found.append(Stored(container, key.of(row), row))
         return found
 
@@ -174,7 +177,7 @@ class CosmosQueries:
         self, container: str, selected: str, where: str, values: Mapping[str, Any], limit: int, **scope: Any
     ) -> list[Mapping[str, Any]]:
         text = f"SELECT {selected} FROM c WHERE {where}"  # noqa: S608 - values are parameters
-        if "ORDER BY" in where:  # the SDK fetches all results of a sorted query at once
+        if "ORDER BY" in where:  # Without LIMIT, the SDK would fetch all results of a sorted query at once.
             text += f" OFFSET 0 LIMIT {limit}"
         rows = []
         async with self._calling(), self._reporting_missing(container):

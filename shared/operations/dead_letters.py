@@ -1,4 +1,4 @@
-"""The dead-letter queues of Service Bus queues and subscriptions."""
+"""Reads and removes messages in the dead-letter queues of Service Bus queues and subscriptions."""
 
 import asyncio
 import json
@@ -27,14 +27,17 @@ from .identification import aliases_of
 from .services import Services
 
 _PAGE = 250
-"""The most messages in one request. They can all be settled long before their locks expire."""
+"""The maximum number of messages per request. It is small enough to settle them all before their locks expire."""
 _WAIT = 5.0
 """Seconds to wait for messages in one receive call."""
 _PEEK_TIMEOUT = 15.0
-"""Seconds for one peek, including the time to authenticate and open the AMQP link."""
+"""The timeout in seconds for one peek, including the time to authenticate and open the AMQP link."""
 _MAX_LINKS = 8
 _SAMPLES = 20
-"""A listing caches this many messages per reason, so that suggesting a next step needs no second connection."""
+"""The number of messages per dead-letter reason that `find` caches.
+
+The advice shown to the operator depends on their content, and the cache avoids a second connection to read it.
+"""
 _ADDED_BY_BROKER = frozenset({"DeadLetterReason", "DeadLetterErrorDescription"})
 _BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
 _MAX_TIME_TO_LIVE = timedelta(milliseconds=2**32 - 1)
@@ -53,9 +56,10 @@ class _Entity:
 
 
 class DeadLetters:
-    """`FailedMessages` of every queue and subscription in the topology, with or without a consumer.
+    """Reads the dead-letter queue of every queue and subscription in the topology. Implements `FailedMessages`.
 
-    Any other queue or `topic/subscription` is read when its path is given as the consumer.
+    To read a queue or subscription outside the topology, pass its path (`queue` or `topic/subscription`) as the
+    consumer name.
     """
 
     command = "dead-letters"
@@ -77,7 +81,7 @@ class DeadLetters:
                 self._entities[f"/{entity}" if str(entity) in services.consumers else str(entity)] = entity
 
     async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
-        """Queues are read concurrently: the SDK takes a second to open a link."""
+        """Find the matching messages. Queues are read concurrently, because opening each AMQP link takes a second."""
         named = {name.rpartition(":")[0] for name in selection.names if _sequence_number(name)}
         consumers = [selection.consumer] if selection.consumer else named if selection.names else self._entities
         reads = [self._find(each, selection) for each in sorted(consumers) if self._has_queue(each)]
@@ -99,7 +103,10 @@ class DeadLetters:
         return list(chain(*await gather(gaps.collect(search(each)) for each in self._entities)))
 
     async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
-        """Locking a message also locks the messages ahead of it in the queue. Those are abandoned at the end."""
+        """Yield the given messages with their content, in batches.
+
+        Service Bus delivers in order, so `lock` also locks all messages ahead of these. They are abandoned at the end.
+        """
         wanted = {_sequence_number(message.name) for message in messages}
         if not wanted:
             return
@@ -152,7 +159,7 @@ class _Queue:
         self._locked: dict[int, ServiceBusReceivedMessage] = {}
 
     async def peek(self, wanted: Collection[int] | None = None) -> AsyncIterator[_Page]:
-        """All messages, or only the pages that hold the wanted sequence numbers."""
+        """Peek at the queue page by page. With `wanted`, read only the pages that hold those sequence numbers."""
         start = 1
         while wanted is None or (wanted := [number for number in wanted if number >= start]):
             start, count = (min(wanted), min(len(wanted), _PAGE)) if wanted else (start, _PAGE)
@@ -171,12 +178,13 @@ class _Queue:
             self._locked |= received
             again += len(received.keys() & seen)
             seen |= received.keys()
-            if not page or again > len(seen):  # the queue is repeating, so the missing messages are not in it
+            # Stop if the queue is empty or keeps returning the same messages: the remaining wanted ones are not in it.
+            if not page or again > len(seen):
                 return
             yield [received[number] for number in sorted(received)]
 
     def opened(self, message: ServiceBusReceivedMessage) -> OpenMessage:
-        async def remove(state: str) -> None:  # noqa: ARG001 - only parked events have a state
+        async def remove(state: str) -> None:  # noqa: ARG001 - a dead-lettered message has no state to set
             await self._call("complete_message", message)
             del self._locked[message.sequence_number or 0]
 
@@ -238,7 +246,7 @@ def _delivery(source: str, message: ServiceBusReceivedMessage) -> Delivery:
         source=source,
         message_id=None if message.message_id is None else str(message.message_id),
         body=_body(message),
-        attempt=2,  # it was delivered before, so its marker is read first
+        attempt=2,  # An attempt above 1 makes the consumer check for a marker before it runs the handler.
         properties=MappingProxyType({name: each for name, each in properties.items() if name not in _ADDED_BY_BROKER}),
         content_type=message.content_type,
         subject=message.subject,
@@ -281,9 +289,9 @@ def _decoded(value: object) -> object:
 
 
 def _text(value: Any) -> Property:
-    """The SDK returns both strings and bytes as bytes. Valid UTF-8 is taken as a string."""
+    """Decode a property to a string if it is valid UTF-8. The SDK returns AMQP strings as bytes."""
     if not isinstance(value, bytes):
-        return value  # type: ignore[no-any-return]  # UUIDs, too, are resubmitted as they came
+        return value  # type: ignore[no-any-return]  # other types, such as UUID, are kept unchanged
     try:
         return value.decode()
     except UnicodeDecodeError:

@@ -1,4 +1,4 @@
-"""Tracks a message through a running `dev`, using the broker's counters and the app's delivery log."""
+"""Finds out what happened to a message sent to the local environment that `idempotent-consumers dev` runs."""
 
 import asyncio
 import json
@@ -19,7 +19,7 @@ _POLL_SECONDS = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The outcome of one copy at the broker or at one consumer."""
+    """What happened to one copy of a sent message, either at the broker or at one consumer."""
 
     outcome: str
     consumer: str | None = None
@@ -27,7 +27,7 @@ class Result:
 
 
 class DevDeliveries:
-    """Reads from the `dev` that wrote `settings_file`."""
+    """Reads the broker counters and the app's delivery log of the `dev` command that wrote `settings_file`."""
 
     def __init__(self, settings_file: Path) -> None:
         content: Mapping[str, Any] = read_object(settings_file)
@@ -36,7 +36,10 @@ class DevDeliveries:
         self._offset = self._log.stat().st_size
 
     async def counters(self, destination: Destination) -> Mapping[str, Any]:
-        """Service Bus's counters for a queue or topic; none for an event hub. Raises `ServiceUnavailable`."""
+        """Fetch the local Service Bus counters of a queue or topic. Raises `ServiceUnavailable`.
+
+        The result is empty for an event hub.
+        """
         if destination.kind is DestinationKind.EVENT_HUB:
             return {}
         kind = "queues" if destination.kind is DestinationKind.QUEUE else "topics"
@@ -50,7 +53,7 @@ class DevDeliveries:
             raise ServiceUnavailable("The local Service Bus did not respond. Check the output of dev.") from error
 
     async def results(self, correlation_id: str | None, consumers: Sequence[str], seconds: float) -> list[Result]:
-        """Wait until each consumer has finished with the message, or for `seconds`."""
+        """Wait up to `seconds` for each consumer to finish the message with this correlation id."""
         waiting = dict.fromkeys(consumers, "")
         results = []
         deadline = asyncio.get_running_loop().time() + seconds

@@ -11,13 +11,13 @@ from .insights import NoTelemetry, ask
 from .services import Services
 
 _KEY = re.compile(r"[0-9a-f]{40}")
-"""Only keys that match are inserted into a query, which prevents KQL injection."""
+"""The format of a marker's key. Only keys in this format are inserted into a query, which prevents KQL injection."""
 _MAX_CLOCK_SKEW = timedelta(minutes=1)
 """The allowed clock skew between the instance that wrote a marker and the instance that logged the duplicate."""
 
 
 async def duplicates(services: Services) -> Mapping[str, str]:
-    """For each consumer, the percentage of duplicates in the last 15 minutes, or the reason why it is unavailable."""
+    """Return each consumer's share of duplicates in the last 15 minutes as text, or the reason why it is unknown."""
     try:
         rows = await ask(services, "duplicates")
     except NoTelemetry as why:
@@ -37,11 +37,11 @@ class Duplicate:
     delivery_attempt: int
     """The broker's delivery count."""
     attempt_id: str
-    """Also appears in the log records and spans of this delivery."""
+    """The id that this delivery has in log records and trace spans."""
 
 
 async def duplicate_deliveries(services: Services, markers: Sequence[Marker]) -> Sequence[Duplicate]:
-    """The duplicate deliveries of the messages that these markers record. Raises `NoTelemetry`."""
+    """Query Application Insights for duplicates of the messages that these markers record. Raises `NoTelemetry`."""
     known = {marker.key: marker for marker in markers if _KEY.fullmatch(marker.key)}
     if not known:
         return []

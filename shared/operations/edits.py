@@ -1,4 +1,4 @@
-"""Changes to a failed message before it is resubmitted."""
+"""Applies an operator's edits to a failed message before it is resubmitted."""
 
 import difflib
 import hashlib
@@ -15,7 +15,7 @@ from .errors import InvalidRequest
 from .identification import deliveries_of, reads_of, trusts_original_id
 
 _MAX_DIFF_LINES = 5_000
-"""The number of lines of each body that are compared. Comparing takes quadratic time."""
+"""The maximum number of lines per body in a diff. It is limited because a diff takes quadratic time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +26,7 @@ class Edit:
     new_id: str | None = None
     """A new message id, for a message that has none or that reused the id of another."""
     partition_key: str | None = None
-    """Also replaces the session id, if the message has one, because Service Bus requires the two to be equal."""
+    """A new partition key. It also replaces any session id, because Service Bus requires the two to be equal."""
     properties: Mapping[str, Property] = field(default_factory=dict, repr=False)
     """Application properties to set."""
     remove_properties: tuple[str, ...] = ()
@@ -50,7 +50,7 @@ class Edit:
         return {name: value for name, value in parameters.items() if value}
 
     def apply(self, declared: Declared, message: Delivery) -> Delivery:
-        """The edited message. Raises `InvalidRequest` for a new id that the consumer would not read."""
+        """Return the edited message. Raises `InvalidRequest` if `new_id` is set but the consumer would ignore it."""
         if not self:
             return message
         kept = {name: value for name, value in message.properties.items() if name not in self.remove_properties}
@@ -75,7 +75,7 @@ class Edit:
 
 
 def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:
-    """The options of `resubmit` that give a message another identity."""
+    """Return the options of the `resubmit` command that would change this message's deduplication key."""
     consumer = declared.consumer
     if not isinstance(consumer, IdempotentConsumer):
         return ("--new-id", "ID")
@@ -83,7 +83,10 @@ def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:
 
 
 def options_for(declared: Declared, message: Delivery, function: Callable[[Delivery], object]) -> tuple[str, ...]:
-    """The options of `resubmit` that change what an `identity` or `partition` function reads, with placeholders."""
+    """Return the options of the `resubmit` command that change the message fields that `function` reads.
+
+    `function` is the consumer's `identity` or `partition` function. Option values are placeholders, such as `FILE`.
+    """
     deliveries = deliveries_of(declared, message)
     reads = reads_of(function, deliveries[0] if deliveries else message)
     in_envelope = [each.body for each in deliveries] != [message.body]
@@ -100,7 +103,10 @@ def options_for(declared: Declared, message: Delivery, function: Callable[[Deliv
 
 
 def diff(original: Delivery, edited: Delivery) -> list[str]:
-    """The lines of a unified diff over id, keys, properties and body. They are not escaped."""
+    """Return a unified diff of two messages' ids, keys, properties and bodies.
+
+    The caller must escape it for display.
+    """
     return list(difflib.unified_diff(_lines(original), _lines(edited), "original", "edited", lineterm="", n=1))
 
 

@@ -1,4 +1,8 @@
-"""External calls that no commit accounts for: in doubt, or completed for a message that did not commit."""
+"""Lists and resolves external calls (effects) whose message did not commit.
+
+Such a call either completed or has an unknown outcome (is in doubt). A message's calls are recorded in its claim: a
+marker that is written before the first call.
+"""
 
 import json
 from collections import Counter
@@ -34,7 +38,10 @@ _UNRESOLVED = ("in-doubt", "invalid-result")
 
 
 async def find(services: Services) -> list[Pending]:
-    """The claims that no worker is processing, including those of consumers that no longer exist."""
+    """List the unfinished messages that started an external call and that no worker is processing.
+
+    Messages of consumers that no longer exist are included.
+    """
     found: list[Stored] = []
     for name in _containers_with_claims(services):
         found += await services.queries.idle_claims(name, datetime.now(UTC))
@@ -43,7 +50,7 @@ async def find(services: Services) -> list[Pending]:
 
 
 def parse_result(text: str) -> Done:
-    """Raises `InvalidRequest` for invalid JSON."""
+    """Parse the JSON that an operator entered as the result of an external call. Raises `InvalidRequest` if invalid."""
     try:
         return Done(json.loads(text))
     except (ValueError, RecursionError) as error:
@@ -53,7 +60,7 @@ def parse_result(text: str) -> Done:
 async def resolve(
     services: Services, name: str, audit: Audit | None, *, effect: str, result: Done | None, correct: bool = False
 ) -> Pending:
-    """Record that a call happened, with its `result`, or did not. `correct` changes an earlier record."""
+    """Record the `result` of an external call, or None if it did not happen. `correct` replaces an earlier entry."""
     parameters = {"effect": effect, "done": result is not None, **({"result": result.result} if result else {})}
     change = partial(resolve_effect, step=effect, answer=result, correct=correct)
     return await _change(services, name, audit, "correct" if correct else "resolve", change, parameters)
@@ -70,9 +77,11 @@ async def close(services: Services, name: str, audit: Audit | None) -> Pending:
 
 
 async def relist(services: Services, audit: Audit | None, gaps: Gaps) -> AsyncIterator[Pending]:
-    """Scan for the claims that `relisted_state` describes, list each again without a TTL, and yield it as it was.
+    """Repair the markers that version 0.1.0 wrote for messages that were refused after an external call completed.
 
-    Without an audit, nothing is written. A claim that another writer changes meanwhile is skipped and noted in `gaps`.
+    Those markers expire and are missing from `effects list`. Each is rewritten so that it is listed and has no TTL, and
+    its previous state is yielded. If `audit` is None, nothing is written. A marker that changes during the scan is
+    skipped and noted in `gaps`.
     """
     for container in _containers_with_claims(services):
         async with aclosing(services.queries.markers_of_schema(container, EXPIRING_SCHEMA)) as markers:
@@ -106,7 +115,7 @@ def _containers_with_claims(services: Services) -> list[str]:
 
 
 def unresolved(item: Pending) -> list[str]:
-    """The effects that are in doubt or have an invalid result, and so can be resolved."""
+    """Return the external calls that an operator can resolve: those with an unknown outcome or invalid result."""
     return [call["effect"] for call in item.calls if call["state"] in _UNRESOLVED]
 
 
@@ -133,7 +142,10 @@ async def _change(
 
 
 async def _by_name(services: Services, name: str) -> Pending:
-    """Find a claim by name. This includes claims that `effects list` omits because the provider refused their call."""
+    """Find a message's record of external calls (its claim) by `KEY` or `KEY:PARTITION`.
+
+    This also finds claims that `effects list` omits because the external service refused the call.
+    """
     key, _, partition = name.partition(":")
     found = [
         item
@@ -148,7 +160,11 @@ async def _by_name(services: Services, name: str) -> Pending:
 
 
 def _consumer(services: Services, item: Pending) -> IdempotentConsumer[Any]:
-    """The claim's consumer. If it no longer exists, another consumer of the container supplies store and retention."""
+    """Return the consumer that owns the item.
+
+    If it no longer exists, return a renamed copy of another consumer of the same container, which supplies the store
+    and the marker TTL.
+    """
     for declared in sorted(services.consumers.values(), key=lambda each: each.consumer.name != item.owner):
         consumer, container = declared.consumer, services.runtime.container_of(declared)
         if container == item.stored.container and isinstance(consumer, IdempotentConsumer):

@@ -1,4 +1,7 @@
-"""The two errors that operations raise. Each has a one-line message with what failed, the cause and the next step."""
+"""Defines the errors that operator tasks raise, and helpers for collecting them.
+
+An error's message is one line that says what failed, why, and what to do next.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Iterable, Sequence
@@ -23,7 +26,7 @@ class Gaps:
     def __init__(self) -> None:
         self.errors: list[InvalidRequest | ServiceUnavailable] = []
         self.notes: list[str] = []
-        """Limits that were reached, and optional sources that were not read."""
+        """Reasons other than errors: a search limit was reached, or an optional data source was not read."""
 
     async def collect[T](self, results: Awaitable[Sequence[T]]) -> Sequence[T]:
         """Await the results. If that fails, record the error and return an empty sequence."""

@@ -1,4 +1,4 @@
-"""Failed messages, wherever they are kept: in a dead-letter queue or in the table of parked events."""
+"""Defines one interface for failed messages, whether they are dead-lettered or parked (saved in a storage table)."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
@@ -12,25 +12,25 @@ from .errors import Gaps, InvalidRequest
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailedMessage:
-    """A failed message as it is listed, without its content."""
+    """A summary of a failed message for listings, without its body and properties."""
 
     name: str
-    """Its name in commands, such as `orders:17`."""
+    """The name that operators pass to commands to select this message, such as `orders:17`."""
     consumer: str
-    """May name a consumer that no longer exists. For a queue or subscription with no consumer, it is the path."""
+    """The name of the consumer, which may no longer exist, or the path of a queue or subscription that has none."""
     source: str
-    """The queue, topic, event hub or `http/<route>`."""
+    """Where the message arrived: the name of a queue, topic or event hub, or `http/<route>`."""
     reason: str
     description: str
     message_id: str | None
-    """The producer's id."""
+    """The id that the producer gave the message."""
     since: datetime
-    """When it was enqueued or parked."""
+    """When the message was enqueued or, for a parked event, saved to the table."""
     body_bytes: int
     state: str | None = None
-    """What an operator did with a parked event; None while it needs attention."""
+    """What an operator did with a parked event, such as `Discarded`. None if no operator has handled it yet."""
     aliases: frozenset[str] = field(default=frozenset(), repr=False)
-    """Other ids by which the consumer identifies it: those of its CloudEvents, or a custom `identity` value."""
+    """Other ids of this message: those of the CloudEvents in it, or the result of a custom `identity` function."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,16 +39,16 @@ class OpenMessage:
 
     failed: FailedMessage
     delivery: Delivery = field(repr=False)
-    """Has the producer's original id. A dead-lettered CloudEvent includes its envelope; a parked one does not."""
+    """The content, under the producer's original id. A CloudEvent has its envelope only if it was dead-lettered."""
     remove: Callable[[str], Awaitable[None]] = field(repr=False)
     """Removes a dead-lettered message, or sets the state of a parked event. Requires `open(..., lock=True)`."""
     broker_properties: Mapping[str, Any] = field(default_factory=dict)
-    """The broker properties that `Delivery` has no field for, by their names in `ServiceBusMessage`."""
+    """Service Bus properties that `Delivery` has no field for, keyed by their `ServiceBusMessage` attribute names."""
     delivery_count: int | None = None
     was_resubmitted: bool = False
 
     def details(self) -> dict[str, Any]:
-        """Everything except the body and the values of application properties, which may be personal data."""
+        """Return the message's metadata for display. The body and property values are omitted: they may be personal."""
         failed, delivery = self.failed, self.delivery
         details = {
             "name": failed.name,
@@ -75,7 +75,7 @@ class OpenMessage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Selection:
-    """Filters for failed messages. The default selects all that need attention."""
+    """Filters for failed messages. By default, all messages that no operator has handled yet are selected."""
 
     names: frozenset[str] = frozenset()
     consumer: str | None = None
@@ -100,13 +100,19 @@ class Selection:
 
 
 class FailedMessages(Protocol):
-    """`DeadLetters` or `ParkedEvents`. Methods raise `InvalidRequest` or `ServiceUnavailable`."""
+    """A source of failed messages, implemented by `DeadLetters` and `ParkedEvents`.
+
+    Methods raise `InvalidRequest` or `ServiceUnavailable`.
+    """
 
     command: str
-    """The command that lists them."""
+    """The name of the command for this source: `dead-letters` or `parked`."""
 
     async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
-        """The matches, by consumer and in order of arrival. With `gaps`, read errors are recorded, not raised."""
+        """Find the matching messages, ordered by consumer and then by arrival.
+
+        If `gaps` is given, read errors are recorded in it instead of being raised.
+        """
         ...
 
     def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:

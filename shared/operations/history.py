@@ -1,4 +1,4 @@
-"""The history of a message or a partition, from the database, the brokers, the audit trail and telemetry."""
+"""Collects the history of a message or partition from the database, the brokers, the audit trail and telemetry."""
 
 import asyncio
 import json
@@ -26,7 +26,7 @@ from .text import moment
 
 UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
 _MAX_DEAD_LETTERS = 2_000
-"""The number of messages searched in each dead-letter queue. That takes four seconds at the throttled rate."""
+"""The most messages searched in each dead-letter queue. At the Service Bus rate limit, this takes four seconds."""
 _MAX_ID = 2_048
 _MAX_PARKED = 10_000
 _MAX_AUDIT_ROWS = 1_000
@@ -34,11 +34,11 @@ _MAX_AUDIT_ROWS = 1_000
 
 @dataclass(frozen=True, slots=True, order=True)
 class Event:
-    """Something that happened to a message, or because of it."""
+    """One entry in a message's history, such as its processing or an operator's action on it."""
 
     at: datetime
     who: str
-    """A consumer or an operator."""
+    """The name of the consumer or operator that acted."""
     what: str
     """A label of one or two words, such as `processed`."""
     text: str
@@ -51,9 +51,9 @@ class Event:
 @dataclass(frozen=True, slots=True)
 class History:
     events: Sequence[Event]
-    """Oldest first."""
+    """The events, oldest first."""
     documents: Sequence[str]
-    """One line for each partition, with its newest business documents."""
+    """One line of text for each partition found, naming the newest of the app's own documents in it."""
 
 
 async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:

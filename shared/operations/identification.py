@@ -1,4 +1,4 @@
-"""How a consumer identifies a failed message: its deliveries, key and partition, and the fields that they come from."""
+"""Computes the deduplication key and partition that a consumer would give a failed message, and the fields it uses."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -31,12 +31,15 @@ def trusts_original_id(declared: Declared) -> bool:
 
 
 def as_broker_message(message: Delivery) -> Delivery:
-    """A parked CloudEvent has no envelope, so it is sent in binary mode, with its attributes as properties."""
+    """Return the message in the form in which it is sent to a broker.
+
+    A CloudEvent that was saved without its envelope is sent in binary mode, with its attributes as properties.
+    """
     return in_binary(message) if message.meaning else message
 
 
 def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
-    """What the consumer receives when a message is resubmitted. A batch of CloudEvents has several."""
+    """Return the deliveries that the consumer would receive for a resubmitted message, one per event in it."""
     if isinstance(declared, WebhookConsumer):
         return parked_deliveries(declared, message)
     if entity_of(declared):
@@ -61,7 +64,7 @@ def partition_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str |
 
 
 def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str | None:
-    """The id of the document that carries, or would carry, the marker."""
+    """Return the id of the document that holds, or would hold, the delivery's marker. None if it cannot be computed."""
     with suppress(Exception):
         if key := key_of(consumer, delivery):
             return consumer.placement.marker_id(delivery, key)
@@ -69,7 +72,7 @@ def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str |
 
 
 def aliases_of(declared: Declared | None, message: Delivery) -> frozenset[str]:
-    """The ids that markers and blocked sessions record for a message."""
+    """Return every id under which the consumer may have recorded this message, in a marker or a blocked session."""
     if declared is None or not isinstance(consumer := declared.consumer, IdempotentConsumer):
         return frozenset()
     deliveries = deliveries_of(declared, message)
@@ -78,7 +81,7 @@ def aliases_of(declared: Declared | None, message: Delivery) -> frozenset[str]:
 
 
 def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
-    """The ids, keys and partitions by which `explain` finds a failed message."""
+    """Return the ids, keys and partition key values by which the `explain` command finds a failed message."""
     terms = {message.message_id, message.session_id, message.partition_key}
     for delivery in deliveries_of(declared, message) if declared else ():
         consumer, partition = declared and declared.consumer, None
@@ -93,7 +96,10 @@ def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
 
 
 def _partition_in_body(definition: str, body: bytes) -> str | None:
-    """Guess an invalid body's partition from the field named like the partition key, ignoring case and `_`."""
+    """Guess the partition key value of a message that the consumer cannot parse.
+
+    Uses the top-level JSON field that has the partition key's name, ignoring case and underscores.
+    """
     with suppress(ValueError, RecursionError, AttributeError):
         wanted = PartitionKey.parse(definition).levels[-1].names[-1].replace("_", "").lower()
         for name, value in json.loads(body).items():
@@ -104,14 +110,17 @@ def _partition_in_body(definition: str, body: bytes) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Reads:
-    """The parts of a delivery that a function looked at."""
+    """The names of the `Delivery` fields and application properties that a function accessed."""
 
     fields: set[str]
     properties: set[str]
 
 
 def reads_of(function: Callable[[Delivery], object], delivery: Delivery) -> Reads:
-    """Run an app's `identity` or `partition` function, to learn which edit can change its result."""
+    """Run an app's `identity` or `partition` function, and record which parts of the delivery it accesses.
+
+    Only an edit to one of those parts can change the function's result.
+    """
     reads = Reads(set(), set())
 
     class Properties(Mapping[str, Property]):

@@ -18,15 +18,15 @@ _PUBLIC_CLOUD = "https://api.applicationinsights.io"
 """The query endpoint, unless the connection string has a `QueryEndpoint`. That key is this project's own extension:
 Microsoft's connection strings have no endpoint for queries."""
 _TIMEOUT = 8.0
-"""Seconds for one query, including the one to three seconds that getting a user's token takes."""
+"""The timeout in seconds for one query, including the one to three seconds needed to get the user's token."""
 _ACCESS_DENIED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 type Row = Mapping[str, Any]
-"""Values by the names of their columns."""
+"""One row of a query result, keyed by column name."""
 
 
 class NoTelemetry(Exception):
-    """Telemetry is unavailable. The message is a two-word cause, which docs/console.md explains."""
+    """Application Insights cannot be queried. The message is a short cause; docs/console.md explains each one."""
 
 
 async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
@@ -51,7 +51,10 @@ async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
 
 
 async def _rows(endpoint: str, id: str, credential: AsyncTokenCredential | None, query: str) -> Sequence[Row]:
-    """`credential` is the storage account's. It is None with an account key, and the request then has no token."""
+    """Send the query and return its rows.
+
+    `credential` is the one used for the storage account. If that uses an account key, it is None and no token is sent.
+    """
     headers = {}
     if credential:
         token = await credential.get_token(f"{endpoint}/.default")

@@ -1,4 +1,4 @@
-"""Finds the markers of a message or a partition, and those of the messages that they published."""
+"""Finds the markers for a message id or a partition, then follows the messages that their handlers published."""
 
 import re
 from collections import defaultdict
@@ -16,19 +16,21 @@ from .identification import entity_of, marker_id_of
 from .services import Services
 
 _MAX_DOCUMENTS = 100
-"""The most documents read from one partition, and the most markers or published messages followed in each step."""
+"""The most documents read from one partition, and the most related messages followed at each level of the search."""
 _MAX_UNINDEXED = 1_000
 _MAX_DEPTH = 4
-"""The length of the chain that is followed: a message, the messages that it published, and so on."""
+"""How many levels the search follows: a message, the messages that its handler published, and so on."""
 _SHOWN_DOCUMENTS = 20
 _INTERNAL_ID = re.compile(rf"{MARKER_PREFIX}|{OUTBOX_PREFIX}|(line|version)-[0-9a-f]{{40}}$")
-"""Matches the library's own documents. `line-` and `version-` are not reserved, so they need a digest to match:
-`line-1` is a business document."""
+"""Matches the ids of the library's own documents.
+
+Apps may also use the prefixes `line-` and `version-`, as in `line-1`, so these match only if a digest follows.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Processing:
-    """One message, as one consumer processed it."""
+    """The record of one consumer processing one message: its marker, the marker's document and its outbox documents."""
 
     marker: Marker
     stored: Stored
@@ -36,16 +38,16 @@ class Processing:
 
 
 def published_id(stored: Stored) -> str:
-    """The message id of an outbox document's message."""
+    """Return the id of the message that an outbox document holds."""
     return message_id_of(stored.body)
 
 
 class MarkerSearch:
-    """One search. A limit that it reaches is noted in `gaps`."""
+    """Searches all of the app's containers for markers. If a search limit is reached, a note is added to `gaps`."""
 
     def __init__(self, services: Services, gaps: Gaps) -> None:
         self.documents: list[str] = []
-        """One line for each partition of the requested id, with its newest business documents."""
+        """One line of text for each partition found, naming the newest of the app's own documents in it."""
         self._services = services
         self._queries = services.queries
         self._containers = list(services.runtime.stores)
@@ -82,7 +84,7 @@ class MarkerSearch:
         ]
 
     def _marker_ids(self, container: str, ids: Collection[str], source: str | None) -> Iterator[str]:
-        """The document ids under which the container's consumers would store the markers of these message ids."""
+        """Yield the document ids that the markers of these message ids could have in this container."""
         yield from (MARKER_PREFIX + id for id in ids)
         for declared in self._services.consumers.values():
             consumer = declared.consumer
@@ -94,13 +96,17 @@ class MarkerSearch:
             route = f"http/{getattr(declared, 'route', '')}"
             entity = source or entity_of(declared)
             for each_source, id in product([entity] if entity else [route, f"{route}/anonymous"], ids):
-                # The id may also be the value of the field or property that the consumer takes as the identity.
+                # A consumer may identify messages by a body field or property, so also try `id` as that value.
                 yield MARKER_PREFIX + DeduplicationKey(consumer.name, each_source, (id,)).digest
                 if marker_id := marker_id_of(consumer, Delivery(source=each_source, message_id=id, body=b"")):
                     yield marker_id
 
     async def _from_any_source(self, id: str, *, scan: bool) -> list[Stored]:
-        """Search by message id, because an HTTP request's key needs its caller, and a CloudEvent's its source."""
+        """Find markers by their stored message id. With `scan`, also search containers that do not index it.
+
+        A marker's key cannot always be computed from the id: for HTTP it includes the caller, and for a CloudEvent the
+        source.
+        """
         indexed = [name for name in self._containers if self._queries.indexes_message_ids(name)]
         others = [name for name in self._containers if name not in indexed]
         found = list(chain(*await gather(self._queries.by_message_id(name, id, _MAX_DOCUMENTS) for name in indexed)))

@@ -1,6 +1,7 @@
-"""The content of edited and discarded messages, kept for the audit trail.
+"""Saves the original content of edited and discarded messages for the audit trail.
 
-It is stored in a table, not in blobs: the role that writes this account's blobs could also replace the app's code.
+The content goes into a table, not into blobs, because a role that can write this account's blobs could also replace the
+app's code.
 """
 
 import base64
@@ -15,7 +16,7 @@ from .text import plain
 
 TABLE = "OperatorOriginals"
 _CHUNK_BYTES = 60_000
-"""A binary column holds 64 KiB."""
+"""The most bytes stored in one row. A binary column in Table storage holds up to 64 KiB."""
 
 
 def snapshot(message: OpenMessage) -> dict[str, Any]:
@@ -26,7 +27,7 @@ def snapshot(message: OpenMessage) -> dict[str, Any]:
 
 
 async def save(services: Services, key: str, originals: Mapping[str, Mapping[str, Any]]) -> None:
-    """Store the originals of one audit row, by subject, as compressed JSON."""
+    """Store the original content of the items in one audit row, keyed by item name, as compressed JSON."""
     data = zlib.compress(json.dumps(originals, default=plain).encode())
     for start in range(0, len(data), _CHUNK_BYTES):
         row = {"PartitionKey": key, "RowKey": f"{start:012d}", "Schema": 1, "Data": data[start : start + _CHUNK_BYTES]}
@@ -34,7 +35,7 @@ async def save(services: Services, key: str, originals: Mapping[str, Mapping[str
 
 
 async def load(services: Services, key: str, subject: str) -> dict[str, Any] | None:
-    """The original that `save` stored for a subject, or None if it has been deleted."""
+    """Read the content that `save` stored for the item named `subject`. Returns None if it has been deleted."""
     rows = services.read_rows(TABLE, "PartitionKey eq @key", key=key)
     data = b"".join([row["Data"] async for row in rows])
     original: dict[str, Any] | None = json.loads(zlib.decompress(data)).get(subject) if data else None

@@ -1,4 +1,7 @@
-"""Published messages that have not been sent."""
+"""Lists, retries and discards outbox messages, which a handler committed but which have not reached the broker.
+
+The relay is the function that sends them. A parked message is one that the relay no longer retries.
+"""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
@@ -16,12 +19,15 @@ from .services import Services
 
 PARKED, REFUSED, LATE = "parked outbox message", "refused outbox message", "late outbox message"
 _LATE_AFTER = timedelta(minutes=5)
-"""A message is normally sent within a second. The relay's sweep picks up those that are older than this."""
+"""The age at which an unsent message is reported as late. Sending normally takes under a second.
+
+By this age, the app's periodic query for missed messages (the sweep) also tries to send it.
+"""
 _NEVER_SENDABLE = (SendRefusal.TOO_LARGE, SendRefusal.UNSENDABLE)
 
 
 async def find(services: Services) -> list[Pending]:
-    """Late and parked messages, including those in containers whose consumers no longer publish."""
+    """List late and parked (no longer retried) outbox messages, even if their consumer stopped publishing."""
     found: list[Stored] = []
     for name in services.runtime.stores:
         if services.topology.indexes(name, "/unsent/?"):

@@ -1,4 +1,7 @@
-"""The table of parked events, which event hubs and webhooks have in place of a dead-letter queue."""
+"""Reads and updates parked events: failed events that are saved in a storage table for an operator.
+
+Event hubs and webhooks need this table because they have no dead-letter queue.
+"""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from dataclasses import replace
@@ -16,13 +19,13 @@ from .services import Services
 _BATCH = 100
 """The number of events whose bodies are held in memory at once."""
 _NAME_DIGITS = 12
-"""The number of digits of a row's digest that its name contains: enough to distinguish a million rows."""
+"""The number of hash digits in an event's name, as shown to operators. It is enough to tell a million events apart."""
 _SEARCHED_BODIES = 200
-"""The most bodies that a search reads. Each needs its own request."""
+"""The maximum number of event bodies that a search reads, because each needs its own request."""
 
 
 class ParkedEvents:
-    """`FailedMessages` of every row, whatever its trigger, and whether or not its consumer still exists."""
+    """Reads all parked events, including those of consumers that no longer exist. Implements `FailedMessages`."""
 
     command = "parked"
 
@@ -42,7 +45,10 @@ class ParkedEvents:
     async def search(
         self, ids: Collection[str], matches: Callable[[OpenMessage], bool], limit: int, gaps: Gaps
     ) -> list[FailedMessage]:
-        """Search the first `limit` rows by message id, and their newest unsettled events with `matches`."""
+        """Search the first `limit` rows for events that have a message id in `ids` or that satisfy `matches`.
+
+        `matches` needs an event's body, so it is tried only on the newest events that no operator has handled.
+        """
         rows = list[FailedMessage]()
         async for message in self._all():
             if len(rows) == limit:
@@ -58,7 +64,11 @@ class ParkedEvents:
         return found
 
     async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:  # noqa: ARG002
-        """Rows have no locks. If two operators resubmit one event, the second copy is a duplicate."""
+        """Yield the events with their content, in batches.
+
+        `lock` is ignored, because table rows cannot be locked. If two operators resubmit the same event, the consumer
+        treats the second copy as a duplicate.
+        """
         for batch in batched(messages, _BATCH):
             yield await gather(map(self._opened, batch))
 

@@ -1,4 +1,4 @@
-"""Items in the database that need an operator's attention, and the next step for each."""
+"""Defines the shared types and helpers for database items that need an operator's attention."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -18,20 +18,20 @@ WHY = ("--why", "REASON")
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What an operator does next."""
+    """A suggested next step for an operator: some advice and a command to run."""
 
     advice: str
     """What to do or check before running the command."""
     arguments: tuple[str, ...]
-    """The command, unquoted. FILE, ID, KEY, VALUE, RESULT and REASON are placeholders."""
+    """The command's arguments, without shell quoting. FILE, ID, KEY, VALUE, RESULT and REASON are placeholders."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pending:
-    """An external call, an outbox message or a blocked session."""
+    """An item that needs an operator: an unfinished external call, an unsent outbox message or a blocked session."""
 
     name: str
-    """Its name in commands."""
+    """The name that operators pass to commands to select this item."""
     owner: str
     """The consumer, or the destination of an outbox message."""
     message_id: str
@@ -43,15 +43,15 @@ class Pending:
     next_step: Step
     stored: Stored = field(repr=False)
     calls: Sequence[Mapping[str, Any]] = ()
-    """For effects: each call's effect, state, idempotency_key, result and expected_result."""
+    """The external calls, if any. Each has the keys effect, state, idempotency_key, result and expected_result."""
 
 
 type Change = Callable[[Services, str, Audit | None], Awaitable[Pending]]
-"""Changes the item with the given name, and returns its previous state. Without an audit, it only validates."""
+"""A function that changes the named item and returns its previous state. If the `Audit` is None, it only validates."""
 
 
 def named(items: Sequence[Pending], name: str, command: str) -> Pending:
-    """Raises `InvalidRequest` unless an item has this name."""
+    """Return the item with this name. Raises `InvalidRequest` if there is none."""
     for item in items:
         if item.name == name:
             return item
@@ -67,7 +67,10 @@ async def changing(
     parameters: Mapping[str, Any] | None = None,
     original: Mapping[str, Any] | None = None,
 ) -> AsyncIterator[Store]:
-    """Audit the change that the block makes to an item's document. Raises `InvalidRequest` on a concurrent update."""
+    """Yield the item's store, and record the `async with` block's change in the audit trail.
+
+    Raises `InvalidRequest` if the item's document was updated concurrently.
+    """
     subject = Subject(item.name, item.message_id, {item.partition}, original or {"document": item.stored.body})
     async with audit.recording(action, [subject], parameters), services.calling(Service.COSMOS):
         try:

@@ -53,9 +53,10 @@ class Prediction:
 async def predict(
     consumer: Consumes, messages: Sequence[Sequence[Delivery]], *, beyond_retention: bool = False
 ) -> list[Prediction]:
-    """One prediction for each message, which may carry several deliveries. Raises `TransientFailure` in an outage.
+    """Predict the outcome of resubmitting each message. Raises `TransientFailure` in an outage.
 
-    `beyond_retention`: also send a message whose marker may have expired.
+    Each message is given as a list of deliveries, because it may hold a batch of events. A message whose marker may
+    have expired is skipped unless `beyond_retention` is set.
     """
     deliveries = [delivery for message in messages for delivery in message]
     if isinstance(consumer, IdempotentConsumer):
@@ -71,7 +72,10 @@ async def predict(
 
 
 def read_only(consumer: IdempotentConsumer[Any]) -> IdempotentConsumer[Any]:
-    """A copy that parses messages and reads markers but never writes. An unprocessed message ends as `Stale`."""
+    """Return a copy of the consumer that parses messages and reads markers, but never writes.
+
+    The copy reports a message that has not been processed yet with the outcome `Stale`.
+    """
 
     async def unprocessed(message: object, work: UnitOfWork) -> None:  # noqa: ARG001 - a handler's signature
         raise Superseded("Not previously processed.")
@@ -98,7 +102,7 @@ async def _from_marker(
 ) -> Prediction:
     try:
         outcome = await reader.consume(delivery, patience=0)
-    except TransientFailure as failure:  # such as a marker from a newer version
+    except TransientFailure as failure:  # For example, the marker was written by a newer version.
         return Prediction(Advice.SKIP, str(failure))
     except Exception as error:  # noqa: BLE001 - one message must not stop the others
         return Prediction(Advice.SKIP, raised(error))
@@ -133,7 +137,10 @@ def _from_content(consumer: LatestStateConsumer[Any], delivery: Delivery) -> Pre
 
 
 def _combined(predictions: Sequence[Prediction]) -> Prediction:
-    """A message with several events is sent whole. Its events that were already processed then end as duplicates."""
+    """Combine the predictions for the events in one message: SKIP takes precedence, then SEND, then DONE.
+
+    A message can only be sent whole. Any of its events that were already processed are then ignored as duplicates.
+    """
     for advice in (Advice.SKIP, Advice.SEND):
         if found := [each for each in predictions if each.advice is advice]:
             return found[0]
@@ -175,5 +182,8 @@ class _ReadOnlyStore:
         return await read_across(self.store, places)
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> NoReturn:  # noqa: ARG002
-        """Called only for a message with an open claim, when the consumer tries to record the outcome in it."""
+        """Write nothing, and report the message as not processed.
+
+        The consumer gets here only when it tries to update the marker of a message with unfinished external calls.
+        """
         raise Superseded("Not previously processed.")

@@ -1,4 +1,4 @@
-"""Delivers a failed message to its consumer again: through its broker, or in this process if it has none."""
+"""Delivers a failed message to its consumer again: through the broker or, for a webhook, in this process."""
 
 import hashlib
 import json
@@ -29,7 +29,7 @@ _MAX_PARTITION_KEY = 128
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A failed message, and its content after any edit."""
+    """A failed message to resubmit. `delivery` is the content to send, including any edits."""
 
     original: OpenMessage
     delivery: Delivery
@@ -51,7 +51,7 @@ class Redelivery(Protocol):
         ...
 
     async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
-        """Deliver the copies in order. Returns the reason, by name, for each that is known to have failed again."""
+        """Deliver the copies in order. Returns the failure reason of each copy known to have failed, keyed by name."""
         ...
 
     async def aclose(self) -> None: ...
@@ -81,7 +81,9 @@ class _ServiceBus:
         if copy.has_grown:
             async with self._calling():
                 batch = await self._services.throttle.call(self._link().create_message_batch)
-            if len(copy.original.delivery.body) < batch.max_size_in_bytes:  # Premium accepts larger single messages
+            # Apply the batch size limit only if the original was within it: the Premium tier accepts larger single
+            # messages.
+            if len(copy.original.delivery.body) < batch.max_size_in_bytes:
                 batch.add_message(self._message(copy))
 
     async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
@@ -151,10 +153,10 @@ class _EventHub:
 
 @dataclass(frozen=True, slots=True)
 class _InProcess:
-    """Runs the handler in this process.
+    """Redelivers a webhook event by running its handler in this process.
 
-    The webhook's sender got a 204 response and will not send the event again, and only that sender can sign a
-    request.
+    The sender already got a 204 response and will not retry. The request cannot be repeated over HTTP either, because
+    only the sender can sign it.
     """
 
     services: Services
@@ -186,7 +188,11 @@ class _InProcess:
 
 
 def _outgoing(copy: Copy, entity: str, consumer: str) -> Outgoing:
-    """Build the outgoing message. Its id is new to the broker, but the same for every attempt to send this copy."""
+    """Build the message to send to the broker.
+
+    It gets a new id, so that duplicate detection does not mistake it for the original. The id is a hash, so repeated
+    attempts to send the same copy have the same id.
+    """
     failed, message = copy.original.failed, as_broker_message(copy.delivery)
     identity = [failed.name, failed.since.isoformat(), message.source, message.message_id, consumer]
     edited = [message.partition_key, sorted(message.properties.items())]

@@ -1,4 +1,4 @@
-"""The next step for each kind of failed message."""
+"""Suggests what an operator should do about a dead-lettered or parked message, based on why it failed."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -30,14 +30,14 @@ REMEDIES: Mapping[str, Step] = {
     "MaxDeliveryCountExceeded": Step("Wait for the outage to end, or fix the deployment.", ("resubmit",)),
     "TTLExpiredException": Step("Check that the app is running.", ("resubmit",)),
 }
-"""The default step for each failure reason. Its arguments come after `dead-letters` or `parked`."""
+"""The default advice and subcommand for each failure reason. The command itself is `dead-letters` or `parked`."""
 _OTHER = Step("Remove the cause that the description names.", ("resubmit",))
 _IN_BULK = frozenset({"Failed", "Blocked", "MaxDeliveryCountExceeded", "TTLExpiredException"})
 """Messages with one of these reasons usually have a common cause, so one command resubmits them all."""
 
 
 async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
-    """The command that deals with a message, or with all similar messages if they usually share a cause."""
+    """Suggest a command for this message, or for all messages with its failure reason if they usually share a cause."""
     remedy = REMEDIES.get(message.reason, _OTHER)
     advice, (action, *options) = remedy.advice, remedy.arguments
     discard = (source.command, "discard", message.name, *WHY)
@@ -73,14 +73,18 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
 async def _claim(
     services: Services, source: FailedMessages, declared: Declared, message: FailedMessage
 ) -> StoredClaim | None:
-    """Read the message's claim. A refused claim rejects every copy of the message, but `effects list` omits it."""
+    """Read the record of the message's external calls (its claim), if it has one.
+
+    If a call was refused, the consumer rejects every copy of the message, although `effects list` does not show it.
+    """
     consumer = declared.consumer
     if not isinstance(consumer, IdempotentConsumer) or not consumer.effects:
         return None
     opened = await peek(source, message)
     for delivery in deliveries_of(declared, opened.delivery) if opened else ():
         if (partition := partition_of(consumer, delivery)) and (id := marker_id_of(consumer, delivery)):
-            with suppress(InvalidRequest, ServiceUnavailable):  # `resubmit` checks the claim again
+            # Errors can be ignored: this is only advice, and the `resubmit` command reads the marker again.
+            with suppress(InvalidRequest, ServiceUnavailable):
                 async with services.calling(Service.COSMOS):
                     if claim := await read_claim(consumer, partition, id):
                         return claim
@@ -98,7 +102,10 @@ def _successor(services: Services, source: FailedMessages, message: FailedMessag
 
 
 def _key_options(declared: Declared, message: Delivery, reason: str) -> tuple[str, ...]:
-    """The `resubmit` options that fix the key. `NoStableKey` can also mean a missing partition or entity id."""
+    """Return the `resubmit` options that fix a message's missing or conflicting deduplication key.
+
+    The reason `NoStableKey` is also used for a missing partition key value or entity id, which need other options.
+    """
     consumer = declared.consumer
     if not isinstance(consumer, IdempotentConsumer):
         return _BODY

@@ -1,8 +1,8 @@
 """Resubmits or discards failed messages, so that nothing is lost and nothing is processed twice.
 
-The order is: predict, write the audit record, send, and only then remove the failed message. After an interruption the
-same command can run again: the broker drops the second copy, or the consumer finds its marker. The same holds for two
-operators at once.
+A resubmission predicts the outcome, writes the audit record, sends a copy, and only then removes the failed message. It
+is safe to repeat an interrupted command, or for two operators to run it at once: either the broker drops the second
+copy, or the consumer finds the marker of the first.
 """
 
 import asyncio
@@ -27,11 +27,11 @@ from .services import Services
 from .sessions import SessionOrder
 
 RESUBMITTED, FOUND_DONE, DISCARDED = "Resubmitted", "Done", "Discarded"
-"""Stored as actions in the audit trail, and as states of parked rows."""
+"""The action names written to the audit trail. They are also stored as the state of an event in the parked table."""
 
 
 class Disposition(StrEnum):
-    """What happened to a failed message, or would happen."""
+    """What a resubmit or discard command did with a failed message or, in a dry run, would do."""
 
     RESUBMITTED = "resubmitted"
     ALREADY_PROCESSED = "already processed"
@@ -42,7 +42,7 @@ class Disposition(StrEnum):
 
     @property
     def removes(self) -> bool:
-        """Whether the message no longer needs attention."""
+        """Whether this outcome takes the message off the list of failed messages."""
         return self in (Disposition.RESUBMITTED, Disposition.ALREADY_PROCESSED, Disposition.DISCARDED)
 
     def label(self, *, dry_run: bool) -> str:
@@ -67,7 +67,7 @@ class Result:
 
 
 type Report = Callable[[Result], None]
-"""Called once for each message. A reported result remains valid even if the operation fails afterwards."""
+"""A callback that receives each message's result. A result remains valid even if the command fails afterwards."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,7 +75,7 @@ class Resubmission:
     services: Services
     source: FailedMessages
     audit: Audit | None
-    """None for a dry run."""
+    """Records the changes in the audit trail. None makes this a dry run."""
     edit: Edit = field(default_factory=Edit)
     beyond_retention: bool = False
     """Also send a message whose marker may have expired."""
@@ -128,7 +128,9 @@ class Resubmission:
 
     def _copy(self, declared: Declared, message: OpenMessage) -> Copy:
         delivery = self.edit.apply(declared, message.delivery)
-        if self.edit and getattr(declared.consumer, "line", None):  # keep its position in a blocked session
+        # An edit can change the message's id. Record the old id, so that a blocked session recognizes the copy as the
+        # message it is waiting for.
+        if self.edit and getattr(declared.consumer, "line", None):
             first, *_ = deliveries_of(declared, message.delivery) or [message.delivery]
             delivery = replace(delivery, properties={**delivery.properties, REPLACES: first.message_id or ""})
         return Copy(message, delivery)
@@ -166,10 +168,10 @@ class Discard:
     services: Services
     source: FailedMessages
     audit: Audit | None
-    """None for a dry run."""
+    """Records the removals in the audit trail. None makes this a dry run."""
 
     async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
-        """Raises `InvalidRequest` or `ServiceUnavailable`."""
+        """Discard the messages and report each result. Raises `InvalidRequest` or `ServiceUnavailable`."""
         for _, group in groupby(messages, key=lambda message: message.consumer):
             await _in_batches(self.source, list(group), self._discard, report, lock=self.audit is not None)
 

@@ -1,4 +1,7 @@
-"""The `deployment` entries that were built into the templates of version 0.1, whose topology.json lacks them."""
+"""Supplies the sample app's `deployment` entries for a topology.json from version 0.1.
+
+That version had these values built into its deployment templates instead.
+"""
 
 from pathlib import Path
 from typing import Any
@@ -17,7 +20,7 @@ _SAMPLE = Path(__file__).parents[1] / "retail"
 
 
 def sample_entries(declarations: Declarations) -> dict[str, Any]:
-    """Return the entries for those consumers of the sample that a fork of the repository still has."""
+    """Return the sample's app setting and smoke test, each only if the app still has the consumer that uses it."""
     functions = {each.function_name: (each.trigger, each.source) for each in declarations.consumers.values()}
     applies = {
         "appSettings": "charge_payment" in functions and "PaymentsUrl" in declarations.settings,

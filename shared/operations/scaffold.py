@@ -16,10 +16,10 @@ _DISTRIBUTION = "idempotent-consumers"
 _STARTER = Path(__file__).with_name("starter")
 _PACKAGE = Path(__file__).resolve().parents[1]
 _DEPLOYMENT = _PACKAGE if (_PACKAGE / "infra").is_dir() else _PACKAGE.parent
-"""Holds infra/, azure.yaml and host.json: the package in a wheel, the repository's root in a checkout."""
+"""The folder with infra/, azure.yaml and host.json: the package in a wheel, or the repository root in a checkout."""
 _EXAMPLE = (APP_FILE, "test_function_app.py", "order.json", "README.md", "pytest.ini")
 _PYTEST_CONFIGURATION = ("pyproject.toml", "setup.cfg", "tox.ini")
-"""A pytest.ini would take precedence over these."""
+"""Files that may hold a project's pytest settings. If one exists, no pytest.ini is created: it would override them."""
 _PRIVATE_FOLDERS = (".azure", ".idempotent-consumers")
 _LONGEST_NAME = 63
 """The maximum length of an azd project name."""
@@ -45,7 +45,7 @@ def package_source(given: str | None = None) -> str:
 
 
 def source_from(direct_url: str | None) -> str:
-    """Convert the installer's record (PEP 610) to a URL. A git URL is pinned to the installed commit."""
+    """Convert pip's direct_url.json (PEP 610) to an installable URL. A git URL is pinned to the installed commit."""
     if not direct_url:  # a bare package name could install an unrelated package from PyPI
         raise InvalidRequest(f"pip did not record where {_DISTRIBUTION} came from. Pass --source WHEEL or a git+ URL.")
     record = json.loads(direct_url)
@@ -56,7 +56,10 @@ def source_from(direct_url: str | None) -> str:
 
 
 def project_files(folder: Path, source: str) -> dict[str, str]:
-    """The text of each file by its relative path, except topology.json. An existing app gets no example."""
+    """Return the text of each project file except topology.json, keyed by relative path.
+
+    The example files are left out if the folder already has its own function_app.py.
+    """
     name = project_name(folder)
     names = ["requirements.txt", "requirements-dev.txt", ".gitignore", ".funcignore", *_EXAMPLE]
     templates = {each: (_STARTER / f"{each.removeprefix('.')}.template").read_text("utf-8") for each in names}
@@ -96,7 +99,7 @@ def write_missing(folder: Path, files: Mapping[str, str]) -> list[str]:
 
 
 def manual_steps(folder: Path, files: Mapping[str, str]) -> Iterator[str]:
-    """The edits that the user must make by hand, because existing files are never changed."""
+    """Yield the edits that the user must make by hand, because existing files are never overwritten."""
     own = {name: found for name, text in files.items() if (found := _read(folder / name)) != text}
     for name in sorted(own.keys() & {"requirements.txt", "requirements-dev.txt"}):
         for line, package in re.findall(r"(?m)^(([a-z][a-z-]+).*)", files[name]):
@@ -119,7 +122,7 @@ def manual_steps(folder: Path, files: Mapping[str, str]) -> Iterator[str]:
 def _host_steps(own: str, recommended: str) -> Iterator[str]:
     try:
         settings = dict(_leaves(json.loads(own)))
-    except ValueError:  # the host also accepts comments
+    except ValueError:  # The Functions host accepts comments in host.json, but `json.loads` does not.
         yield f"Compare host.json with {_DEPLOYMENT / 'host.json'}."
         return
     differing = [f"{name}={value}" for name, value in _leaves(json.loads(recommended)) if settings.get(name) != value]
@@ -136,6 +139,6 @@ def _leaves(value: Any, *path: str) -> Iterator[tuple[str, str]]:
 
 
 def _read(path: Path) -> str:
-    """Also reads UTF-16, which `pip freeze > requirements.txt` gives in Windows PowerShell."""
+    """Read a text file, or return "" if it is missing. Accepts UTF-16, which `>` writes in Windows PowerShell."""
     content = path.read_bytes() if path.is_file() else b""
     return content.decode(json.detect_encoding(content), "replace").replace("\r\n", "\n")

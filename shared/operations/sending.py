@@ -28,9 +28,10 @@ async def send_copies(
     wait: float,
     bypass_detection: bool,
 ) -> AsyncIterator[list[Result]]:
-    """Yield each copy's results before sending the next. Raises `InvalidRequest` and `ServiceUnavailable`.
+    """Send the message `times` times, yielding the results of each copy before sending the next.
 
-    Without `dev`, only the broker's acknowledgement is known.
+    Consumer outcomes are available only from the local environment (`dev`). Otherwise the result is just "sent". Raises
+    `InvalidRequest` or `ServiceUnavailable`.
     """
     try:
         destination = runtime.topology.destination(entity)
@@ -43,7 +44,8 @@ async def send_copies(
     sender = runtime.clients.brokers.sender(destination)
     try:
         for _ in range(times):
-            # The correlation id tells the copies apart in the log. It is part of neither key nor fingerprint.
+            # The correlation id tells the copies apart in the log. It does not affect deduplication or the content
+            # check.
             copy = replace(message, correlation_id=message.correlation_id or str(uuid4()))
             if bypass_detection:
                 identity = {MESSAGE_ID: message.message_id}
@@ -76,7 +78,7 @@ async def _send(sender: Sender, message: Outgoing) -> None:
 def _receivers(
     declarations: Declarations, destination: Destination, before: Mapping[str, Any], after: Mapping[str, Any]
 ) -> list[str]:
-    """The consumers of the destination, without those whose subscription filtered the message out."""
+    """Return the consumers that received a message, judging by the broker's counters before and after the send."""
     filtered = {
         name
         for name, counters in before.get("subscriptions", {}).items()

@@ -29,7 +29,7 @@ from .target import Target
 from .throttle import Throttle
 
 TIMEOUT = 30.0
-"""Seconds for one call, or for one page of results."""
+"""The timeout in seconds for one service call, or for one page of results."""
 _NAMES = {
     Service.COSMOS: "Cosmos DB",
     Service.SERVICE_BUS: "Service Bus",
@@ -41,7 +41,7 @@ _MISCONFIGURED = (ContainerUnusable, MessagingEntityNotFoundError, SendingRefuse
 
 
 class Services:
-    """One app in one target environment. Close it after use."""
+    """Holds an app's consumers and its Azure clients for one environment. Call `close` after use."""
 
     def __init__(self, runtime: Runtime, target: Target) -> None:
         self.runtime = runtime
@@ -59,18 +59,18 @@ class Services:
         return cls(Runtime(app, target.settings), target)
 
     def service_bus(self) -> ServiceBusClient:
-        """The SDK's client. It does not retry: call it through `throttle`."""
+        """Return the Service Bus client. Its own retries are off, so make calls through `self.throttle`."""
         return self.runtime.clients.brokers.service_bus().client()
 
     @property
     def has_storage(self) -> bool:
-        """Whether the target names a storage account."""
+        """Whether the environment's settings include a storage account connection."""
         connection = self.runtime.declarations.connections.storage
         return any(value and name.partition("__")[0] == connection for name, value in self.target.settings.items())
 
     @cached_property
     def storage(self) -> Clients:
-        """The table and the blobs of parked events."""
+        """The clients for the table and blob container in which failed events are saved (parked)."""
         clients = self.runtime.clients.storage()
         self.runtime.on_close(clients.close)
         return clients
@@ -91,7 +91,7 @@ class Services:
                 await self._table(table).upsert_entity(row)
 
     def read_rows(self, table: str, where: str, **values: str) -> AsyncIterator[Mapping[str, Any]]:
-        """The rows that match an OData filter; none if the table does not exist yet."""
+        """Yield the rows that match an OData filter. A table that does not exist yet has no rows."""
 
         async def rows() -> AsyncIterator[Mapping[str, Any]]:
             with suppress(ResourceNotFoundError):
@@ -129,7 +129,7 @@ class Services:
             raise
 
     async def each[T](self, service: Service, results: AsyncIterator[T]) -> AsyncIterator[T]:
-        """Iterate over paged results as in `calling`, with a deadline for each step."""
+        """Iterate over paged results, applying the deadline and error translation of `calling` to each fetch."""
         while True:
             async with self.calling(service):
                 result = await anext(results, None)
@@ -159,13 +159,15 @@ class Services:
                 return InvalidRequest(f"{name} does not exist or denied access. {check}.")
             if isinstance(cause, _MISCONFIGURED) or status == HTTPStatus.NOT_FOUND:
                 return InvalidRequest(f"{name} refused the request: {first_line(cause)}. {check}.")
-        name = _NAMES[service]  # an outage is reported once, not for each queue
+        # Omit the queue's name, so that an outage gives the same text for every queue and is reported only once.
+        name = _NAMES[service]
         advice = (
             "Check the output of `idempotent-consumers dev`" if self.target.is_dev else f"{check}, and network access"
         )
         if isinstance(error, TimeoutError):
             return ServiceUnavailable(f"{name} did not respond in time. {advice}.")
-        failure = first_line(error).partition(". Check ")[0]  # drop the store's advice, which does not name the target
+        # Drop the advice at the end of the store's error, because `advice` is specific to this environment.
+        failure = first_line(error).partition(". Check ")[0]
         return ServiceUnavailable(f"{name} is unavailable: {failure}. {advice}.")
 
 

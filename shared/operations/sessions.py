@@ -1,4 +1,4 @@
-"""Sessions that are blocked behind a failed message."""
+"""Lists and unblocks sessions that are blocked by a failed message, and resubmits their messages in order."""
 
 from collections.abc import Mapping, Sequence
 from itertools import batched
@@ -18,7 +18,7 @@ from .services import Services
 
 
 async def find(services: Services) -> list[Pending]:
-    """Blocked sessions. `status.with_next_steps` refines the next step from the dead-letter queue."""
+    """List the blocked sessions. Each suggests `unblock`; `status.with_next_steps` may replace that suggestion."""
     found = []
     for name, declared in services.consumers.items():
         if not getattr(declared.consumer, "line", None):
@@ -64,7 +64,10 @@ class SessionOrder:
     async def plan(
         self, messages: Sequence[Sequence[Delivery]], predictions: Sequence[Prediction]
     ) -> list[tuple[int, Prediction]]:
-        """Each message's index and prediction, in sending order. A message that would end as `Blocked` is skipped."""
+        """Put the messages in the order in which their sessions expect them. Returns (index, prediction) pairs.
+
+        If a message's session would still be waiting for another message, its prediction is changed to SKIP.
+        """
         consumer = self._consumer
         if not isinstance(consumer, IdempotentConsumer) or not consumer.line:
             return list(enumerate(predictions))

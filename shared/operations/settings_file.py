@@ -10,11 +10,11 @@ import json5
 from .errors import InvalidRequest
 
 _MAX_BYTES = 256 * 1024
-"""Far larger than any real settings file, but small enough for json5 to parse within seconds."""
+"""The maximum file size. It is far above any real settings file, but small enough for json5 to parse in seconds."""
 
 
 def read_object(path: Path) -> Mapping[str, Any]:
-    """A file's top-level fields, with names in lower case. Raises `InvalidRequest`.
+    """Read a JSON object from a file, with its top-level names in lower case. Raises `InvalidRequest`.
 
     Accepts UTF-8, UTF-16 and UTF-32, a byte order mark, comments and trailing commas.
     """
@@ -35,7 +35,7 @@ def read_object(path: Path) -> Mapping[str, Any]:
 
 
 def read_settings(path: Path) -> dict[str, str]:
-    """The app settings in a file. Numbers and booleans become strings, and null means not set."""
+    """Read the app settings from a file's `Values`. Numbers and booleans become strings, and nulls are omitted."""
     content = read_object(path)
     if str(content.get("isencrypted")).lower() == "true":
         raise InvalidRequest(f"{path} is encrypted. Run `func settings decrypt` first.")
@@ -45,7 +45,7 @@ def read_settings(path: Path) -> dict[str, str]:
 
 
 def _parse(text: str) -> object:
-    """Most files are plain JSON, for which the standard library is far faster."""
+    """Parse the text as plain JSON if possible, and otherwise with the more lenient but far slower json5."""
     try:
         return json.loads(text, parse_float=str)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Everything that needs attention, in the order in which to deal with it."""
+"""Lists everything that needs an operator's attention, in the order in which it should be handled."""
 
 import asyncio
 from collections import defaultdict
@@ -25,10 +25,13 @@ type _Failed = Mapping[FailedMessages, Sequence[FailedMessage]]
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Items of one consumer with one reason. Time, description and next step are those of the oldest."""
+    """A summary of the items that have the same owner and failure reason.
+
+    `since`, `description` and `next_step` come from the oldest item.
+    """
 
     command: str
-    """The command that lists them."""
+    """The name of the command that lists these items, such as `dead-letters`."""
     owner: str
     """The consumer, or the destination of outbox messages."""
     reason: str
@@ -39,7 +42,11 @@ class Group:
 
 
 async def status(services: Services, gaps: Gaps) -> list[Group]:
-    """In-doubt calls and blocked sessions come first, because they prevent their messages from being resubmitted."""
+    """Return everything that needs an operator, grouped by owner and reason.
+
+    Unfinished external calls and blocked sessions come first, because they must be dealt with before their messages can
+    be resubmitted.
+    """
     failed, pending = await asyncio.gather(
         _failed(services, gaps), gather(gaps.collect(find(services)) for find in PENDING.values())
     )
@@ -62,7 +69,7 @@ async def status(services: Services, gaps: Gaps) -> list[Group]:
 
 
 async def with_next_steps(services: Services, command: str, items: Sequence[Pending], gaps: Gaps) -> list[Pending]:
-    """Items from `PENDING`, with next steps that take their failed messages into account."""
+    """Return the items with updated advice: if an item's failed message can be found, suggest how to resubmit it."""
     if not any(_awaits_message(command, item) for item in items):
         return list(items)
     failed = await _failed(services, gaps)
@@ -79,8 +86,11 @@ def _awaits_message(command: str, item: Pending) -> bool:
 
 
 async def _step(services: Services, command: str, item: Pending, failed: _Failed, gaps: Gaps) -> Step:
-    """Choose an item's next step. Its default step gives up on the message, so resubmitting is preferred if
-    possible."""
+    """Choose the next step to suggest for an item.
+
+    For a blocked session or an uncommitted message, the default step gives up on the message. If the failed message can
+    be found, the step for that message, usually a resubmission, is suggested instead.
+    """
     if not _awaits_message(command, item):
         return item.next_step
     for source, messages in failed.items():
@@ -100,7 +110,7 @@ async def _step(services: Services, command: str, item: Pending, failed: _Failed
 
 
 async def _is_out_of_order(source: FailedMessages, message: FailedMessage) -> bool:
-    """Whether it was refused again after a resubmission, which suggests that it depends on a later message."""
+    """Whether the message was refused again after a resubmission, which suggests that it depends on a later one."""
     if message.reason != Reason.REFUSED:
         return False
     opened = await peek(source, message)

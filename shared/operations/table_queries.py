@@ -1,4 +1,4 @@
-"""The operators' queries on Table storage. It has no index, so a query without a partition scans the table."""
+"""Runs the operator queries on Table storage, which has no secondary indexes: queries across partitions are scans."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection
@@ -13,9 +13,12 @@ from .cosmos_queries import MAX_RESULTS, CosmosQueries, Stored
 from .errors import ServiceUnavailable
 
 _IDS_IN_A_FILTER = 14
-"""A filter allows 15 comparisons (Microsoft Learn, "Querying tables and entities"). The schema check uses one."""
+"""The most ids in one query filter.
+
+A filter allows 15 comparisons (Microsoft Learn, "Querying tables and entities"), and the schema check uses one.
+"""
 _RATE_SECONDS = 5.0
-"""The console's overview waits this long for a scan."""
+"""The timeout in seconds for the table scan that measures throughput for the console's overview page."""
 
 
 class Queries(CosmosQueries):

@@ -1,4 +1,4 @@
-"""Chooses the environment that a command acts on. All settings come from one source, never from two."""
+"""Chooses the environment that a command acts on. Settings from different sources are never mixed."""
 
 import re
 from collections.abc import Mapping
@@ -12,7 +12,7 @@ from .settings_file import read_object, read_settings
 from .text import shell_words
 
 DEV_SETTINGS = Path(".idempotent-consumers/settings.json")
-"""Written into the app folder by a running `dev`: the format of local.settings.json, plus "Pid"."""
+"""The file that the `dev` command writes into the app folder. It is like local.settings.json, plus a "Pid" field."""
 _DEV = "local dev"
 _VARIABLES = "environment variables"
 _CONNECTIONS = ("CosmosConnection", "ServiceBusConnection", "EventHubConnection", "AzureWebJobsStorage")
@@ -30,12 +30,15 @@ class Target:
     """Where the settings come from, such as `azd environment prod`."""
     settings: Mapping[str, str] = field(repr=False)
     file: Path | None = None
-    """The settings file of `dev` or of an azd environment. Suggested commands name it, because `dev` can stop, or
-    another azd environment can be selected, before they are run."""
+    """The settings file, if the target is the local `dev` command or an azd environment.
+
+    Commands suggested to the operator name this file, so that they still act on the same environment if `dev` stops or
+    another azd environment is selected.
+    """
 
     @property
     def is_dev(self) -> bool:
-        """Whether the target is a running `dev`, which generates the connection settings itself."""
+        """Whether the target is the local environment of the `dev` command, which generates its own settings."""
         return self.name == _DEV
 
     def __str__(self) -> str:
@@ -84,7 +87,10 @@ def find_target(
 
 
 def connections_in(settings: Mapping[str, str]) -> set[str]:
-    """The names of all connection settings, including custom ones. Windows reports these names in upper case."""
+    """Return the names of all connection settings, including custom ones.
+
+    Names are compared without case, because Windows converts environment variable names to upper case.
+    """
     prefixes = {name: name.partition("__")[0].upper() for name, value in settings.items() if value}
     found = {*map(str.upper, _CONNECTIONS), *(prefixes[name] for name in prefixes if _host(name, settings[name]))}
     return {name for name, prefix in prefixes.items() if prefix in found}

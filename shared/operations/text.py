@@ -17,7 +17,7 @@ def escaped(text: str, *, keep: str = "") -> str:
 
 
 def shell_words(words: Iterable[str]) -> str:
-    """Arguments quoted for bash or zsh. The result is printable."""
+    """Join arguments into a command line for bash or zsh, quoting them and escaping unprintable characters."""
     return " ".join(shlex.quote(word) if word.isprintable() else _ansi_quoted(word) for word in words)
 
 
@@ -32,7 +32,7 @@ def tally(counts: Counter[str]) -> str:
 
 
 def age(since: datetime, now: datetime | None = None) -> str:
-    """Elapsed time in one unit: `3 d`."""
+    """Format the time elapsed since `since` in a single unit, such as `3 d`."""
     seconds = ((now or datetime.now(UTC)) - since).total_seconds()
     for unit, length in (("d", 86_400), ("h", 3_600), ("min", 60)):
         if seconds >= length:
@@ -41,7 +41,7 @@ def age(since: datetime, now: datetime | None = None) -> str:
 
 
 def moment(at: datetime) -> str:
-    """A time in UTC, to the millisecond."""
+    """Format a time in UTC, to the millisecond."""
     return f"{at.astimezone(UTC):%Y-%m-%d %H:%M:%S.%f}"[:-3]
 
 
@@ -65,7 +65,7 @@ def plain(value: object) -> object:
 
 
 def labelled(details: Mapping[str, object]) -> list[tuple[str, str]]:
-    """Fields as rows of a label and a value."""
+    """Convert fields to (label, text) pairs for display."""
     return [
         (name.replace("_", " "), ", ".join(value) if isinstance(value, list) else str(value))
         for name, value in details.items()

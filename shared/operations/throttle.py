@@ -10,11 +10,11 @@ from collections.abc import Awaitable, Callable, Sized
 from azure.servicebus.exceptions import ServiceBusServerBusyError
 
 _CREDITS_PER_SECOND = 500
-"""Half of the namespace's credits. The other half is left for the app."""
+"""The rate limit for one command: half of a Standard namespace's 1,000 credits a second. The rest is for the app."""
 _RETRY_DELAYS = (2.0, 2.0, 4.0, 8.0, 8.0)
-"""Seconds between attempts. Service Bus asks for at least two, and the total is well within a message lock."""
+"""The delays in seconds between retries. Service Bus asks for at least two; the total is well below a lock duration."""
 _TIMEOUT = 20.0
-"""Seconds for one attempt."""
+"""The timeout in seconds for one attempt."""
 
 
 class Throttle:
@@ -24,7 +24,10 @@ class Throttle:
         self._paid_until = 0.0
 
     async def call[T](self, request: Callable[[], Awaitable[T]], *, sends: int = 0) -> T:
-        """Make a request, and count one credit for each message that it sends or returns."""
+        """Make a request within the rate limit, and retry it if Service Bus is busy.
+
+        Each message that the request sends (`sends`) or returns counts as one credit towards the limit.
+        """
         now, delays = asyncio.get_running_loop().time, iter(_RETRY_DELAYS)
         while True:
             while (wait := self._paid_until - now()) > 0:  # noqa: ASYNC110 - concurrent calls extend the wait

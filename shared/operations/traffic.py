@@ -1,7 +1,7 @@
-"""Throughput and backlog of each consumer.
+"""Measures the throughput and backlog of each consumer.
 
-The figures come from the database and the brokers, so they are correct while the app is down, and need no extra
-role. Duplicates are not recorded there; the module `duplicates` gets them from Application Insights.
+The figures come from the database and the brokers, so they are correct while the app is down, and need no extra Azure
+role. Duplicates leave no trace there; the module `duplicates` gets them from Application Insights.
 """
 
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ _WINDOW = timedelta(minutes=5)
 _MAX_MARKERS = 1_000
 """The most markers read from one container. If there are more, throughput is measured over a shorter period."""
 _PEEK_COUNT = 10
-"""The number of messages peeked at the head of a queue. Some of them may be scheduled for later."""
+"""How many messages are peeked to find a queue's oldest active one. The first few may be scheduled for later."""
 _PEEK_TIMEOUT_SECONDS = 5.0
 _NOTHING = "none"
 
@@ -39,10 +39,10 @@ class Traffic:
     waiting: str
     """The backlog as text: the age of the oldest message, or the number of unread events. Empty without a broker."""
     can_peek: bool = False
-    """Whether `queued` has messages to show."""
+    """Whether the consumer's queue or subscription has waiting messages that can be peeked."""
     since: datetime | None = None
     processed: Sequence[datetime] = ()
-    """When it processed each message after `since`."""
+    """The processing time of each message that the consumer processed after `since`."""
 
 
 async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic]:
@@ -75,7 +75,10 @@ async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic
 
 
 async def queued(services: Services, consumer: str, limit: int) -> list[ServiceBusReceivedMessage]:
-    """Peek at the active messages among the first `limit`. Raises `InvalidRequest` or `ServiceUnavailable`."""
+    """Peek at a consumer's first `limit` queued messages, and return those that are not scheduled or deferred.
+
+    Raises `InvalidRequest` or `ServiceUnavailable`.
+    """
     declared = services.consumers.get(consumer)
     if not isinstance(declared, QueueConsumer | SubscriptionConsumer) or declared.session_lock:
         raise InvalidRequest(f"{consumer!r} is not the consumer of a queue or subscription without sessions.")
@@ -91,7 +94,7 @@ async def queued(services: Services, consumer: str, limit: int) -> list[ServiceB
 
 
 async def _backlog(services: Services, declared: Declared, now: datetime) -> tuple[str, bool]:
-    """Return the values for `Traffic.waiting` and `Traffic.can_peek`."""
+    """Return a description of the consumer's backlog, and whether it has waiting messages that can be peeked."""
     match declared:
         case StreamConsumer(hub=hub):
             async with services.calling(Service.EVENT_HUBS, hub):

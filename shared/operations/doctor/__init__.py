@@ -1,4 +1,4 @@
-"""Checks configuration and connectivity. Each module has the checks of one service."""
+"""Runs the configuration and connectivity checks of the `doctor` command."""
 
 import asyncio
 from collections.abc import Callable
@@ -10,7 +10,7 @@ from .checks import Finding, run_check
 
 
 async def run_checks(services: Services, report: Callable[[Finding], None]) -> list[Finding]:
-    """Run all checks concurrently, and report them in their order."""
+    """Run all checks concurrently, and report the results in the order in which the checks are defined."""
     checks = chain(database.checks(services), service_bus.checks(services), event_hubs.checks(services))
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(run_check(services, check)) for check in checks]

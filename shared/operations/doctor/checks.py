@@ -1,4 +1,4 @@
-"""A check and its result."""
+"""Defines the types for a `doctor` check and its result, and runs a single check."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -14,18 +14,18 @@ from ..services import Services, causes
 
 _NO_TOKEN = "client-error"  # noqa: S105 - the SDK's error condition for a missing hub or an invalid key
 _TIMEOUT = 20.0
-"""Seconds for each check. The checks run concurrently, so this also limits the whole run."""
+"""The timeout in seconds for each check. The checks run concurrently, so this also limits the whole run."""
 
 
 class CheckFailed(Exception):
-    """The message describes the problem and how to fix it."""
+    """Raised when a check finds a problem. The exception's message describes the problem and how to fix it."""
 
 
 class Verdict(StrEnum):
     OK = "ok"
     FAILED = "failed"
     UNKNOWN = "unknown"
-    """The operator lacks the role to check it."""
+    """The check could not run, because the operator lacks the Azure role that it needs."""
 
 
 _MARKS = {Verdict.OK: "ok", Verdict.FAILED: "BAD", Verdict.UNKNOWN: "?"}
@@ -44,7 +44,7 @@ class Check:
     what: str
     role: Role
     run: Callable[[], Awaitable[str | None]]
-    """Returns optional detail text. Raises `CheckFailed`, `PermissionError` or an SDK exception."""
+    """Performs the check and may return text to display. Raises `CheckFailed`, `PermissionError` or an SDK error."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,7 @@
-"""Checks of containers, tables, commits and leases. Test documents get their own partition, and are deleted again."""
+"""Checks the app's containers and tables, their transactional batches, and the change feed lease container.
+
+Test documents are written to a partition of their own and deleted afterwards.
+"""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -17,7 +20,10 @@ _READER = Role(Service.COSMOS, "Cosmos DB Built-in Data Reader")
 _WRITER = Role(Service.COSMOS, "Cosmos DB Built-in Data Contributor")
 _TABLES = Role(Service.STORAGE, "Storage Table Data Contributor")
 _SKEW_SECONDS = 5.0
-"""The largest accepted clock skew between this machine and the database. Claim leases depend on synchronized clocks."""
+"""The largest accepted clock skew between this machine and the database.
+
+Workers hold timed leases on messages that make external calls, so their clocks must agree.
+"""
 
 
 def checks(services: Services) -> Iterator[Check]:
@@ -28,7 +34,8 @@ def checks(services: Services) -> Iterator[Check]:
             kind, fit, reader, writer = "table", "exists", _TABLES, _TABLES
         yield Check(f"{kind} {name} {fit}", reader, partial(_check_settings, store))
         safe = "batches are atomic, ETags are enforced, clocks agree"
-        if not PartitionKey.parse(store.partition_property).includes_id:  # partitioning by id rules out batches
+        # A batch needs several documents in one partition, which is impossible if the partition key includes the id.
+        if not PartitionKey.parse(store.partition_property).includes_id:
             yield Check(f"{kind} {name}: {safe}", writer, partial(_check_commits, services, name))
     if services.runtime.relays:
         yield Check(
@@ -39,7 +46,7 @@ def checks(services: Services) -> Iterator[Check]:
 
 
 async def _check_settings(store: Store) -> None:
-    """The first read validates the container's settings; see shared/stores/cosmos_account.py."""
+    """Check the container's settings by reading from it, because a store validates them on its first read."""
     await store.read(PartitionKey.parse(store.partition_property).placeholder("doctor"), "doctor")
 
 

@@ -22,9 +22,12 @@ _RECEIVER = Role(Service.EVENT_HUBS, "Azure Event Hubs Data Receiver")
 _BLOBS = Role(Service.EVENT_HUBS, "Storage Blob Data Reader")
 _TABLES = Role(Service.STORAGE, "Storage Table Data Contributor")
 _OWNERSHIP_EXPIRY = timedelta(minutes=2)
-"""Ownership expires unless it is renewed within this time (`partitionOwnershipExpirationInterval` in host.json)."""
+"""How long a partition's ownership lasts without renewal (`partitionOwnershipExpirationInterval` in host.json)."""
 _STALLED_AFTER = timedelta(minutes=10)
-"""A partition with unread events is stalled if it has no checkpoint for this long. No batch takes as long."""
+"""The time without a checkpoint after which a partition with unread events is reported as stalled.
+
+It is longer than any batch takes.
+"""
 
 
 def checks(services: Services) -> Iterator[Check]:
@@ -49,7 +52,10 @@ async def _check_partition_count(services: Services, hub: str, number: int) -> N
 
 
 async def _check_progress(services: Services, hub: str, group: str) -> str:
-    """An unowned partition is healthy as long as it has no unread events, because an idle app scales to zero."""
+    """Check that every partition with unread events has an owner and is not stalled.
+
+    A partition without unread events needs no owner, because an idle app scales to zero.
+    """
     async with services.runtime.clients.brokers.event_hubs().client(hub) as client:
         partitions = await asyncio.gather(*map(client.get_partition_properties, await client.get_partition_ids()))
     now, states = datetime.now(UTC), await readings(services, hub, group)

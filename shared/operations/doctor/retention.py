@@ -10,7 +10,10 @@ from .checks import Check, CheckFailed, Role
 
 
 def outlives(declared: Declared, covered: RetentionWindow) -> Iterator[Check]:
-    """Yields no check for a consumer that has no markers, or whose markers never expire."""
+    """Yield a check that the consumer's marker TTL is at least `covered`, the period in which duplicates can arrive.
+
+    Yields nothing if the consumer has no markers or they never expire.
+    """
     if kept := retention_of(declared.consumer):
         text = f"markers of {declared.consumer.name} live {kept.days} days: longer than any copy of a message"
         yield Check(

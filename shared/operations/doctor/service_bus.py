@@ -59,7 +59,7 @@ def checks(services: Services) -> Iterator[Check]:
 
 
 def _entities(services: Services) -> Iterator[tuple[str, Ask, Mapping[str, Any]]]:
-    """For each entity: its label, the call that reads it, and the expected values by the SDK's attribute names."""
+    """For each queue, topic and subscription, yield a label, a function to read it, and its expected attributes."""
     for name, queue in services.topology.queues.items():
         wanted = {
             "lock_duration": queue.lock_duration,

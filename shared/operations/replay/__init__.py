@@ -1,1 +1,1 @@
-"""Processes recorded messages under their original identity. Start with `replay.py`."""
+"""Replays messages from files under their original ids, so that duplicates are skipped. Start with `replay.py`."""

@@ -20,8 +20,10 @@ _MAX_BLOCK = 64 * 2**20
 """The largest block in bytes, compressed or not: three times the largest event of any Event Hubs tier."""
 _MAX_HEADER = 2**20
 _MAX_READS = 100_000
-"""The most reads for one record. This limits its properties, which take about five reads each, and far more space in
-memory than in the file."""
+"""The maximum number of `read` calls while decoding one record.
+
+This limits the number of properties, which take far more space in memory than in the file. Each needs about five reads.
+"""
 _MAGIC, _SYNC_BYTES = b"Obj\x01", 16
 _PRIMITIVES = ("boolean", "int", "long", "float", "double", "bytes", "string")
 _CODECS: Mapping[bytes, Callable[[bytes, int], bytes]] = {
@@ -47,7 +49,7 @@ class _Buffer(io.BytesIO):
 
 
 def records_in(file: BinaryIO, fields: Collection[str]) -> Iterator[tuple[int, Mapping[str, Any]]]:
-    """The numbered records of a file whose schema has these `fields`. Raises `Damaged`."""
+    """Yield each record with its number, counting from 1. Raises `Damaged` if the file is invalid or lacks `fields`."""
     number = 1
     try:
         for record in _records(file, fields):
@@ -55,7 +57,7 @@ def records_in(file: BinaryIO, fields: Collection[str]) -> Iterator[tuple[int, M
             number += 1
     except Damaged as damage:
         raise Damaged(str(damage), number) from damage
-    except Exception as error:  # fastavro and the codecs raise a dozen types for invalid data
+    except Exception as error:  # fastavro and the decompressors raise many different exception types for invalid data.
         raise Damaged(f"The Avro file is truncated or corrupt ({type(error).__name__}).", number) from error
 
 
@@ -111,7 +113,10 @@ def _schema(schema: Any, fields: Collection[str]) -> Any:
 
 
 def _takes_space(schema: Any) -> bool:
-    """Whether every value takes space in the file. Otherwise a few bytes could declare a huge array of nulls."""
+    """Whether every value of this type takes at least one byte in the file.
+
+    Other types are unsafe to decode: with an array of nulls, a few bytes could declare a huge list.
+    """
     match schema:
         case list():
             return all(each == "null" or _takes_space(each) for each in schema)

@@ -34,7 +34,7 @@ _FIELDS: Mapping[str, tuple[type, ...]] = {
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """The event hub, partition and time window that a capture file's path names."""
+    """The event hub, partition and time window of a capture file, parsed from its path."""
 
     hub: str
     partition: str
@@ -91,7 +91,8 @@ def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
         source=hub,
         message_id=_text(system.get("message-id")),
         body=event["Body"] or b"",
-        attempt=2,  # probably a duplicate, so its marker is read first
+        # A replayed event is probably a duplicate. An attempt above 1 makes the consumer check for a marker first.
+        attempt=2,
         properties=MappingProxyType(event["Properties"] or {}),
         system_properties=MappingProxyType(system),
         content_type=_text(system.get("content-type")),

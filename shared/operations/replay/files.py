@@ -1,4 +1,4 @@
-"""Input files, on this machine or in the app's storage account."""
+"""Lists and opens the input files of a replay, on this machine or in the app's storage account."""
 
 import asyncio
 import tempfile
@@ -24,16 +24,16 @@ _READ_SECONDS = 60
 @dataclass(frozen=True, slots=True)
 class File:
     name: str
-    """Its path, or `<container>/<blob>`."""
+    """The local path, or `<container>/<blob>` for a blob."""
     size: int
     changed_at: datetime
     """When the file was last modified. No message in it can be newer."""
     open: Callable[[], AbstractAsyncContextManager[BinaryIO]]
-    """Raises `Damaged`, `InvalidRequest` or `ServiceUnavailable`."""
+    """Opens the file for reading. Raises `Damaged`, `InvalidRequest` or `ServiceUnavailable`."""
 
 
 def files_at(place: Path) -> Sequence[File]:
-    """A file, or all files below a folder, by name. Raises `InvalidRequest`."""
+    """List the file at `place`, or all files below that folder, sorted by path. Raises `InvalidRequest`."""
 
     def fail(error: OSError) -> None:
         raise error

@@ -18,7 +18,7 @@ from .records import Read
 
 _BLOBS = "blob:"
 _NAMED = 5
-"""The most skipped files that the note lists by name."""
+"""The maximum number of file names in the note about skipped files."""
 
 type Messages = StreamConsumer[Any] | QueueConsumer[Any] | SubscriptionConsumer[Any]
 
@@ -39,7 +39,7 @@ def consumer_named(services: Services, name: str) -> Messages:
 async def files_in(
     services: Services, place: str, declared: Messages, journal: Path | None
 ) -> tuple[Sequence[File], str]:
-    """The files at a path or blob prefix that the consumer can read, and a note that names the skipped files."""
+    """List the files to replay at a local path or `blob:` prefix. Also returns a note that names any skipped files."""
     if place.startswith(_BLOBS):
         container, _, prefix = place.removeprefix(_BLOBS).partition("/")
         found = await blobs_at(services, container, prefix)
@@ -65,7 +65,7 @@ def _local_files(place: Path, journal: Path | None) -> Sequence[File]:
 
 
 def reader_of(name: str, declared: Messages, encoding: str | None = None) -> Read:
-    """The reader for one of the files from `files_in`."""
+    """Choose the reader for a file by its extension: JSON or Event Hubs Capture."""
     if name.lower().endswith(JSON):
         source = declared.hub if isinstance(declared, StreamConsumer) else declared.source
         return LineReader(source, declared.consumer.max_body_bytes, encoding)

@@ -1,7 +1,8 @@
-"""Records the progress of a replay, so that it can resume.
+"""Records the progress of a replay in a journal file, so that an interrupted replay can resume.
 
-A journal is JSON lines, and is only appended to: a header, then one line for each batch. Lines without a `version` have
-no digest. They apply to files that have not changed since the last of those lines was written.
+The journal is an append-only file of JSON lines: a header, then one line for each batch. Each line has a hash of its
+batch, to detect changed input. Lines in the older format have no `version` and no hash, so they are trusted only if the
+input file has not been modified since the last of them was written.
 """
 
 import hashlib
@@ -32,7 +33,10 @@ class _Batch:
 
 
 class Journal:
-    """The progress of one replay. Without a path it records nothing. Methods raise `InvalidRequest`."""
+    """Reads and writes the progress of one replay. If `path` is None, it records nothing.
+
+    Methods raise `InvalidRequest`.
+    """
 
     def __init__(self, path: Path | None, consumer: str, *, dry_run: bool, target: str = "") -> None:
         """`target` names the environment, so that progress in one environment is not reused in another."""
@@ -58,7 +62,7 @@ class Journal:
         return batch.entries if batch else None
 
     def resume(self, file: File, start: int, records: Sequence[Record]) -> tuple[Report, Sequence[int]]:
-        """The counts of the records that succeeded earlier, and the indexes of those still to process."""
+        """Return the counts of a batch's records that succeeded in an earlier run, and the indexes of the others."""
         batch = self._batches.pop((file.name, start), None)
         if batch and batch.entries == len(records):
             unchanged = file.changed_at.timestamp() <= self._unversioned_at
@@ -93,7 +97,8 @@ class Journal:
             for text in file:
                 try:
                     line = json.loads(text)
-                except ValueError:  # an interrupted write: its batch is read again
+                # The line is incomplete after an interrupted write, so its batch will be replayed again.
+                except ValueError:
                     continue
                 self._load_line(line, positions)
         self._separator = "" if text.endswith(b"\n") else "\n"

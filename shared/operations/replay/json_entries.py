@@ -1,4 +1,4 @@
-"""Splits a JSON file into the texts of its entries, in bounded memory."""
+"""Splits a JSON file into entries (lines, array elements or objects) without loading the whole file into memory."""
 
 import io
 import json
@@ -18,10 +18,10 @@ _MULTILINE = re.compile(r'\[\s*[{\]]|\{[ \t]*[\r\n]\s*"')
 
 
 def entries_in(file: BinaryIO, limit: int, encoding: str | None = None) -> Iterator[tuple[int, str]]:
-    """Line number and text of each JSON line, array element or indented object. Raises `Damaged`.
+    """Yield the line number and text of each JSON line, array element or indented object. Raises `Damaged`.
 
-    A text of more than `limit` characters may be truncated. Invalid bytes become surrogates.
-    `encoding` applies unless the file starts with a byte order mark or is UTF-16 or UTF-32.
+    An entry of more than `limit` characters may be truncated. Invalid bytes are decoded as surrogates. `encoding` is
+    ignored if the file starts with a byte order mark or is detected as UTF-16 or UTF-32.
     """
     head = file.read(_CHUNK)
     file.seek(0)
@@ -53,12 +53,16 @@ def _lines(text: TextIO, limit: int, newline: str) -> Iterator[tuple[int, str]]:
 
 
 class _Values:
-    """Consecutive JSON values, with top-level arrays flattened. Reading cannot continue after a syntax error."""
+    """Iterates over consecutive JSON values, yielding the elements of a top-level array one by one.
+
+    A syntax error ends the iteration, because the start of the next value cannot be found.
+    """
 
     def __init__(self, text: TextIO, limit: int, newline: str) -> None:
         self._text, self._limit, self._newline = text, limit, newline
         self._buffer, self._at, self._line = "", 0, 1
-        self._decoder = json.JSONDecoder(parse_int=float, object_pairs_hook=len)  # only the end of a value matters
+        # The decoder is used only to find where a value ends, so these hooks keep the unused result cheap.
+        self._decoder = json.JSONDecoder(parse_int=float, object_pairs_hook=len)
 
     def __iter__(self) -> Iterator[tuple[int, str]]:
         while self._peek():
@@ -95,7 +99,7 @@ class _Values:
         return found
 
     def _peek(self) -> str:
-        """The next character that is not blank; empty at the end."""
+        """Skip whitespace and return the next character without consuming it. Returns "" at the end of the file."""
         while not (found := _CONTENT.search(self._buffer, self._at)):
             self._advance(len(self._buffer))
             if not self._fill():

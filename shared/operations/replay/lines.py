@@ -18,16 +18,19 @@ from .records import Record
 
 SUFFIXES = (".jsonl", ".ndjson", ".json")
 _MAX_ENTRY = 4 * 2**20
-"""The most characters in an entry, unless the consumer accepts larger bodies. Parsing can use 30 bytes for each."""
+"""The maximum length of an entry in characters. It is raised for a consumer that accepts larger bodies.
+
+Parsing can use 30 bytes of memory per character.
+"""
 _MAX_METADATA = 2**18
-"""The most characters outside the body: four times the limit of Service Bus."""
+"""The maximum total length of the fields other than the body, in characters: four times the Service Bus limit."""
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 type _Properties = dict[str, str | int | float | bool | None]
 
 
 class Line(BaseModel):
-    """The fields of an entry except `body`, which is JSON and keeps its exact text."""
+    """The fields of one message in a replay file. `body` is read separately, to preserve its exact JSON text."""
 
     model_config = ConfigDict(frozen=True, alias_generator=to_camel)
 
@@ -53,10 +56,10 @@ _SPELLINGS = {name.lower(): name for name in (*FIELDS, *IGNORED)}
 
 @dataclass(frozen=True, slots=True)
 class LineReader:
-    """A `Read` for JSON lines and JSON arrays."""
+    """Reads replay records from a file of JSON lines or a JSON array. Implements the `Read` protocol."""
 
     source: str
-    """The queue, topic or hub in which the ids are unique."""
+    """The queue, topic or event hub that the messages came from. It is part of their deduplication keys."""
     max_body_bytes: int
     encoding: str | None = None
 
@@ -79,7 +82,9 @@ class LineReader:
             source=self.source,
             message_id=line.message_id,
             body=bodies[0].encode() if isinstance(bodies[0], str) else bodies[0],
-            attempt=2,  # probably a duplicate, so its marker is read first
+            # A replayed message is probably a duplicate. An attempt above 1 makes the consumer check for a marker
+            # first.
+            attempt=2,
             properties=MappingProxyType(line.properties or {}),
             system_properties=MappingProxyType(line.system_properties or {}),
             content_type=line.content_type,
@@ -92,7 +97,7 @@ class LineReader:
 
 
 def _fields(text: str, limit: int) -> dict[str, str]:
-    """The JSON text of each field. Names may also be in PascalCase or snake_case."""
+    """Split a JSON object into the raw text of each field. PascalCase and snake_case names become camelCase."""
     if len(text) > limit:
         raise ValueError(f"The entry is longer than {limit:,} characters.")
     if _SURROGATE.search(text):

@@ -1,4 +1,4 @@
-"""The types that all file readers share."""
+"""Defines the types that the readers of all replay file formats share."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from ...idempotency import Delivery
 
 
 class Damaged(Exception):
-    """A file cannot be read from `line` on. The records before it are valid."""
+    """Raised when the rest of a file, starting at `line`, cannot be read. The records before that line are valid."""
 
     def __init__(self, cause: str, line: int | None = None) -> None:
         super().__init__(cause)
@@ -18,7 +18,7 @@ class Damaged(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One entry of a file."""
+    """One entry of a replay file: either a message or the reason why the entry is unreadable."""
 
     line: int
     """The line on which the entry starts or, in an Avro file, the record's number. Both count from 1."""
@@ -27,12 +27,12 @@ class Record:
     unreadable: str | None = None
     """Why the entry is not a valid message. The text never quotes the entry's values."""
     captured_at: datetime | None = None
-    """The start of its capture window."""
+    """For an Event Hubs Capture file, the start of the file's time window."""
 
 
 class Read(Protocol):
     """Reads one file format."""
 
     def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:
-        """The entries in order. `name` is the file's path. Raises `Damaged`."""
+        """Yield the file's entries in order. `name` is the file's path. Raises `Damaged`."""
         ...

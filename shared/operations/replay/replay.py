@@ -1,7 +1,7 @@
 """Reads files in batches and passes each message to the consumer, as its trigger would.
 
-The app may keep running: both commit the same marker, and the second finds a duplicate. Nothing is sent to a broker,
-which would give an event a new position in its stream.
+The app may keep running during a replay: if both process a message, the second to commit finds the marker and treats it
+as a duplicate. Messages are not sent through a broker, because an event would get a new sequence number there.
 """
 
 import asyncio
@@ -32,9 +32,9 @@ from .records import Damaged, Read, Record
 from .report import Failure, Failures, Report
 
 _BATCH = 100
-"""The entries in one batch, which can share commits. It equals the batch size of one trigger invocation."""
+"""The number of entries processed together, which may share commits. It equals the trigger's batch size."""
 _BATCH_BYTES = 16 * 2**20
-"""A batch ends early after reading this much."""
+"""A batch ends early once its messages total this many bytes."""
 _RETRY_BUDGET = 60.0
 """Seconds for which transient failures are retried."""
 
@@ -42,29 +42,33 @@ type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
 type Progress = Callable[[int, int], None]
 """A callback that receives the numbers of bytes and of messages finished since its last call."""
 type _End = Outcome | BaseException | None
-"""How a delivery ended. None means that the message was too old to process."""
+"""The result of one delivery: an outcome, an exception, or None if the message was skipped as too old."""
 
 
 class Stopped(Exception):
-    """The app's code raised an exception. Later messages may depend on the one that failed."""
+    """The replay stopped because the app's code raised an exception. Later messages may depend on the failed one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Replay:
     consumer: Consumer
     read: Callable[[str], Read]
-    """The reader for a file name."""
+    """Returns the reader to use for a file name."""
     journal: Journal
     dry_run: bool = False
-    """Compare with the markers: nothing is written and no handler runs."""
+    """If set, only check which messages have a marker. Nothing is written and no handler runs."""
     past_retention: bool = False
     """Include messages whose markers may have expired. They may be processed twice."""
     report: Report = field(default_factory=Report)
-    """Includes the counts that the journal has for these files. Like `failures`, it stays valid if `run` raises."""
+    """The running totals, including earlier runs in the journal. Like `failures`, they stay valid if `run` raises."""
     failures: Failures = field(default_factory=Failures)
 
     async def run(self, files: Sequence[File], progress: Progress) -> Report:
-        """Raises `Stopped`, `TransientFailure` in an outage, and the errors of `File.open` and the journal."""
+        """Replay the files in order and return the totals.
+
+        Raises `Stopped` if the app's code fails and `TransientFailure` in an outage. Errors from opening a file or
+        writing the journal are passed on.
+        """
         for file in files:
             position = 0
             try:
@@ -88,7 +92,7 @@ class Replay:
         return self.report
 
     def expired(self, files: Sequence[File]) -> Sequence[File]:
-        """The files whose messages are all skipped as too old."""
+        """Return the files that are older than the marker TTL. All of their messages are skipped."""
         return [file for file in files if self._is_too_old(file.changed_at)]
 
     async def _replay(self, file: File, start: int, batch: Sequence[Record]) -> int:
@@ -118,9 +122,9 @@ class Replay:
         return sum(len(batch[index].deliveries) for index in indexes)
 
     async def _consume(self, deliveries: Sequence[Delivery]) -> tuple[dict[int, _End], Exception | None]:
-        """Returns each delivery's outcome by its `id()`, and the exception of `consume_all`, if any.
+        """Process the deliveries. Returns their results, keyed by `id(delivery)`, and any exception that occurred.
 
-        When `consume_all` raises, the individual outcomes are only available through the hook.
+        If `consume_all` raises, it returns no outcomes, so they are also collected through the consumer's event hook.
         """
         consumer = comparing(self.consumer) if self.dry_run else self.consumer
         ends: dict[int, _End] = {}
@@ -130,7 +134,8 @@ class Replay:
                 ends[id(event.delivery)] = event.outcome or event.error
             consumer.hook(event)
 
-        # Do not retry unexpected exceptions. Those retries save a broker's delivery attempts, and a file has none.
+        # Do not retry unexpected exceptions. The consumer normally does so to avoid using up the broker's maximum
+        # delivery count, but a file has no such limit.
         observed = replace(consumer, hook=hook, holding=replace(consumer.holding, seconds=0))
 
         try:

@@ -1,4 +1,4 @@
-"""The result of a replay."""
+"""Counts the outcomes of a replay and collects its failures."""
 
 from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
@@ -28,7 +28,7 @@ class Failure:
 
 
 class Failures:
-    """The first failures of each reason."""
+    """Collects failures for display, keeping only the first few for each reason."""
 
     def __init__(self) -> None:
         self.listed: list[Failure] = []
@@ -46,31 +46,31 @@ class Failures:
 
 @dataclass(slots=True)
 class Report:
-    """Counts of messages, except where noted."""
+    """The totals of a replay. Each field counts messages, except `unreadable` and `damaged`."""
 
     processed: int = 0
     missing: int = 0
-    """Not previously processed, in a dry run."""
+    """Messages that a dry run found no marker for."""
     duplicates: int = 0
     stale: int = 0
-    """Superseded by a later message."""
+    """Messages that were superseded by a later one."""
     busy: int = 0
-    """In progress on another worker."""
+    """Messages that another worker was processing."""
     mismatches: int = 0
-    """Previously processed with the same id and different content."""
+    """Messages whose id was already processed with different content."""
     rejected: dict[str, int] = field(default_factory=dict)
-    """All other rejections, by reason."""
+    """The number of other rejected messages, by reason."""
     failed: int = 0
-    """Ended by an exception or an outage."""
+    """Messages that failed because of an exception or an outage."""
     too_old: int = 0
-    """Skipped, because their markers may have expired."""
+    """Messages that were skipped because their markers may have expired."""
     unreadable: int = 0
     """Entries that are not messages."""
     damaged: int = 0
     """Files that could not be read to the end."""
 
     def count(self, outcome: Outcome | BaseException | None, *, dry_run: bool) -> None:
-        """Count one message. None means that it was too old."""
+        """Count one message. An `outcome` of None means that the message was skipped as too old."""
         match outcome:
             case None:
                 self.too_old += 1
