@@ -1,4 +1,4 @@
-"""Lists and reads parked events for operators, and records how each was resolved."""
+"""Reads parked events (rejected events saved for an operator), and records how each was resolved."""
 
 import base64
 import json
@@ -19,11 +19,14 @@ _SUMMARY_COLUMNS = (
     *("PartitionKey", "RowKey", "Consumer", "Reason", "Description", "Hub", "Partition", "SequenceNumber", "Part"),
     *("MessageId", "BodyBytes", "State", "Timestamp"),
 )
-"""The columns that `Kept` needs. Bodies are left out; `ParkedRows.opened` fetches them."""
+"""The columns to read when listing events. The body is left out; `ParkedRows.opened` fetches it."""
 
 
 class ParkedRows:
-    """The table of parked events. A resolved event keeps its row, and the `State` column records the resolution."""
+    """Reads and updates the table of parked events.
+
+    When an operator resolves an event, its row is kept, and the `State` column records what was done.
+    """
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
@@ -86,7 +89,8 @@ def _kept(entity: TableEntity) -> Kept:
 def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
     """Rebuild a delivery from the JSON that `rows.py` wrote.
 
-    Bytes properties are decoded. Properties of other non-JSON types are left out, because only their text was stored.
+    Properties that were bytes are restored. Those of any other type that JSON lacks are left out, because only their
+    text was stored.
     """
     enqueued_at = message["enqueuedAt"]
     return Delivery(

@@ -1,4 +1,6 @@
-"""Converts a parked event to a Table storage row, with blobs for the parts that are too large for a row.
+"""Converts a parked event (a rejected event saved for an operator) to a Table storage row.
+
+Parts that are too large for a row go into blobs.
 
 The limits are from Microsoft Learn, "Understanding the Table service data model" and "Naming and referencing
 containers, blobs, and metadata". A key has at most 1 KiB and no `/ \\ # ?` or control characters. A property has at
@@ -18,23 +20,24 @@ from ..transports.parking import ParkedEvent
 VERSION = 2
 """The format version of the row and its `Message` JSON.
 
-Rows without a version have no system properties, headers or query. The oldest of them also have no `meaning`.
+In older rows, which have no `Version` column, that JSON lacks `systemProperties`, `headers` and `query`. In the oldest
+rows it also lacks `meaning`.
 """
 MAX_BODY_BYTES = 64 * 1024
 """The size limit of a binary property. A larger body is stored in a blob."""
 MAX_MESSAGE_CHARACTERS = 32 * 1024
-"""The size limit of a string property, in UTF-16 code units. `Message` is ASCII, so each character is one unit."""
+"""Table storage's limit for a string, in UTF-16 code units. The `Message` column is ASCII: one unit per character."""
 _LONGEST_TEXT = 1024
-"""The most characters in a column that operators search and read. `Message` keeps the event's fields untruncated.
+"""The length at which display columns, such as `Description`, are cut. The `Message` column is never cut.
 
-A character takes at most two UTF-16 code units. Seven such columns, plus the largest `Message` and `Body`, use less
-than a quarter of the entity size limit.
+Seven display columns at four bytes per character, plus the largest `Message` and `Body`, use less than a quarter of the
+1 MiB that a row can hold.
 """
 _LONGEST_NAME = 100
 """The most characters in each of the three parts of a partition key, which keeps the key well below 1 KiB."""
 _UNSAFE = re.compile(r"[^A-Za-z0-9_-]")
 _DIGEST_DIGITS = 40
-"""160 bits, the same length as the digest in a marker's id."""
+"""How many hex digits of the SHA-256 hash go into a row key. Marker ids use the same length (160 bits)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,8 +56,8 @@ class Row:
 def row_of(event: ParkedEvent) -> Row:
     """Build the row for a parked event. A redelivery of the same event gets the same keys.
 
-    The keys are derived from the consumer, the stream position, and the event's identity and body. So each consumer
-    gets its own row, and so does a different event at the same position in a hub that was deleted and recreated.
+    The keys are derived from the consumer, the position in the hub, and the event's id and body. So each consumer gets
+    its own row. If a hub is recreated, a different event at the same position also gets its own row.
     """
     from azure.data.tables import EdmType  # imported on first use; see storage_account.py
 
@@ -95,7 +98,7 @@ def row_of(event: ParkedEvent) -> Row:
 
 
 def _keys(event: ParkedEvent) -> tuple[str, str]:
-    """Return the partition key and row key. They are readable and sort in stream order; a digest makes them unique."""
+    """Build readable partition and row keys that sort by position in the hub. A hash makes the row key unique."""
     position = event.position
     names = (event.consumer, position.hub, position.partition)
     partition_key = "~".join(_UNSAFE.sub("_", name)[:_LONGEST_NAME] for name in names)

@@ -1,4 +1,4 @@
-"""Connects to the table and blob container for parked events, with a connection string or a Microsoft Entra identity.
+"""Connects to the table and blob container that hold parked events (rejected events saved for an operator).
 
 The storage SDKs are imported on first use. They make up a tenth of the app's imports, and most instances never park an
 event.
@@ -17,8 +17,9 @@ if TYPE_CHECKING:
 TABLE = "ParkedEvents"
 CONTAINER = "parked-events"
 _NO_RETRIES = 0
-"""The SDKs' retries could silently delay an invocation by up to a minute. The trigger's retry policy
-retries instead.
+"""Turns off the SDKs' retries, which could silently delay an invocation by up to a minute.
+
+The trigger's retry policy repeats a failed invocation instead.
 """
 
 

@@ -1,4 +1,6 @@
-"""Stores each parked event as a row in Azure Table storage. Parts that do not fit are first written to blobs.
+"""Stores each parked event (a rejected event saved for an operator) as a row in Azure Table storage.
+
+Parts that do not fit in the row are first written to blobs.
 
 docs/decisions/0004-parking.md explains the design. Errors are classified by status code and exception class, never by
 their text.
@@ -22,7 +24,7 @@ from .rows import Row, row_of
 from .storage_account import Clients
 
 _SECONDS = 10.0
-"""The timeout for one write. A write of up to 1 MB normally takes tens of milliseconds, so a slow one is retried."""
+"""The timeout for one write. It is generous: writing up to 1 MB normally takes tens of milliseconds."""
 _REFUSED = frozenset({400, 405, 411, 412, 413, 414, 416})
 """Status codes for an invalid request. They indicate a bug, and a retry would fail again.
 
@@ -32,7 +34,9 @@ wait. Examples are a missing role assignment, a firewall rule and a table that i
 
 
 class TableParkingLot:
-    """A `ParkingLot` in a storage account. It connects on the first event and must be used from one event loop.
+    """Saves rejected events in a storage account. Implements the `ParkingLot` protocol.
+
+    It connects when it saves its first event, and must be used from one event loop.
 
     The table and the blob container are created when a write finds them missing.
     """
@@ -40,15 +44,15 @@ class TableParkingLot:
     def __init__(self, connect: Callable[[], Clients], *, seconds: float = _SECONDS) -> None:
         """`connect` creates the clients. `seconds` is the timeout for each write.
 
-        If `connect` fails, `park` raises `TransientFailure`, and the next event tries again. An unexpected exception is
-        treated the same way, because the event did not cause it; only its class name is reported.
+        If `connect` raises any exception, `park` raises `TransientFailure`, because the event is not at fault. The next
+        call to `park` connects again. For an unexpected exception, only the class name is reported.
         """
         self._connect = connect
         self._seconds = seconds
         self._clients: Clients | None = None
 
     async def park(self, event: ParkedEvent) -> bool:
-        """See `ParkingLot.park`."""
+        """Save the event for an operator. Return False if it was already saved."""
         if self._clients is None:
             self._clients = self._connected()
         row = row_of(event)

@@ -1,4 +1,4 @@
-"""Code shared by the Service Bus and Event Hubs senders: batching by key, property encoding and error mapping."""
+"""Helps the Service Bus and Event Hubs senders to batch messages, encode properties and translate errors."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -7,11 +7,11 @@ from ..idempotency import Outgoing, Property, SendRefusal, TransientFailure
 from .sender import SendingRefused
 
 _REFUSAL_RETRY_SECONDS = 3600.0
-"""Seconds to keep retrying a refused message before it is parked, if the cause may be temporary.
+"""Seconds to retry a message that a broker refuses for a possibly temporary reason.
 
-A role assignment takes up to ten minutes to propagate (Microsoft Learn, "Troubleshoot Azure RBAC"), a deployment may
-still create a missing entity, and an incident may end. A longer time delays the messages behind the refused one. A
-shorter time parks messages that an operator must then resend.
+After that, the message is parked (saved for an operator). The hour allows for a role assignment to propagate (up to ten
+minutes; Microsoft Learn, "Troubleshoot Azure RBAC"), a deployment to create a missing queue, or an outage to end. A
+longer time delays later messages, and a shorter one leaves more messages for an operator to resend.
 """
 _BUSY_SECONDS = 10.0
 """How long to wait before retrying a broker that is busy or full (the same as `ServiceBusRetryPolicy` in .NET)."""
@@ -81,8 +81,9 @@ def _typed(value: Property) -> object:
 
 
 def failure(destination: str, condition: str | None) -> SendingRefused | TransientFailure:
-    """Map an AMQP error condition, without its vendor prefix, to an exception. None means that there was no
-    response.
+    """Build the exception to raise for an AMQP error condition.
+
+    `condition` has no vendor prefix such as `com.microsoft:`. It is None if the broker did not respond.
     """
     if condition in _REFUSALS:
         reason = _REFUSALS[condition]
@@ -93,7 +94,7 @@ def failure(destination: str, condition: str | None) -> SendingRefused | Transie
 
 
 def token_refused(destination: str) -> SendingRefused:
-    """Build the error for a rejected access token. The broker also rejects it if the destination does not exist."""
+    """Build the error for a rejected access token. Brokers also reject tokens for a destination that is missing."""
     return SendingRefused(
         SendRefusal.NOT_ALLOWED,
         f"{destination} does not exist, or the app may not send to it.",

@@ -18,7 +18,7 @@ class Backlog:
         self._until = until
         self._seen: set[tuple[str, str]] = set()
         self.position = EPOCH
-        """All messages committed before this time have been read. Move it forward to skip messages."""
+        """The commit time at which the next page starts. A caller can move it forward to skip messages."""
 
     async def next_page(self) -> list[Unsent]:
         """Return the next messages, or an empty list at the end. Raises `TransientFailure`.
@@ -28,8 +28,8 @@ class Backlog:
         while page := entries_of(await self._store.unsent(self.position, self._until)):
             page.sort(key=lambda entry: (entry.staged_at, entry.sequence))
             self.position, full = page[-1].staged_at, len(page) == _PAGE
-            # The query returns a commit's documents in any order, and a full page may end in the middle of a commit.
-            # That last commit is left for the next page.
+            # A full page may hold only part of its last commit. The query returns a commit's messages in any order, so
+            # leave that whole commit for the next page, where it can be sorted.
             cut = full and page[0].staged_at < self.position
             page = [entry for entry in page if not cut or entry.staged_at < self.position]
             new = [entry for entry in page if (entry.partition, entry.id) not in self._seen]

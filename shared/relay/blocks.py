@@ -1,8 +1,8 @@
-"""Implements `WhenRefused.KEY_WAITS`: a permanently refused message blocks the later messages of its partition.
+"""Holds back a partition's later outbox messages after a broker has permanently refused one, to keep them in order.
 
-A block document in the partition names the refused message. It is deleted once all the blocked messages have been sent.
-The check costs one read for each partition that has messages for a `KEY_WAITS` destination, and more reads while a
-block document exists. Other destinations are not checked.
+This applies only to destinations declared with `WhenRefused.KEY_WAITS`. A "block document" in the partition holds the
+id of the refused message, and is deleted once all the waiting messages have been sent. Looking for it costs one read
+for each partition that has messages to send, and more reads while it exists.
 """
 
 import hashlib
@@ -17,7 +17,10 @@ from .partitions import side_by_side
 _PREFIX = "outbox-waits-"
 _WAITS_FOR = "waitsFor"
 _SCHEMA = 2
-"""Version 1 has no `outboxSchema` field, and has `destination` in place of `outboxDestination`."""
+"""The format version of block documents.
+
+Version 1 has no `outboxSchema` field, and has `destination` in place of `outboxDestination`.
+"""
 
 
 def blocking(entry: Unsent) -> Operation:
@@ -28,13 +31,13 @@ def blocking(entry: Unsent) -> Operation:
 
 
 async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) -> list[Unsent]:
-    """Choose which messages to send to one destination. Raises `TransientFailure`.
+    """Return the messages that can be sent to one destination without overtaking a refused message.
 
-    Messages of a blocked partition are left out. If a partition has been unblocked, the messages that were waiting in
-    it are added at the front.
+    Messages are left out if their partition is waiting for a refused message. If that message has since been sent or
+    discarded, the messages that waited for it are added at the front. Raises `TransientFailure`.
 
-    With `lift`, block documents that no longer hold back any message are deleted. Only the change feed may set it,
-    because only the change feed knows that no newer message has been skipped.
+    If `lift` is true, block documents that no longer hold back any message are deleted. Pass True only for messages
+    from the change feed, because other callers cannot know whether newer messages are still waiting.
     """
     firsts = {entry.partition: entry for entry in reversed(entries)}
     waiting: set[str] = set()
@@ -64,10 +67,10 @@ async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) 
 
 
 async def _earlier(store: OutboxStore, firsts: Mapping[str, Unsent], known: Sequence[Unsent]) -> list[Unsent]:
-    """Find the messages that waited behind a block.
+    """Find the unsent messages that waited for a refused message and must now be sent first.
 
-    For each message in `firsts`, these are the unsent messages of its partition and destination that were committed no
-    later than it. Messages in `known` are left out.
+    `firsts` holds the next message to send in each partition. The result has the messages with the same partition and
+    destination that were committed no later than that message, except those already in `known`.
     """
     if not firsts:
         return []

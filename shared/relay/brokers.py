@@ -1,7 +1,7 @@
 """Creates senders for Service Bus and Event Hubs, and imports their SDKs on first use.
 
-The SDKs load about two hundred modules, which only the relay and the operator commands need. On a plan that scales each
-function separately, most instances never send a message.
+The SDKs load about two hundred modules, which are needed only to send outbox messages and to run operator commands. On
+a plan that scales each function separately, most instances never send a message.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ class Brokers:
     """The app's Service Bus namespace and Event Hubs namespace."""
 
     def __init__(self, service_bus: Callable[[], Namespace], event_hubs: Callable[[], Namespace]) -> None:
-        """Each callable returns a namespace's settings. It is not called until a send needs it, and may raise then."""
+        """Each argument returns a namespace's connection settings. It is called, and may raise, on first use."""
         self._namespaces = service_bus, event_hubs
         self._service_bus: ServiceBus | None = None
         self._event_hubs: EventHubs | None = None
@@ -63,7 +63,7 @@ class _LazySender:
         self._sender: Sender | None = None
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        if self._sender is None:  # importing an SDK would block the consumers on this event loop
+        if self._sender is None:  # import in a thread, so that other functions on this event loop keep running
             await asyncio.to_thread(import_module, self._module, __package__)
         self._sender = self._sender or self._make()
         return await self._sender.send(messages)

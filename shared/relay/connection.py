@@ -1,4 +1,4 @@
-"""A broker connection that opens on first use, stays open, and reopens after a failure."""
+"""Manages a broker connection: opens it on first use, keeps it open, and reopens it after a failure."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -11,8 +11,8 @@ from .sender import SendingRefused
 _REQUEST_SECONDS = 15.0
 """The timeout for one attempt, including the time to connect.
 
-Within an Azure region, connecting takes a second or two and a send takes milliseconds. The value is half of the relay's
-retry budget, so that a broker that does not respond gets a second attempt.
+Within an Azure region, connecting takes a second or two and a send takes milliseconds. A change feed invocation retries
+for 30 s, so this value leaves time for a second attempt.
 """
 _CLOSE_SECONDS = 2.0
 """The timeout for closing a client, which takes the SDKs up to 1.3 s."""
@@ -28,8 +28,8 @@ class Connection[C: Closeable]:
     def __init__(self, connect: Callable[[], C], failure_of: Callable[[Exception], Exception | None]) -> None:
         """`connect` creates a client, which connects on first use.
 
-        `failure_of` maps an SDK exception to the exception to raise. It returns None if the exception is not a broker
-        failure, and the original is then raised.
+        `failure_of` converts an SDK exception to the exception to raise instead. If it returns None, because the error
+        is not a broker failure, the original exception is raised.
         """
         self._connect = connect
         self._failure_of = failure_of
@@ -37,7 +37,7 @@ class Connection[C: Closeable]:
         self._lock = asyncio.Lock()
 
     async def request[R](self, ask: Callable[[C], Awaitable[R]]) -> R:
-        """Call `ask` with the client and return its result. Exceptions are mapped by `failure_of`.
+        """Call `ask` with the client and return its result. Broker errors are converted to the library's exceptions.
 
         Brokers close a connection that has been idle for some minutes, and the SDKs only notice on the next request. So
         a request that fails on a reused connection is retried once on a new one, unless the broker asked for a delay.

@@ -1,6 +1,7 @@
-"""Sends messages in the background right after their commit.
+"""Sends outbox messages in the background right after their commit, without waiting for the change feed.
 
-Each message gets one attempt. If that fails, the change feed relay or the sweep sends it.
+Each message gets one attempt. If that fails, the change feed trigger or the periodic query for unsent messages (the
+sweep) sends it later.
 """
 
 import asyncio
@@ -11,7 +12,7 @@ from ..idempotency import Unsent
 from .rounds import Rounds
 
 _MAX_QUEUED = 200
-"""The most messages to queue for a destination while a send is in progress. The change feed sends any others."""
+"""The most messages to queue for a destination during a send. Any more are left for the change feed trigger."""
 
 
 class Dispatcher:
@@ -31,8 +32,8 @@ class Dispatcher:
         """Queue the messages whose destination has `send_immediately`, and return without waiting."""
         for entry in filter(self.handles, entries):
             if entry.destination not in self._queues:
-                # The task outlives this invocation and also sends for others, so it must not inherit the invocation's
-                # context variables.
+                # The task outlives this invocation and also sends the messages of other invocations, so it must not
+                # inherit this invocation's context variables.
                 task = asyncio.create_task(self._drain(entry.destination), context=Context())
                 self._tasks.add(task)
                 task.add_done_callback(self._tasks.discard)

@@ -16,7 +16,7 @@ from .namespace import Identity, KeyedNamespace, Namespace
 
 
 class EventHubs:
-    """An Event Hubs namespace and its credential. Each sender has its own connection: the SDK cannot share one."""
+    """Creates senders for one namespace. They share a credential, but the SDK cannot share a connection."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
         """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed."""
@@ -49,8 +49,8 @@ class EventHubs:
             await identity.close()
 
     def _producer(self, hub: str) -> EventHubProducerClient:
-        # The SDK's retries are off because they would use up our timeout without being reported. The relay retries
-        # instead. Even with these settings, the SDK repeats a failed send once, immediately.
+        # The SDK's retries are off because they would silently use up the request timeout. The caller retries instead.
+        # Even with these settings, the SDK repeats a failed send once, immediately.
         namespace = self._namespace()
         if isinstance(namespace, KeyedNamespace):
             return EventHubProducerClient.from_connection_string(
@@ -72,7 +72,7 @@ class EventHubSender:
         self._connection = Connection(connect, lambda error: _failure(name, error))
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """See `Sender.send`. A batch goes to one partition, so it only holds events with the same partition key."""
+        """Send the first message, batched with others that have the same partition key. Return those that were sent."""
         ready = together(messages, lambda message: message.partition_key, _event)
         return await self._connection.request(lambda producer: _send(producer, ready))
 
@@ -134,7 +134,8 @@ def _failure(name: str, error: Exception) -> Exception | None:
 def _original_error(error: BaseException) -> EventHubError | None:
     """Return the earliest `EventHubError` in the exception chain, which holds the hub's original error.
 
-    After a failure the SDK requests the partition list and sends again, and it raises the error of those later steps.
+    After a failed send, the SDK requests the partition list and sends again. If one of those requests fails, the SDK
+    raises that later error, which hides the original one.
     """
     first: EventHubError | None = None
     link: BaseException | None = error

@@ -1,11 +1,12 @@
-"""Handles a change feed invocation: finds the outbox messages in a page of documents and relays them.
+"""Handles a change feed invocation: finds the outbox messages in a page of documents and sends them.
 
 The change feed never splits a commit across pages, but it delivers the documents of a commit in any order, so each
 message stores its sequence number. The feed also delivers every other change in the container, including messages that
 were just marked as sent. Those documents are inspected and skipped.
 
 If the function raises, the trigger still checkpoints past the page, unless its retry policy is unlimited. Even
-unlimited retries end when the instance stops. `OutboxRelay.sweep` sends the messages that are missed in these ways.
+unlimited retries end when the instance stops. A periodic query, `OutboxRelay.sweep`, finds and sends the messages that
+are missed in these ways.
 """
 
 from collections.abc import Mapping, Sequence
@@ -21,7 +22,10 @@ _UNLIMITED_RETRIES = -1
 
 
 class PagesAreLost(Exception):
-    """The trigger has no unlimited retry policy, so the messages of a failed page would wait for the sweep."""
+    """The change feed trigger has no unlimited retry policy, so it would skip a page that fails.
+
+    That page's messages would be delayed until the periodic query for unsent messages (the sweep) finds them.
+    """
 
 
 async def relay(outbox: OutboxRelay, documents: Sequence[func.Document], context: func.Context) -> None:
@@ -56,7 +60,7 @@ def entries_in(documents: Sequence[func.Document], partition_property: str) -> l
 def _partition_of(body: Mapping[str, object], partition_property: str) -> str:
     try:
         return PartitionKey.parse(partition_property).of(body)
-    # The document has no valid partition key. Either it belongs to another application, or it is an outbox message,
-    # whose partition is also stored inside the message.
+    # A document without a valid partition key is not an error here. Other applications' documents are skipped anyway,
+    # and an outbox document keeps a second copy of its partition key value.
     except ValueError:
         return ""

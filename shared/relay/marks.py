@@ -1,4 +1,7 @@
-"""Marks outbox documents as sent or refused. The sent messages of a partition are marked in one commit."""
+"""Records in each outbox document whether its message was sent or permanently refused. This update is a "mark".
+
+The sent messages of one partition are marked in a single commit.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -41,20 +44,20 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class Marks:
-    """Writes send results to the store and reports them to the hook."""
+    """Writes send results to the outbox documents and reports them to the telemetry hook."""
 
     container: str
-    """The container name to use in hook events."""
+    """The container name to report in telemetry."""
     store: OutboxStore
     kept: RetentionWindow
     """How long the record of a sent message is kept."""
     memory: Memory
-    """The relay's in-process state, which is updated after each message is marked."""
+    """What this process remembers about recent sends. It is updated after each result is written."""
     hook: Hook
     clock: Clock
 
     async def write(self, marks: Sequence[Mark], by: str) -> tuple[list[Unsent], Exception | None]:
-        """Write the marks. Return the messages that could not be marked, and the first error."""
+        """Record the send results. Return the messages whose result could not be written, and the first error."""
         partitions: defaultdict[str, list[Mark]] = defaultdict(list)
         for mark in marks:
             partitions[mark.entry.partition].append(mark)
@@ -73,7 +76,7 @@ class Marks:
         return unwritten, failures[0] if failures else None
 
     async def _commit(self, partition: str, marks: list[Mark], by: str) -> None:
-        """Commit the marks of one partition. If another sender has already marked a message, its mark is kept."""
+        """Record the send results of one partition. If another process has already recorded a result, keep that one."""
         others: list[Mark] = []
         while marks:
             try:
@@ -84,8 +87,8 @@ class Marks:
                 raise
             except CommitConflict as conflict:
                 conflicting = marks[conflict.index]
-                # Another sender that marked one message of the page has probably marked more. Reading them all at once
-                # avoids a separate conflict for each.
+                # Another process updated one of these documents, so it has probably updated more. Reading them all at
+                # once avoids a separate conflict for each.
                 ids = [mark.entry.id for mark in marks if mark is not conflicting]
                 found = await self.store.read_many(partition, ids, bookmark=conflict.bookmark) if ids else {}
                 ours = [mark for mark in marks if mark is not conflicting and _is_unchanged(mark.entry, found)]
@@ -142,7 +145,7 @@ def _is_unchanged(entry: Unsent, found: Mapping[str, Document]) -> bool:
 
 
 def _commits(marks: Sequence[Mark]) -> Iterator[list[Mark]]:
-    """Group marks into commits.
+    """Split the send results into groups that each fit in one commit.
 
     Sent messages share a commit. A refused message gets its own, because its document keeps the body and may be as
     large as a commit allows.

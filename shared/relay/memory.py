@@ -1,6 +1,9 @@
-"""The relay's state between attempts: which messages a broker has acknowledged, and when each refusal began.
+"""Remembers, between send attempts, which outbox messages a broker has accepted and since when it has refused others.
 
-The state is lost when the process ends. A message may then be sent again, or be retried for longer before it is parked.
+"Marking" a message means recording the send result in its outbox document.
+
+This state is lost when the process ends. A message may then be sent again, or be retried for longer before it is parked
+(saved for an operator).
 """
 
 from collections import OrderedDict
@@ -10,7 +13,7 @@ from ..idempotency import Clock, Unsent
 from .sender import SendingRefused
 
 _MAX_ENTRIES = 10_000
-"""The most entries in each collection. For comparison, a change feed page has 100 documents."""
+"""The most entries in each dictionary of `Memory`. For comparison, a change feed page has 100 documents."""
 
 type _Version = tuple[str, str, str]
 
@@ -24,23 +27,23 @@ class Memory:
         self._refused_since: OrderedDict[_Version | str, float] = OrderedDict()
 
     def acknowledged(self, entries: Sequence[Unsent]) -> None:
-        """Record that a broker has accepted these messages, so that a retry only needs to mark them."""
+        """Remember that a broker accepted these messages, so that a retry only updates their outbox documents."""
         for entry in entries:
             _keep(self._acknowledged, _version(entry), None)
             self._refused_since.pop(_version(entry), None)
             self._refused_since.pop(entry.destination, None)
 
     def is_acknowledged(self, entry: Unsent) -> bool:
-        """Whether this process has sent the message and not yet marked it."""
+        """Whether this process has sent the message but not yet recorded that in its outbox document."""
         return _version(entry) in self._acknowledged
 
     def doubted(self, entries: Sequence[Unsent]) -> None:
-        """Record that the commit that marks these messages got no response, so it may have succeeded."""
+        """Remember that the update of these outbox documents got no response, so it may or may not have succeeded."""
         for entry in entries:
             _keep(self._doubted, _version(entry), None)
 
     def is_doubted(self, entry: Unsent) -> bool:
-        """Whether this process may have marked the message in a commit whose response was lost."""
+        """Whether this process tried to update the message's outbox document and got no response."""
         return _version(entry) in self._doubted
 
     def is_final(self, entry: Unsent, refusal: SendingRefused) -> bool:
@@ -52,11 +55,11 @@ class Memory:
         return now - since >= refusal.heals_within
 
     def is_marked(self, entry: Unsent) -> bool:
-        """Whether this process has marked this version of the message, or has found it already marked."""
+        """Whether this process knows that the message's send result is already recorded in its outbox document."""
         return _version(entry) in self._marked
 
     def forget(self, entry: Unsent) -> None:
-        """Record that the message is marked, and drop its other state."""
+        """Remember that the message's send result is recorded in the store, and drop its retry state."""
         _keep(self._marked, _version(entry), None)
         for memory in (self._acknowledged, self._doubted, self._refused_since):
             memory.pop(_version(entry), None)
@@ -69,5 +72,5 @@ def _keep[K, V](memory: OrderedDict[K, V], key: K, value: V) -> None:
 
 
 def _version(entry: Unsent) -> _Version:
-    """Identify a message. The ETag distinguishes one that is published again after its retention window."""
+    """Return a message's key. It includes the ETag, because a document id can be reused after the document expires."""
     return entry.partition, entry.id, entry.etag

@@ -1,10 +1,10 @@
-"""Processes the partitions of a page concurrently."""
+"""Runs a task for each of several logical partitions concurrently."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
 _MAX_CONCURRENCY = 8
-"""High enough to overlap round trips, and low enough for one instance and its connection pool."""
+"""The most partitions to process at once: enough to overlap requests without exhausting the connection pool."""
 
 
 async def side_by_side[T, R](partitions: Mapping[str, T], work: Callable[[str, T], Awaitable[R]]) -> list[R]:

@@ -1,8 +1,8 @@
 """Sends outbox messages in order, and marks each as sent only after the broker has acknowledged it.
 
-The change feed delivers newly committed messages, and a periodic sweep finds those that the feed missed. If the process
-stops between the acknowledgement and the mark, the message is sent again with the same message id, so the broker or the
-consumer can detect the duplicate.
+The change feed delivers newly committed messages, and a periodic query (the sweep) finds those that the feed missed. If
+the process stops after sending a message but before marking it as sent, the message is sent again with the same id, so
+the broker or the consumer can detect the duplicate.
 """
 
 import asyncio
@@ -41,16 +41,21 @@ _RETRY_BUDGET = 30.0
 Longer outages are left to the trigger's retry policy, whose delays do not count towards the function timeout.
 """
 _OVERDUE = timedelta(minutes=5)
-"""The age at which the sweep assumes that the change feed missed a message. A relay invocation takes less time."""
-_STALLED = timedelta(seconds=10)
-"""The age at which a message counts as stalled, and `_send_to_other_destinations` may read it from the index.
+"""The age at which an unsent message is assumed to have been missed by the change feed.
 
-A healthy change feed sends a message sooner, so this rarely duplicates a send by another instance.
+It is longer than a change feed invocation takes. The periodic query (the sweep) sends only messages of this age.
+"""
+_STALLED = timedelta(seconds=10)
+"""The age at which an unsent message counts as stalled.
+
+If one failing destination stalls the change feed, messages of this age for other destinations are queried from the
+store and sent. A healthy change feed sends sooner, so this rarely duplicates a send by another instance.
 """
 _HEAD_START = 0.25
-"""Seconds that the change feed relay waits for an immediate send before it checks whether the message is still unsent.
+"""Seconds after a commit that the change feed trigger waits before it handles a `send_immediately` message.
 
-This is enough for several sends and commits.
+The process that committed the message is already sending it. The wait is long enough for several sends and commits, so
+it usually avoids a second send.
 """
 _MAX_IDS = 100
 """The most ids that a store reads in one request."""
@@ -63,9 +68,9 @@ class OutboxRelay:
     """Sends the outbox messages of one container, whichever consumer published them."""
 
     container: str
-    """The container name to use in hook events."""
+    """The container name to report in telemetry."""
     partition_property: str
-    """The container's partition key; see `PartitionKey.parse`."""
+    """The container's partition key path, such as `orderId`. `PartitionKey.parse` lists the accepted forms."""
     store: OutboxStore
     """The store that holds the outbox documents."""
     outlets: Mapping[str, Outlet]
@@ -74,7 +79,7 @@ class OutboxRelay:
     """The TTL of a sent message's record, counted from the send."""
     clock: Clock = field(default_factory=SystemClock)
     hook: Hook = silent
-    """Receives events about sent, parked and waiting messages, and about retries."""
+    """Receives telemetry events about retries, and about messages that were sent, refused or are still waiting."""
     observe: Observe = unobserved
     """Wraps the processing of each change feed page, for tracing."""
     random: Callable[[], float] = random.random
@@ -104,8 +109,8 @@ class OutboxRelay:
     ) -> None:
         """Send messages in order. After a normal return, the change feed can checkpoint past them.
 
-        `repeated` means that the trigger is retrying this page. In that case, or if a sweep or an immediate send may
-        have sent some of the messages, the store is read first to find those that are still unsent.
+        `repeated` means that the trigger is retrying this page. In that case, and for overdue or `send_immediately`
+        messages, some may already have been sent, so the store is read first to leave those out.
 
         `patience` is the retry budget in seconds. When it runs out, the last error is raised, and the caller must pass
         the same messages again.
@@ -116,22 +121,23 @@ class OutboxRelay:
             await self.clock.sleep(_HEAD_START - max(min(dispatched), 0))
         if repeated or dispatched or any(entry.staged_at <= now - _OVERDUE for entry in entries):
             entries = await self._still_unsent(entries)
-        # Only the sweep retries a permanently refused message. The change feed delivers it again after every update to
-        # its document.
+        # Skip permanently refused messages: the change feed delivers them again after every update to their document.
+        # Only the periodic `sweep` retries them.
         await self._rounds.see_through(
             [entry for entry in entries if not entry.refused], patience, self._send_to_other_destinations
         )
 
     async def _send_to_other_destinations(self, stuck: Sequence[Unsent]) -> None:
-        """While a page keeps failing, read the other destinations' messages from the index and send them.
+        """While one destination keeps failing, query the store for the other destinations' messages and send them.
 
-        The change feed cannot skip the failing page without breaking message order.
+        Those messages would otherwise wait too, because the change feed cannot skip the failing page without breaking
+        message order.
         """
         failing = {entry.destination for entry in stuck}
         stalled = any(entry.staged_at <= self.clock.now() - _STALLED for entry in stuck)
         if stalled and self.outlets.keys() - failing and self._bypass.rested and not self._bypassing.locked():
             async with self._bypassing:
-                with suppress(TransientFailure):  # the next round tries again
+                with suppress(TransientFailure):  # this method is called again after the next failed attempt
                     await self._bypass.run(skip=failing)
 
     async def sweep(self) -> None:

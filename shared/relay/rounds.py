@@ -1,4 +1,4 @@
-"""The relay's retry loop. Each round sends the remaining messages and marks the results."""
+"""Sends outbox messages with retries. Each attempt (a round) sends the remaining messages and records the results."""
 
 import asyncio
 from collections import defaultdict
@@ -38,7 +38,7 @@ During a deployment, another version of the app may declare it.
 
 @dataclass(frozen=True, slots=True)
 class Rounds:
-    """Runs rounds for the change feed, the sweep and immediate sends."""
+    """Sends messages and records the results, whether they come from the change feed, a query or a new commit."""
 
     store: OutboxStore
     outlets: Mapping[str, Outlet]
@@ -48,14 +48,14 @@ class Rounds:
     clock: Clock
     random: Callable[[], float]
     _locks: defaultdict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
-    """One lock for each destination, so that this process sends no message twice. It is released between rounds."""
+    """One lock for each destination, held during an attempt, so that concurrent tasks do not send the same message."""
 
     async def see_through(
         self, entries: Sequence[Unsent], patience: float, meanwhile: Callable[[Sequence[Unsent]], Awaitable[None]]
     ) -> None:
-        """Send and mark a change feed page, retrying for up to `patience` seconds. After that, raise the last error.
+        """Send the messages of a change feed page, retrying for up to `patience` seconds. Then raise the last error.
 
-        `meanwhile` is called with the remaining messages after each failed round.
+        `meanwhile` is called with the remaining messages after each failed attempt.
         """
         deadline = self.clock.monotonic() + patience
         pause = _FIRST_PAUSE
@@ -73,13 +73,13 @@ class Rounds:
             await self.clock.sleep(delay)
 
     async def once(self, entries: Sequence[Unsent], by: str) -> tuple[list[Unsent], Exception | None]:
-        """Run one round, and return the messages to retry and the error. Failures are also reported to the hook."""
+        """Try once to send the messages. Return those to retry and the error, which is also reported to telemetry."""
         by_destination: dict[str, list[Unsent]] = {}
         for entry in entries:
             by_destination.setdefault(entry.destination, []).append(entry)
         results = await asyncio.gather(*(self._round(name, group, by) for name, group in by_destination.items()))
         failures = [failure for _, failure in results if failure]
-        # sorts bugs to the front
+        # Only the first failure is returned, so put unexpected exceptions first.
         failures.sort(key=lambda failure: isinstance(failure, TransientFailure | SendingRefused))
         return [entry for left, _ in results for entry in left], next(iter(failures), None)
 
@@ -102,8 +102,8 @@ class Rounds:
         if result.failure:
             self._report_retry(name, len(result.left), result.failure)
         left = {id(entry) for entry in (*result.left, *unmarked)}
-        # If the block document was not written, also retry the rest of that partition. Otherwise its later messages
-        # could overtake the refused one.
+        # If a refusal could not be recorded, nothing in the store holds back the later messages of that partition.
+        # Retry them together with the refused message, so that they cannot overtake it.
         unblocked = {entry.partition for entry, _ in result.refused if key_waits and id(entry) in left}
         return [
             each for each in entries if id(each) in left or each.partition in unblocked
@@ -132,7 +132,7 @@ class _UndeclaredSender:
         )
 
     async def close(self) -> None:
-        """There is no connection to close."""
+        """Do nothing, because this sender has no connection."""
 
 
 def _undeclared_outlet(name: str) -> Outlet:

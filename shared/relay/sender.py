@@ -1,4 +1,4 @@
-"""The interface that the relay uses to send messages to a broker."""
+"""Defines the interface for sending outbox messages to a broker."""
 
 from collections.abc import Sequence
 from typing import Protocol

@@ -62,7 +62,8 @@ async def send_all(outlet: Outlet, entries: Sequence[Unsent], memory: Memory) ->
 async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *, alone: bool) -> list[Unsent]:
     """Send the first message and possibly later ones in one request. Return those that the broker acknowledged."""
     candidates: list[tuple[Unsent, Outgoing]] = []
-    ids: set[str] = set()  # acknowledgements are matched by id, and handlers can choose the same id twice
+    # A handler can publish the same id twice. Acknowledgements are matched by id, so end the request at a repeat.
+    ids: set[str] = set()
     for entry in waiting[:1] if alone else waiting:
         if entry.message is None or memory.is_acknowledged(entry) or entry.message.message_id in ids:
             break
@@ -79,7 +80,7 @@ async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *,
 def _without_refused(
     outlet: Outlet, waiting: Sequence[Unsent], refusal: SendingRefused, memory: Memory, results: Sendings
 ) -> list[Unsent]:
-    """Record that the first message was refused, and return the messages that can still be sent in this round."""
+    """Record that the first message was refused, and return the messages that can still be sent in this attempt."""
     first, others = waiting[0], waiting[1:]
     behind = [entry for entry in others if entry.partition == first.partition]
     if not memory.is_final(first, refusal):
@@ -89,5 +90,6 @@ def _without_refused(
         results.refused.append((first, refusal))
         if outlet.destination.when_refused is WhenRefused.PARK:
             return list(others)
-        # With `KEY_WAITS`, the later messages of this partition stay unsent until a sweep picks them up.
+        # Otherwise the destination requires order (`KEY_WAITS`). The later messages of this partition stay in the
+        # store, where the periodic query for unsent messages will find them.
     return [entry for entry in others if entry.partition != first.partition]

@@ -19,13 +19,13 @@ _LARGEST_PROPERTY = 32 * 1024
 _LARGEST_PROPERTIES = 64 * 1024
 """The size limits in bytes for one application property and for all of them together.
 
-The source is Microsoft Learn, `BrokeredMessage.Properties`. We check them before sending, because the broker would
-close the link with an unknown error that looks temporary.
+The source is Microsoft Learn, `BrokeredMessage.Properties`. Sizes are checked before sending, because the broker
+responds to oversized properties by closing the link with an error that looks temporary.
 """
 
 
 class ServiceBus:
-    """A Service Bus namespace and its credential. Each sender has its own connection: the SDK cannot share one."""
+    """Creates senders for one namespace. They share a credential, but the SDK cannot share a connection."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
         """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed."""
@@ -47,7 +47,7 @@ class ServiceBus:
             await identity.close()
 
     def client(self) -> ServiceBusClient:
-        """Return the shared SDK client, which `close` closes."""
+        """Return the shared SDK client. The caller must not close it; `ServiceBus.close` does."""
         self._client = self._client or self._connect(self._namespace())
         return self._client
 
@@ -81,7 +81,7 @@ class ServiceBusSender:
         self._connection = Connection(connect, lambda error: _failure(name, error))
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """See `Sender.send`. A batch only holds messages with the same session id and partition key.
+        """Send the first message, batched with others of its session id and partition key. Return those that were sent.
 
         Partitioned and session-enabled entities reject mixed batches.
         """
@@ -153,7 +153,7 @@ def _failure(name: str, error: Exception) -> Exception | None:
 
 
 def _condition(error: Exception) -> str | None:
-    """Return the AMQP error condition without its vendor prefix, which is how the Event Hubs SDK reports it."""
+    """Return the AMQP error condition without its vendor prefix, for example `not-found` for `amqp:not-found`."""
     condition = getattr(getattr(error, "inner_exception", None), "condition", None)
     condition = getattr(condition, "value", condition)  # standard AMQP conditions are enum members
     return condition.decode().partition(":")[2] if isinstance(condition, bytes) else None

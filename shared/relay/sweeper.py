@@ -1,4 +1,7 @@
-"""Queries the store for unsent messages and sends them, skipping the backlog of any destination that fails."""
+"""Queries the store for unsent outbox messages and sends them. One such run is called a sweep.
+
+If a destination fails, its remaining messages are skipped until the next run.
+"""
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -11,9 +14,12 @@ from .rounds import Rounds
 from .sender import SendingRefused
 
 _SWEEP_SECONDS = 30.0
-"""After this many seconds a sweep reads no more pages. The next sweep starts within a minute."""
+"""The time limit in seconds for one run, after which no more pages are read. The next run starts within a minute."""
 _SETTLED = timedelta(minutes=1)
-"""Every commit with a timestamp older than this is assumed to have finished, even allowing for clock skew."""
+"""How long a commit may take to appear in queries, allowing for clock skew.
+
+The saved query position stays at least this far in the past, so that a slow commit is not skipped.
+"""
 
 
 @dataclass(slots=True)
@@ -27,7 +33,7 @@ class Sweep:
 
 
 class Sweeper:
-    """Each run continues where the last one stopped, so that messages behind a long backlog are still reached."""
+    """Finds and sends unsent messages. Each run resumes where the last stopped, to get through a long backlog."""
 
     def __init__(self, rounds: Rounds, age: timedelta) -> None:
         """Only messages older than `age` are sent."""
@@ -48,7 +54,7 @@ class Sweeper:
         self._position, self._behind = EPOCH, {}
 
     async def run(self, skip: Collection[str] = ()) -> Sweep:
-        """Try each message once, except those for the destinations in `skip`. Raises `TransientFailure`."""
+        """Try once to send each message, except those for the destinations in `skip`. Raises `TransientFailure`."""
         clock, result = self._rounds.clock, Sweep()
         now, deadline = clock.now(), clock.monotonic() + _SWEEP_SECONDS
         self._started = clock.monotonic()

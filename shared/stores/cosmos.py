@@ -1,8 +1,8 @@
 """Stores documents and markers in Azure Cosmos DB for NoSQL, and commits them together in one transactional batch.
 
-A commit is one request. Most of the SDK's retries are off (see `cosmos_account`), and its batch code adds none. The
-consumer retries transient failures instead, and reads the marker to tell whether an existing commit is its own, whose
-response was lost, or another worker's.
+A commit is one request, and most of the SDK's retries are off (see `cosmos_account.py`). The consumer retries transient
+failures instead. If a retry finds that the marker exists, the consumer reads it to learn who wrote it: its own earlier
+attempt, whose response was lost, or another worker.
 """
 
 import asyncio
@@ -51,9 +51,9 @@ from .items import (
 
 _LIMITS = Limits()
 _ALWAYS_CURRENT = frozenset({"Strong", "BoundedStaleness"})
-"""Consistency levels whose reads are never stale: they use a quorum in the write region, where the client reads."""
+"""Consistency levels at which reads in the write region are never stale. The client always reads in that region."""
 _BARRIER = Delete("marker-barrier", '"never"')
-"""A write that always fails, because no document has this id. `latest_bookmark` uses it to get a session token."""
+"""A write that always fails, because no document has this id. It is sent only to get a current session token."""
 _MIN_DOCUMENTS_FOR_QUERY = 8
 """The number of documents per physical partition at which `read_across` switches from point reads to a query.
 
@@ -61,26 +61,28 @@ A point read of a small document costs 1 RU. A query costs at least 2.3 RU in ev
 each document: 25 documents were reported to cost 7 to 9 RU (azure-cosmos-dotnet-v3, discussion 3610).
 """
 _COMMIT_SECONDS = 10.0
-"""Twice the service's 5 s limit for a batch ("Transactional batch operations"), and well below a 60 s message lock."""
+"""The commit timeout. It is well below a 60 s message lock, and twice Cosmos DB's own 5 s limit for a batch (Microsoft
+Learn, "Transactional batch operations").
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CosmosStore:
-    """A `Store` backed by one Cosmos DB container.
+    """Reads and writes documents in one Cosmos DB container. Implements the `Store` protocol.
 
-    A document counts as expired as soon as either `clock` or the database says so. If `clock` is ahead, creating a
-    marker can conflict with an old one that reads no longer return, and the consumer retries until the database expires
-    it too. Clock skew is a matter of seconds, while retention lasts days.
+    A document is treated as expired once its TTL has passed by either `clock` or the database's clock. If `clock` is
+    ahead, reads hide an old marker that still makes a create fail with a conflict. The consumer then retries until the
+    database expires the marker too, which takes only as long as the clock skew, normally seconds.
     """
 
     container: ContainerProxy
     """A container of an open client, already validated by `open_container`."""
     partition_property: str
-    """The container's partition key, such as `orderId`; see `PartitionKey.parse`. The store adds it to documents."""
+    """The container's partition key path, such as `orderId`. The store sets this field in every document."""
     clock: Clock = field(default_factory=SystemClock)
     """Used to check expiry and to time requests."""
     hook: Hook = silent
-    """Receives a `StoreCall` for every request."""
+    """Receives a telemetry event (`StoreCall`) for every request."""
     read_seconds: float = READ_SECONDS
     """The read timeout. A read that times out raises `TransientFailure`."""
     commit_seconds: float = _COMMIT_SECONDS
@@ -92,7 +94,7 @@ class CosmosStore:
         return PartitionKey.parse(self.partition_property)
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
-        """See `Store.read`. `bookmark` is a session token; the SDK does not keep the token of a batch by itself."""
+        """Return a document, or None if it is missing or expired. `bookmark` is a session token for the read."""
         check_partition(partition)
         check_id(id)
         trips = RoundTrips("read", self.container.id, self.clock, self._session)
@@ -115,7 +117,7 @@ class CosmosStore:
     async def read_many(
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
-        """See `Store.read_many`. Runs one indexed query by id within the partition."""
+        """Read up to 100 documents of one partition with a single query. Missing and expired ones are left out."""
         check_ids(partition, ids)
         found = self._query("read_many", cosmos_sql.by_ids(ids), partition, bookmark=bookmark, page_size=len(ids))
         return {document.id: document async for document in found}
@@ -123,7 +125,7 @@ class CosmosStore:
     async def find(
         self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
     ) -> Sequence[Document]:
-        """See `FilteringStore.find`. Filtering on a field that is not indexed scans the partition."""
+        """Return up to `limit` documents that match `where`. A filter on an unindexed field scans the partition."""
         check_partition(partition)
         documents: list[Document] = []
         query = self._query("find", cosmos_sql.by_fields(where), partition, bookmark=bookmark, page_size=limit)
@@ -136,7 +138,7 @@ class CosmosStore:
         return documents
 
     async def latest_bookmark(self, partition: str) -> str | None:
-        """See `ReplicatedStore.latest_bookmark`.
+        """Return a session token with which a read sees every commit so far, or None if reads are never stale.
 
         This sends a write that always fails, because only a write is certain to reach the primary replica.
         """
@@ -147,7 +149,7 @@ class CosmosStore:
         return self._session.token()
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        """See `Store.read_across`. Uses point reads for a few documents, and a cross-partition query for many."""
+        """Read documents from several partitions: with point reads if they are few, and otherwise with one query."""
         check_places(places)
         if len(places) < _MIN_DOCUMENTS_FOR_QUERY * await self._physical_partitions():
             each = await asyncio.gather(*(self.read(partition, id) for partition, id in places))
@@ -166,7 +168,7 @@ class CosmosStore:
             raise
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
-        """See `Store.commit`."""
+        """Run the operations as one transactional batch and return the new ETags. `Store.commit` lists the errors."""
         return await self._execute("commit", partition, operations)
 
     async def _execute(self, name: str, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
@@ -191,36 +193,36 @@ class CosmosStore:
         return [result.get("eTag", "") for result in results]
 
     async def unsent(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """See `OutboxStore.unsent`."""
+        """Return the oldest 100 unsent outbox documents committed in this time range, each with its partition."""
         return await self._oldest_in_range("outbox", "unsent", since, until)
 
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """See `ClaimStore.claimed`."""
+        """Return the first 100 markers whose claim (a worker's lease on a message) ends in this time range."""
         return await self._oldest_in_range("marker", "claimedUntil", since, until)
 
     async def lowest(self, member: str, *, above: str, below: str) -> str | None:
-        """See `IndexedStore.lowest`. Like `highest`, it uses the index on the field."""
+        """Return the lowest value of the indexed field `member` between two exclusive bounds, or None."""
         query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above AND c.{member} < @below ORDER BY c.{member}"  # noqa: S608 - not user input
         return await _first(
             member, self._query("lowest", (query, {"above": above, "below": below}), retry_first_page=True)
         )
 
     async def highest(self, member: str) -> str | None:
-        """See `IndexedStore.highest`."""
+        """Return the highest value of the indexed field `member`, or None if no document has it."""
         query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above ORDER BY c.{member} DESC"  # noqa: S608 - not user input
         return await _first(member, self._query("highest", (query, {"above": ""}), retry_first_page=True))
 
     def having(self, member: str, value: str) -> AsyncIterator[Document]:
-        """See `IndexedStore.having`."""
+        """Yield the documents in all partitions whose field `member` equals `value`."""
         query = f"SELECT * FROM c WHERE c.{member} = @value"  # noqa: S608 - not user input
         return self._query("having", (query, {"value": value}), retry_first_page=True)
 
     async def _oldest_in_range(
         self, type: str, member: str, since: datetime, until: datetime
     ) -> Sequence[tuple[str, Document]]:
-        """Query all partitions for the oldest documents of a type whose indexed time field, `member`, is in the range.
+        """Return the oldest documents of one type, from all partitions, whose time field `member` is in the range.
 
-        Only one page is requested. Documents that are updated between pages could make a second page skip others.
+        Only one page is requested, because updates between two pages could make the query skip documents.
         """
         query = (
             f"SELECT TOP {MOST_WAITING} * FROM c WHERE c.type = @type "  # noqa: S608 - not user input

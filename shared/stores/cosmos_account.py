@@ -18,7 +18,7 @@ from .cosmos_errors import read_failure, status_of
 from .errors import ContainerUnusable as ContainerUnusable
 
 _CONNECT_SECONDS = 3
-"""The connect timeout. Within an Azure region, connecting takes milliseconds, so a slow attempt is retried."""
+"""The connect timeout. It is short because connecting within an Azure region takes milliseconds."""
 _SOCKET_READ_SECONDS = 8.0
 """The socket read timeout. It lies between the service's 5 s limit for a batch and the store's 10 s commit timeout."""
 _START_SECONDS = 15.0
@@ -30,7 +30,8 @@ _SAMPLE = 20
 _NO_THROTTLE_RETRIES = -1
 """Turns off the SDK's retries on 429.
 
-The SDK treats 0 as "not set" and would silently retry nine times over 30 s, while the message lock runs down.
+The value is -1 because the SDK treats 0 as "not set". It would then silently retry nine times over 30 s, during which
+the message lock could expire.
 """
 _NON_MONOTONIC_LEVELS = frozenset({"ConsistentPrefix", "Eventual"})
 """Consistency levels at which a read can return older data than the read before it.
@@ -71,10 +72,11 @@ class Account:
 async def open_client(account: Account) -> AsyncIterator[CosmosClient]:
     """Open a client, and close it and its credential on exit. Share one client across the process.
 
-    The SDK's retries are turned off where possible, so that the consumer sees each failure and does the retrying. Some
-    cannot be turned off, but the store's timeouts limit them all. Any request, even a commit, is resent once after a
-    503, 0.5 s later. Reads are resent after 408, 5xx and 404/1002, to another region if there is one, and aiohttp
-    resends them if a reused connection breaks. A write that gets 403/3 is resent to the new write region.
+    The SDK's retries are turned off where possible, so that the consumer sees each failure and retries it. The
+    following retries cannot be turned off, but they count towards the store's timeouts. Any request, even a commit, is
+    resent once, 0.5 s after a 503. A read is resent after 408, 5xx or 404/1002 (replica behind), to another region if
+    there is one, and also when a reused connection breaks. A write that gets 403/3 (write region changed) is resent to
+    the new write region.
 
     Proxy environment variables are ignored, because looking them up for every request halves the throughput.
 
@@ -123,7 +125,9 @@ async def check_container(container: ContainerProxy, partition_key_path: str) ->
 
 
 async def check_contents(container: ContainerProxy, partition_key_path: str, *, library_documents: bool) -> None:
-    """Check that the container's unique keys and existing documents fit the app. Raises like `check_container`.
+    """Raise `ContainerUnusable` if the container's unique keys or partition key type do not suit the app.
+
+    Raises `TransientFailure` if there is no response.
 
     `library_documents` says whether markers, outbox or version documents are stored beside the business documents.
     """
@@ -144,7 +148,7 @@ async def check_contents(container: ContainerProxy, partition_key_path: str, *, 
 
 async def _warn_of_key_type(container: ContainerProxy, partition_key_path: str) -> None:
     """Log a warning if existing documents store the partition key with another type than the declared one."""
-    with suppress(AzureError, OSError):  # only advice: a failed read must not keep the container from opening
+    with suppress(AzureError, OSError):  # this check only warns, so a failed read must not stop start-up
         async with asyncio.timeout(_START_SECONDS):
             sample = await _sample(container)
         for fault in _key_type_faults(sample, partition_key_path):
@@ -179,8 +183,9 @@ def _identity(account: Account) -> ManagedIdentityCredential | DefaultAzureCrede
 
 @asynccontextmanager
 async def _startup_step(what: str) -> AsyncIterator[None]:
-    """Apply the start-up timeout. Raise `ContainerUnusable` for a configuration error and `TransientFailure` for an
-    outage.
+    """Run a start-up request with a timeout, and convert its errors.
+
+    A configuration error becomes `ContainerUnusable`, and an outage becomes `TransientFailure`.
     """
     try:
         async with asyncio.timeout(_START_SECONDS):

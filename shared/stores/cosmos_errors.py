@@ -1,4 +1,4 @@
-"""Maps Cosmos DB errors and timeouts to the store's exceptions.
+"""Converts Cosmos DB errors and timeouts to the store's exceptions.
 
 Errors are classified by status code and exception class, never by their text (Microsoft Learn, "HTTP status codes for
 Azure Cosmos DB" and "Transactional batch operations"). The mapping depends on whether the whole request or one
@@ -94,7 +94,7 @@ def status_of(error: Exception) -> int:
 
 
 def _operation_failure(error: CosmosBatchOperationError) -> CommitConflict | TooLarge | TransientFailure | None:
-    """Map the failure of one batch operation. Whatever its status code, the whole batch was rolled back."""
+    """Return the exception to raise when one operation of a batch failed. The whole batch has been rolled back."""
     index: int = error.error_index
     match status_of(error):
         case 409:
@@ -115,7 +115,7 @@ def _operation_failure(error: CosmosBatchOperationError) -> CommitConflict | Too
 
 
 def _is_permanent(status: int) -> bool:
-    """Whether the status is a permanent rejection. A missing response or an unreadable success response is not."""
+    """Whether the status is a 4xx error that a retry cannot fix. Status 0 (no response) and 2xx return False."""
     if status in _NOT_EXECUTED or status in _OUTCOME_UNKNOWN:
         return False
     return _FIRST_ERROR <= status < _FIRST_SERVER_ERROR

@@ -1,7 +1,8 @@
 """Runs a query page by page. A failed page is requested again, and no result is returned twice.
 
-After a partition split the SDK silently starts again at page 1. So each page is its own SDK call from a continuation
-token that we keep, and a page during which a split was seen is discarded.
+After a partition split, the SDK silently restarts a query at page 1. To avoid duplicates, each page is fetched with a
+separate SDK call and a saved continuation token. If a split happens during that call, the page is discarded and
+requested again.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from .cosmos_round_trips import RoundTrips
 from .cosmos_session import Session
 
 READ_SECONDS = 5.0
-"""The read timeout. Reads normally take milliseconds, so a slow one is retried."""
+"""The read timeout. It is generous: reads normally take milliseconds."""
 _PAGE_SIZE = 1000
 _MAX_RETRIES = 9
 _RETRY_SECONDS = 30.0
@@ -41,7 +42,7 @@ class Query:
     page_size: int = _PAGE_SIZE
     page_seconds: float = READ_SECONDS
     retry_first_page: bool = True
-    """Whether to retry the first page if it is throttled. Set it to False if the caller has its own retry budget."""
+    """Whether to retry the first page if it is throttled. Set it to False if the caller does its own retries."""
     operation: str = "query"
     """The operation name to report in telemetry."""
     session: Session = field(default_factory=Session)
@@ -82,8 +83,10 @@ class Query:
         raise TransientFailure("A Cosmos DB query failed: the partition is still splitting (status 410). Retry later.")
 
     async def _page(self, continuation: str | None, trips: RoundTrips) -> list[Item]:
-        """Read one page. A query that the SDK merges across ranges, such as ORDER BY, cannot resume and is read in
-        full.
+        """Read one page of results.
+
+        If the SDK merges the results of several physical partitions, as for ORDER BY, the query cannot be resumed from
+        a continuation token, so all its pages are read at once.
         """
         scope: dict[str, Any] = {} if self.partition_key is None else {"partition_key": self.partition_key}
         pages = self.container.query_items(

@@ -12,16 +12,16 @@ _NO_RESPONSE = 0
 
 
 class PipelineHooks(TypedDict):
-    """Keyword arguments of an SDK call (azure-core, `CustomHookPolicy`)."""
+    """The keyword arguments that attach request and response callbacks to an SDK call (see `CustomHookPolicy`)."""
 
     raw_request_hook: Any
     raw_response_hook: Any
 
 
 class RoundTrips:
-    """Collects the requests of one store call, and reports them to a hook when the call ends.
+    """Collects the HTTP requests of one store call, and reports them to the telemetry hook when the call ends.
 
-    Headers are taken from each response. The client's own copy of the last headers may belong to a concurrent call.
+    Headers are taken from each response, because the client's `last_response_headers` may belong to a concurrent call.
     """
 
     def __init__(self, operation: str, container: str, clock: Clock, session: Session | None = None) -> None:
@@ -47,7 +47,7 @@ class RoundTrips:
 
     @property
     def fanned_out(self) -> bool:
-        """Whether the gateway declined a query (400), which the SDK then runs against each range itself."""
+        """Whether the SDK ran the query on each physical partition itself, as it does after the gateway returns 400."""
         return self.met(HTTPStatus.BAD_REQUEST)
 
     def met(self, status: int) -> bool:
@@ -55,9 +55,10 @@ class RoundTrips:
         return any(call.status == status for call in self._ended)
 
     def report(self, hook: Hook, decided: int | None = None) -> None:
-        """Send a `StoreCall` to the hook for each request. Call this once.
+        """Report each request to the telemetry hook as a `StoreCall` event. Call this only once.
 
-        `decided` is the status of the batch operation that failed. It replaces the batch's less specific 207.
+        `decided` is the status of the operation that made a batch fail. It is reported instead of the batch's own
+        status, 207 (Multi-Status).
         """
         if self._open or not self._ended:
             self._end()

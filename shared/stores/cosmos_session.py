@@ -5,14 +5,14 @@ from collections.abc import Mapping
 SESSION_TOKEN = "x-ms-session-token"  # noqa: S105 - a header's name
 _READ_SESSION_NOT_AVAILABLE = (404, "1002")
 _MAX_RANGES = 200
-"""How many recently used partition key ranges to track. Their tokens fit into a header of about 4 KB."""
+"""The most partition key ranges to keep session tokens for. That many tokens make a header of about 4 KB."""
 
 type _Tokens = dict[str, tuple[list[int], str]]
-"""Maps a partition key range id to its token's version and log sequence number, and the token itself."""
+"""For each partition key range id: ([version, log sequence number], session token)."""
 
 
 class Session:
-    """The newest token seen for each partition key range of one container."""
+    """Keeps the newest session token seen for each partition key range of one container."""
 
     def __init__(self) -> None:
         self._tokens: _Tokens = {}
@@ -26,7 +26,7 @@ class Session:
             _merge(self._tokens, headers.get(SESSION_TOKEN))
 
     def token(self, bookmark: str | None = None) -> str | None:
-        """Return a token that makes a read see everything observed so far, and everything that `bookmark` covers."""
+        """Return a session token that combines the newest tokens seen so far with `bookmark`, another session token."""
         tokens = dict(self._tokens)
         _merge(tokens, bookmark)
         return ",".join([token for _, token in tokens.values()]) or None

@@ -1,4 +1,4 @@
-"""The text and parameters of the store's queries. Values are always parameters, and field names are quoted."""
+"""Builds the SQL for the Cosmos DB store's queries. Values are always parameters, and field names are quoted."""
 
 import json
 from collections.abc import Sequence
@@ -35,7 +35,10 @@ def by_places(places: Sequence[Place], key: PartitionKey) -> Sql:
 
 
 def by_fields(where: Where) -> Sql:
-    """Build the query for `find`. It excludes markers and outbox documents, which can far outnumber the others."""
+    """Build a query for documents with these field values.
+
+    It excludes markers and outbox documents, which can far outnumber the business documents.
+    """
     values: dict[str, Any] = {}
     conditions = [f"{field(name.split('.'))} = {_bind(value, values)}" for name, value in where.items()]
     conditions += [f"NOT STARTSWITH(c.id, {_bind(prefix, values)})" for prefix in LIBRARY_PREFIXES]

@@ -12,7 +12,10 @@ class PartitionFull(TransientFailure):
 
 
 class TableError(Exception):
-    """The cause of a `TransientFailure` of Table storage. `status_code` is 0 if there was no response."""
+    """A Table storage request failed. This is attached to a `TransientFailure` as its cause.
+
+    `status_code` is 0 if there was no response.
+    """
 
     def __init__(self, message: str, status_code: int) -> None:
         super().__init__(message)

@@ -1,4 +1,4 @@
-"""Validates, completes and measures documents before they are written, and strips system fields from those read.
+"""Validates documents and checks their size before a write, and removes system fields after a read.
 
 All stores share this code, so the in-memory store rejects exactly what the Cosmos DB store rejects.
 """
@@ -19,13 +19,16 @@ _MAX_PARTITION_BYTES = 2048
 _MAX_ID_BYTES = 1023
 """The longest document id (Microsoft Learn, "Azure Cosmos DB service quotas")."""
 _FORBIDDEN_IN_IDS = "/\\#?"
-"""Cosmos DB can create a document with these characters in its id, but cannot read it back (see the service quotas)."""
+"""Characters that a document id must not contain.
+
+Cosmos DB would create such a document but could not read it back (Microsoft Learn, "Azure Cosmos DB service quotas").
+"""
 _MAX_TTL = 2**31 - 1
 """Longest time to live in seconds (Microsoft Learn, "Time to Live (TTL) in Azure Cosmos DB")."""
 _MAX_IDS = 100
-"""The most documents to read in one request. It matches the limit of a commit and the default page size of a query."""
+"""The most documents to read in one request. It equals Cosmos DB's batch limit and its default query page size."""
 MOST_WAITING = 100
-"""The most documents that `OutboxStore.unsent` and `ClaimStore.claimed` return."""
+"""The most documents that a query for unsent messages (`unsent`) or leased markers (`claimed`) returns."""
 _LONGEST_CHARACTER = 6
 """The most bytes that one character takes in JSON, which is the length of an escaped control character."""
 _LONGEST_NUMBER = 32
@@ -37,7 +40,7 @@ _ENVELOPE_BYTES = 512
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 _NEVER_EXPIRES = -1
-"""A `ttl` of -1 is equivalent to no `ttl`, because the container's default TTL must be -1."""
+"""The `ttl` of a document that never expires. Omitting `ttl` does the same, because the container's default is -1."""
 _SYSTEM_FIELDS = frozenset({"_rid", "_self", "_etag", "_ts", "_attachments", "_lsn", TTL})
 """The system fields of a stored document, which the store manages."""
 
@@ -65,8 +68,8 @@ class Intake:
     def bodies(self, partition: str, operations: Sequence[Operation]) -> list[dict[str, Any] | None]:
         """Return the document for each operation, with its partition key and TTL filled in, or None for a delete.
 
-        Raises `TooLarge` if a limit is exceeded, and `Malformed` for invalid Unicode, which is assumed to come from the
-        message. `ValueError` and `TypeError` indicate a bug in the calling code.
+        Raises `TooLarge` if a limit is exceeded. Invalid Unicode is assumed to come from the incoming message, and
+        raises `Malformed`. `ValueError` and `TypeError` indicate a bug in the calling code.
         """
         check_partition(partition)
         if not operations:
@@ -152,7 +155,7 @@ def check_id(id: str) -> None:
 
 
 def check_ids(partition: str, ids: Sequence[str]) -> None:
-    """Apply `check_partition` and `check_id`, and raise `ValueError` unless there are 1 to 100 ids."""
+    """Validate the partition key value and each id. Raises `ValueError` unless there are 1 to 100 ids."""
     check_partition(partition)
     if not 1 <= len(ids) <= _MAX_IDS:
         raise ValueError(f"One request reads 1 to {_MAX_IDS} documents, not {len(ids)}.")
@@ -161,7 +164,7 @@ def check_ids(partition: str, ids: Sequence[str]) -> None:
 
 
 def check_places(places: Sequence[Place]) -> None:
-    """Like `check_ids`, for documents in several partitions."""
+    """Validate each (partition key value, id) pair. Raises `ValueError` unless there are 1 to 100 pairs."""
     if not 1 <= len(places) <= _MAX_IDS:
         raise ValueError(f"One request reads 1 to {_MAX_IDS} documents, not {len(places)}.")
     for partition, id in places:

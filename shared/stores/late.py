@@ -1,7 +1,7 @@
-"""A store that connects on first use, so that a failure to connect is retried like any other outage.
+"""Wraps a store so that it connects on first use. A failure to connect is then retried like any other outage.
 
-If it connected at process start, a database outage or a missing setting would fail every invocation immediately. The
-broker would then deliver each message ten times within seconds and dead-letter the whole queue.
+If the store connected at process start, a database outage or a missing setting would fail every invocation immediately.
+The broker would then deliver each message ten times within seconds and dead-letter the whole queue.
 """
 
 import asyncio
@@ -31,16 +31,18 @@ class SearchedStore(OutboxStore, ClaimStore, IndexedStore, Protocol):
 
 
 class LateStore:
-    """Opens a `SearchedStore` on first use and forwards calls to it. It must be used from one event loop."""
+    """Opens the real store on first use and forwards calls to it. It must be used from one event loop."""
 
     def __init__(
         self, open_store: Callable[[], Coroutine[Any, Any, SearchedStore]], partition_property: str = ""
     ) -> None:
-        """`partition_property` must match the opened store's. It is required for numeric and hierarchical keys.
+        """`open_store` opens the real store, and `partition_property` is that store's partition key path.
 
-        If `open_store` fails, the call raises `TransientFailure`, and the next call tries again. An unexpected
-        exception is treated the same way, so that messages wait until an operator fixes the cause. Only its class name
-        is reported, because an SDK's error text may quote the connection settings.
+        The path may be omitted unless the key is numeric or hierarchical.
+
+        If `open_store` raises any exception, the store call raises `TransientFailure` and the next call tries again, so
+        messages wait until an operator fixes the cause. For an unexpected exception, only the class name is reported,
+        because an SDK's error text may quote the connection settings.
         """
         self._open_store = open_store
         self._logged = ""

@@ -1,4 +1,4 @@
-"""An in-memory `Store`, for users' tests and as the reference implementation in the contract tests.
+"""Stores documents in memory, for users' tests and as the reference that the other stores are tested against.
 
 It is as strict as the Cosmos DB store: it has the same limits and errors, and it copies documents on every read and
 write.
@@ -43,7 +43,7 @@ from .items import (
 )
 
 _OK, _NOT_FOUND, _CONFLICT, _PRECONDITION_FAILED = 200, 404, 409, 412
-"""Cosmos DB's status codes, so that telemetry reads the same over either store."""
+"""The status codes to report in telemetry. They are the ones that Cosmos DB would return."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class _Version:
     text: str
     """The document as JSON, so that each read returns a separate copy."""
     etag: str
-    """Unique for every write."""
+    """The ETag, which is different for every write."""
     written_at: int
     """The Unix time of the write in whole seconds, from which the TTL is counted."""
     ttl: int | None
@@ -59,20 +59,20 @@ class _Version:
 
 @dataclass(slots=True)
 class MemoryStore:
-    """A `Store` that keeps documents in memory. Use it from one event loop; commits are atomic because they never
-    await.
+    """Keeps documents in memory. Implements the `Store` protocol.
+
+    Use it from one event loop only: a commit is atomic because it never awaits, not because it takes a lock.
     """
 
     partition_property: str
-    """The partition key, such as `orderId`; see `PartitionKey.parse`. The store adds it to every document."""
+    """The partition key path, such as `orderId`. The store sets this field in every document."""
     clock: Clock = field(default_factory=SystemClock)
     """Used to check whether documents have expired."""
     hook: Hook = silent
-    """Receives a `StoreCall` for every call that passes validation."""
+    """Receives a telemetry event (`StoreCall`) for every call that passes validation."""
     container: str = "memory"
-    """The container name to use in hook events."""
+    """The container name to report in telemetry."""
     limits: Limits = field(default_factory=Limits)
-    """The size limits of one commit."""
     _partitions: dict[str, dict[str, _Version]] = field(init=False, default_factory=dict)
     _revision: int = field(init=False, default=0)
 

@@ -1,6 +1,7 @@
-"""Documents and markers in Azure Table storage, committed together in one entity group transaction.
+"""Stores documents and markers in Azure Table storage, and commits them together in one entity group transaction.
 
-The service has no time to live. Reads ignore an expired row, a create overwrites it, and `table_purge` deletes it.
+Table storage has no TTL, so each row stores its own expiry time, if it has one. Reads ignore an expired row, a create
+overwrites it, and `table_purge.py` deletes it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -36,23 +37,27 @@ from .unindexed import Unindexed
 _ATTEMPTS = 5
 """The most transactions to try for one commit.
 
-A third is needed only if another writer or the purge changes an expired row.
+A commit takes two if a create finds an expired row that it must overwrite. It takes more only if that row is changed or
+deleted in the meantime.
 """
 _MAX_REMEMBERED = 1_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TableStore(Unindexed):
-    """A `FilteringStore` over one table. Reads are strongly consistent, so bookmarks are ignored."""
+    """Reads and writes documents in one table. Implements the `FilteringStore` protocol.
+
+    Reads are strongly consistent, so the `bookmark` (session token) arguments are ignored.
+    """
 
     table: TableClient
-    """The table must exist. The caller closes the client."""
+    """The client for the table, which must already exist. The caller closes the client."""
     partition_property: str
-    """The partition key, such as `orderId`; see `PartitionKey.parse`. The store adds it to documents."""
+    """The partition key path, such as `orderId`. The store sets this field in every document."""
     clock: Clock = field(default_factory=SystemClock)
     """Used to set and check expiry times."""
     hook: Hook = silent
-    """Receives a `StoreCall` for every request."""
+    """Receives a telemetry event (`StoreCall`) for every request."""
     timeout: float = 10.0
     """The request timeout in seconds, which is twice the service's time limit for one page of a query."""
     max_scanned: int = 10_000
@@ -60,21 +65,21 @@ class TableStore(Unindexed):
     _expired: dict[Place, str] = field(init=False, repr=False, compare=False, default_factory=dict)
     """The ETags of expired rows that reads have found, so that a later create can overwrite one in its first request.
 
-    A `for_update` read of an absent document leaves an expired row behind at commit, and every session message makes
-    such a read.
+    Such rows are common. To check at commit that a document is still missing (`get(..., for_update=True)`), the store
+    writes an already expired row. Consumers of Service Bus sessions can do this for every message.
     """
 
     @property
     def requests(self) -> TableRequests:
-        """Row-level access, for the purge and the operator commands."""
+        """Direct access to the table's rows, for deleting expired rows and for the operator commands."""
         return TableRequests(self.table, self.clock, self.hook, self.timeout)
 
     def partition_key(self, partition: str) -> str:
-        """The `PartitionKey` of a partition's rows."""
+        """Encode a partition key value as it is stored in the table's `PartitionKey` column."""
         return encode_key(PartitionKey.parse(self.partition_property).text(partition))
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:  # noqa: ARG002
-        """See `Store.read`."""
+        """Return a document, or None if it is missing or expired."""
         check_ids(partition, [id])
         row = await self._row(partition, id)
         document = row.document(self.clock.now()) if row else None
@@ -91,12 +96,12 @@ class TableStore(Unindexed):
         *,
         bookmark: str | None = None,  # noqa: ARG002
     ) -> Mapping[str, Document]:
-        """See `Store.read_many`. Makes one request for each document."""
+        """Read up to 100 documents of one partition, with one request for each."""
         found = await self.read_across([(partition, id) for id in ids])
         return {id: document for (_, id), document in found.items()}
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        """See `Store.read_across`. Uses point reads, because a filter with `or` makes the service scan the table."""
+        """Read documents from several partitions, one request each. A single filter with `or` would scan the table."""
         check_places(places)
         documents = await for_each(places, lambda place: self.read(*place))
         return {place: document for place, document in zip(places, documents, strict=True) if document}
@@ -109,7 +114,7 @@ class TableStore(Unindexed):
         limit: int,
         bookmark: str | None = None,  # noqa: ARG002
     ) -> Sequence[Document]:
-        """See `FilteringStore.find`. Reads the partition's documents and filters them in this process."""
+        """Return up to `limit` documents that match `where`, by reading the partition and filtering in this process."""
         check_partition(partition)
         scope = f"PartitionKey eq '{self.partition_key(partition)}' and RowKey lt '{FIRST_MARKER}' and {SCHEMA} ge 1"
         found: list[Document] = []
@@ -128,9 +133,10 @@ class TableStore(Unindexed):
         return found[:limit]
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
-        """See `Store.commit`. Takes one request, unless a create finds an existing row.
+        """Run the operations as one transaction and return the new ETags. `Store.commit` lists the errors.
 
-        That row is then read, and the commit is retried if the row has expired.
+        This takes one request, unless a create finds an existing row. That row is then read, and the commit is retried
+        if the row has expired.
         """
         writes, contradiction = fold(operations, Intake(self.partition_property, LIMITS).bodies(partition, operations))
         if contradiction:
@@ -160,8 +166,9 @@ class TableStore(Unindexed):
         }
 
     async def _check(self, partition: str, writes: Sequence[Write]) -> dict[str, str]:
-        """Read the rows and raise the first conflict. Otherwise return the ETags of expired rows that creates must
-        replace.
+        """Read the rows to be written, and raise `CommitConflict` for the first one that fails its write's condition.
+
+        If none fails, return the ETags of the expired rows that creates must overwrite, by document id.
         """
         conditional = [each for each in writes if not isinstance(each.first, Upsert)]
         rows = await for_each(conditional, lambda each: self._row(partition, each.first.id))

@@ -20,7 +20,7 @@ _SECONDS = 180.0
 async def purge(table: TableRequests, *, seconds: float = _SECONDS, page_size: int = 1_000) -> int:
     """Scan for about `seconds`, from where the last run stopped, and return the number of deleted rows.
 
-    A row that was written after the scan read it is kept. Raises `TransientFailure`.
+    A row is kept if it changes between the scan and the delete. Raises `TransientFailure`.
     """
     deadline, deleted = table.clock.monotonic() + seconds, 0
     checkpoint = await table.get("purge", *_CHECKPOINT.values())

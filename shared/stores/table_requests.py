@@ -1,4 +1,4 @@
-"""Requests to one table: each has a deadline, is reported to the hook, and fails with one of the store's errors."""
+"""Sends requests to one table with a timeout, reports them to telemetry, and converts their errors."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -25,7 +25,7 @@ _PAGE = 1_000
 _ROW_CODES = frozenset(
     {"EntityAlreadyExists", "UpdateConditionNotSatisfied", "ConditionNotMet", "ResourceNotFound", "EntityNotFound"}
 )
-"""Error codes that concern a single row.
+"""The error codes which mean that a row exists, is missing or has changed.
 
 The status alone is ambiguous: a missing table also returns 404, and a table that is being deleted returns 409.
 """
@@ -52,7 +52,7 @@ class RowMismatch(Exception):
 
 @dataclass(frozen=True, slots=True)
 class TableRequests:
-    """Row-level operations on one table. Keys must already be encoded. Any method can raise `TransientFailure`."""
+    """Reads and writes the rows of one table. Keys must already be encoded. Any method can raise `TransientFailure`."""
 
     client: TableClient
     clock: Clock
@@ -66,7 +66,11 @@ class TableRequests:
         return None
 
     async def submit(self, operation: str, actions: Sequence[Any]) -> list[str]:
-        """Run a transaction and return each row's ETag. Also raises `RowMismatch`, `TooLarge` and `Doubtful`."""
+        """Run a transaction and return each row's ETag.
+
+        Raises `RowMismatch` if a condition fails, `TooLarge` if a size limit is exceeded, and `Doubtful` if it is
+        unknown whether the transaction was committed.
+        """
         async with self._request(operation, writes=True):
             # The SDK's retries are off, because a retried transaction could conflict with its own first attempt.
             results = await self.client.submit_transaction(actions, retry_total=0)
@@ -132,7 +136,7 @@ class TableRequests:
 
 
 async def for_each[T, R](items: Sequence[T], request: Callable[[T], Awaitable[R]]) -> list[R]:
-    """Make one request for each item, several at a time. None is left running after a failure."""
+    """Make one request for each item, several at a time. If one fails, wait for those in progress and then raise."""
     results = []
     for batch in batched(items, _MAX_CONCURRENCY):
         for result in await asyncio.gather(*map(request, batch), return_exceptions=True):

@@ -1,4 +1,4 @@
-"""How a document is stored as a row in Azure Table storage. Imports no SDK.
+"""Converts between documents and Azure Table storage rows, without importing the SDK.
 
 The limits are from Microsoft Learn, "Understanding the Table service data model". Azurite does not enforce them all.
 """
@@ -23,13 +23,13 @@ from .items import Limits, as_json, document_of
 SCHEMA, EXPIRES_AT, MESSAGE_ID = "DocumentSchema", "ExpiresAt", "MessageId"
 VERSION = 1
 LIMITS = Limits(item_bytes=480 * 1024, request_bytes=1024 * 1024)
-"""Conservative limits: a row holds 1 MiB as UTF-16, a transaction holds 4 MiB, and escaping can triple a document's
-size.
+"""The size limits for a document and a commit, measured as UTF-8 JSON.
+
+They are well below Table storage's limits (1 MiB for a row, 4 MiB for a transaction), because rows are stored as
+UTF-16, and escaping can triple a document's size in a request.
 """
 FIRST_MARKER = "~" + MARKER_PREFIX
-"""The prefix of marker row keys. They sort after all others, so a range query can list documents without scanning
-markers.
-"""
+"""The prefix of markers' row keys. It sorts after all other row keys, so a range query can skip the markers."""
 
 _CHUNK = 16_000
 """How many characters of JSON go into one property. A property holds 64 KiB, and a character takes up to four bytes."""
@@ -91,15 +91,19 @@ def properties_of(partition_key: str, id: str, body: Mapping[str, Any] | None, n
 
 
 def document_etag(etag: str, properties: Mapping[str, Any]) -> str:
-    """Combine a row's ETag with its expiry time, which the service does not check. The result is a valid HTTP ETag
-    value.
+    """Build a document's ETag from its row's ETag and expiry time. The result is a valid HTTP ETag value.
+
+    Table storage does not check expiry, so the time is included to let `row_etag` reject a write to an expired row.
     """
     expiry = int(properties[EXPIRES_AT].timestamp()) if EXPIRES_AT in properties else ""
     return f"{urlsafe_b64encode(etag.encode()).decode()}.{expiry}"
 
 
 def row_etag(etag: str, now: datetime) -> str:
-    """The inverse of `document_etag`. For an expired ETag or one from another store, the result matches no row."""
+    """Extract the row's ETag from a document ETag that `document_etag` built.
+
+    If the document has expired or the ETag is from another store, return an ETag that matches no row.
+    """
     parts = _ETAG.fullmatch(etag)
     if parts is None or (parts[2] and int(parts[2]) <= now.timestamp()):
         return _NEVER_MATCHES

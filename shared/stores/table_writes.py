@@ -11,20 +11,24 @@ from ..idempotency import CommitConflict, Conflict, Create, Delete, Operation, P
 from .table_rows import Row, properties_of, row_etag
 
 _BOOKMARK = "current"
-"""A placeholder. Table storage needs no bookmark, because every read is strongly consistent."""
+"""A placeholder for the session token (bookmark) of a conflict. Table storage needs none: reads are never stale."""
 
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """All of a commit's operations on one document. The first sets the condition, and the last sets the content."""
+    """A commit's operations on one document, merged into a single write.
+
+    The first operation gives the precondition, and the last gives the content.
+    """
 
     index: int
     first: Operation
     body: Mapping[str, Any] | None
 
     def action(self, partition_key: str, expired: str | None, now: datetime) -> tuple[str, dict[str, Any], Any]:
-        """Build the SDK's transaction operation. `expired` is the ETag of an expired row that a create must
-        overwrite.
+        """Convert this write to the SDK's format for a transaction.
+
+        `expired` is the ETag of an expired row that a create must overwrite, if there is one.
         """
         row = properties_of(partition_key, self.first.id, self.body, now)
         whole = {"mode": "replace"}  # the default mode, merge, would keep old Body properties and an old expiry
@@ -49,7 +53,8 @@ def fold(
 ) -> tuple[list[Write], CommitConflict | None]:
     """Merge the operations into one write for each document.
 
-    If an operation contradicts an earlier one, merging stops there and its conflict is returned too.
+    If an operation cannot succeed after an earlier one, such as a second create of the same id, merging stops there.
+    The writes so far are returned with that operation's conflict.
     """
     writes: dict[str, Write] = {}
     for index, (operation, body) in enumerate(zip(operations, bodies, strict=True)):

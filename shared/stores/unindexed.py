@@ -1,4 +1,4 @@
-"""The cross-partition queries of a store that has no index."""
+"""Provides a mixin that rejects cross-partition queries, for Table storage, which has no index for them."""
 
 from typing import NoReturn
 

@@ -53,9 +53,7 @@ class Database:
         self.clock.ahead += seconds
 
     def requests(self, partition: str, operation: str | None = None) -> list[Entry]:
-        """Return the requests for one partition. This leaves out late requests from other tests, which use other
-        partitions.
-        """
+        """Return the logged requests for one partition, which leaves out late requests from other tests."""
         return [
             entry for entry in self.server.requests.entries(operation=operation) if entry.partition_key == [partition]
         ]
@@ -82,9 +80,7 @@ class Subject:
         return isinstance(self.store, TableStore)
 
     def requests_to_read(self, documents: int) -> list[str]:
-        """The expected calls for reading several documents. Table storage uses point reads, because a query
-        would scan.
-        """
+        """Return the operations that the store should report when it reads this many documents at once."""
         return ["read"] * documents if self.is_table else ["read_many"]
 
 
@@ -113,8 +109,9 @@ def cosmos(database: Database) -> Subject:
 
 @pytest_asyncio.fixture(scope="package", loop_scope="package")
 async def storage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[str]:
-    """Start Azurite and yield its connection string. If it cannot start, as without Node, skip locally and
-    fail in CI.
+    """Start Azurite and yield its connection string.
+
+    If Azurite cannot start, for example because Node is missing, the tests are skipped locally and fail in CI.
     """
     async with AsyncExitStack() as exits:
         session = await exits.enter_async_context(aiohttp.ClientSession())
@@ -155,5 +152,5 @@ def indexed(request: pytest.FixtureRequest, memory: Subject, cosmos: Subject) ->
 
 @pytest.fixture(autouse=True)
 def clear_faults(database: Database) -> None:
-    """Clear injected faults, so that one that an earlier test did not trigger cannot affect this test."""
+    """Remove any injected faults that an earlier test left unused."""
     database.server.faults.clear()

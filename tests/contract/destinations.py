@@ -1,4 +1,4 @@
-"""Local queues, topics and event hubs for the sender tests. Messages are read back through the library's transports."""
+"""Starts local queues, topics and event hubs for the sender tests, and reads messages back as a trigger would."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -29,7 +29,7 @@ from shared.transports.service_bus import deliveries
 RECEIVE_TIMEOUT = 10.0  # seconds to wait for an expected message
 WINDOW = "PT10M"  # the duplicate detection window
 SUBSCRIPTION = "reader"
-LIMIT = 1_000_000  # the largest body, in bytes, that the transports inspect
+LIMIT = 1_000_000  # the largest body, in bytes, that is parsed when a message is read back
 
 QUEUES = {"queue": {"duplicateDetectionHistoryTimeWindow": WINDOW}, "sessions": {"requiresSession": True}}
 TOPICS = {"topic": {"duplicateDetectionHistoryTimeWindow": WINDOW, "subscriptions": {SUBSCRIPTION: {}}}}
@@ -50,7 +50,7 @@ class Target:
     """The broker's message size limit in bytes."""
 
     async def send_all(self, messages: Sequence[Outgoing]) -> list[int]:
-        """Send all messages as the relay does, and return the number of messages in each request."""
+        """Call the sender until all messages are sent, and return the number of messages in each request."""
         left, requests = list(messages), []
         while left:
             sent = await self.sender.send(left)

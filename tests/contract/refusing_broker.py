@@ -1,4 +1,4 @@
-"""An AMQP broker that accepts any token and responds as a test chooses, for errors that the emulators never return."""
+"""Runs an AMQP broker whose responses a test chooses, to produce errors that the local emulators never return."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -9,7 +9,7 @@ from local.broker import CBS_NODE, RequestNodes, TokenCheck, entity_path
 LARGEST = 1024 * 1024
 
 type Responder = Callable[[IncomingLink, IncomingDelivery], None]
-"""Decides how the broker responds to a message."""
+"""A function that accepts, rejects or ignores a message that the broker has received."""
 
 
 def rejects(condition: str) -> Responder:
@@ -27,7 +27,7 @@ def ends_the_link(condition: str) -> Responder:
 
 
 def never_responds(_link: IncomingLink, _delivery: IncomingDelivery) -> None:
-    """Never respond."""
+    """Leave the message unsettled, so that the send times out."""
 
 
 def accepts(_link: IncomingLink, delivery: IncomingDelivery) -> None:
@@ -35,7 +35,7 @@ def accepts(_link: IncomingLink, delivery: IncomingDelivery) -> None:
 
 
 class RefusingBroker:
-    """Implements the `Container` interface of `local.amqp`."""
+    """Accepts any token and passes each message to `respond`. Implements the `Container` protocol of `local.amqp`."""
 
     def __init__(self, respond: Responder) -> None:
         self.respond = respond
@@ -56,7 +56,7 @@ class RefusingBroker:
 
 
 class _Refusing:
-    """Implements the `Sink` interface of `local.amqp`."""
+    """Receives the messages of one link. Implements the `Sink` protocol of `local.amqp`."""
 
     def __init__(self, broker: RefusingBroker, link: IncomingLink) -> None:
         self._broker = broker

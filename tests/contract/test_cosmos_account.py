@@ -1,4 +1,4 @@
-"""Start-up checks for Cosmos DB: authentication, container validation and their error messages."""
+"""Tests the Cosmos DB start-up checks of credentials and container settings, and their error messages."""
 
 import asyncio
 import base64
@@ -33,7 +33,7 @@ async def refused(database: Database, path: str, default_ttl: int | None) -> str
 
 
 async def test_another_partition_key_is_refused(database: Database) -> None:
-    """Duplicates of a message would not find each other's marker."""
+    """With another partition key, a duplicate could be written to a different partition than its marker."""
     text = await refused(database, "/id", -1)
     assert "partitioned by /id" in text
     assert "app declares /orderId" in text
@@ -48,14 +48,14 @@ async def test_ttl_off_is_refused(database: Database) -> None:
 
 
 async def test_a_ttl_for_all_documents_is_refused(database: Database) -> None:
-    """Business documents would expire too."""
+    """A default TTL on the container would expire business documents as well as markers."""
     text = await refused(database, "/orderId", 3600)
     assert "expire after 3600 s" in text
     assert "--ttl -1" in text
 
 
 async def test_all_problems_are_reported_in_one_error(database: Database) -> None:
-    """Otherwise each problem would take another deployment to find."""
+    """If problems were reported one at a time, each would take another deployment to find."""
     text = await refused(database, "/customerId", None)
     assert "/customerId" in text
     assert "time to live" in text
@@ -74,9 +74,7 @@ async def test_several_write_regions_are_refused() -> None:
 
 
 async def test_consistency_levels_below_session_are_refused() -> None:
-    """A handler could see the documents of its earlier commit and reject the message, and the consumer could miss the
-    marker.
-    """
+    """At these levels, a duplicate could see its earlier writes but miss its marker, and be rejected as invalid."""
     account = DatabaseAccount()
     properties = {"partitionKey": {"paths": ["/orderId"]}, "defaultTtl": -1}
     faults = {}
@@ -162,7 +160,7 @@ async def test_an_incomplete_connection_string_names_the_missing_part(text: str)
 
 @pytest.mark.parametrize("more", ["Consistency=x;", "AccountKey=y;", "AccountEndpoint=https://b/;", " ;", ";", "x"])
 async def test_a_connection_string_with_extra_or_repeated_parts_is_refused(more: str) -> None:
-    """The error must not quote the connection string."""
+    """The error must not quote the connection string, which contains the account key."""
     with pytest.raises(ValueError, match="once each") as refusal:
         Account.from_connection_string("AccountEndpoint=https://a/;AccountKey=hunter2;" + more)
     assert "hunter2" not in str(refusal.value)

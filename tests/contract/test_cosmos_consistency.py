@@ -1,4 +1,4 @@
-"""Two processes share a Session-consistency account with a lagging replica. No outcome may depend on a stale read."""
+"""Tests that a lagging replica never changes an outcome when two processes share a Session-consistency account."""
 
 import json
 from dataclasses import dataclass

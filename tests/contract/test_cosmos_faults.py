@@ -1,4 +1,4 @@
-"""How the Cosmos DB store maps injected faults to exceptions, using the real SDK against the local emulator."""
+"""Tests which exception the Cosmos DB store raises for each fault, using the real SDK against the local emulator."""
 
 import asyncio
 import functools
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 _TIMEOUT_SECONDS = 0.2
 """A timeout that is short enough for a test to wait for."""
 _DELAY_MS = 400
-"""A response delay that exceeds that timeout."""
+"""A response delay that is longer than `_TIMEOUT_SECONDS`."""
 
 
 def batch_fault(**effect: Any) -> Fault:
@@ -55,7 +55,7 @@ def statuses(events: list[Event]) -> list[int]:
 
 @pytest.mark.parametrize("status", [408, 410, 429, 449, 500, 503, 403])
 async def test_a_failed_batch_operation_is_transient(database: Database, cosmos: Subject, status: int) -> None:
-    """The batch was rolled back, so the failure is neither a conflict nor `Doubtful`, and a retry succeeds."""
+    """A failed operation rolls back its batch, so the store knows that nothing was written and a retry is safe."""
     database.server.faults.add(batch_fault(status=status, operation_index=0))
     failure = await failed_commit(cosmos)
     assert type(failure) is TransientFailure
@@ -77,7 +77,7 @@ async def test_a_throttled_or_unauthorized_commit_is_transient(
 
 
 async def test_the_retry_delay_from_cosmos_is_passed_on_in_seconds(database: Database, cosmos: Subject) -> None:
-    """The SDK must not retry by itself."""
+    """The test also checks that the SDK does not retry the throttled request by itself."""
     database.server.faults.add(batch_fault(status=429, substatus=3200, retry_after_ms=1500))
     assert (await failed_commit(cosmos)).retry_after == 1.5
     assert len(database.requests(cosmos.partition, "Batch")) == 1
@@ -88,7 +88,7 @@ async def test_the_retry_delay_from_cosmos_is_passed_on_in_seconds(database: Dat
 async def test_a_commit_that_may_have_happened_is_doubtful(
     database: Database, cosmos: Subject, status: int, when: When
 ) -> None:
-    """The response is the same whether or not the batch ran. Only the marker shows which happened."""
+    """These statuses do not say whether the batch ran, so the store raises `Doubtful` (result unknown)."""
     database.server.faults.add(batch_fault(status=status, when=when))
     failure = await failed_commit(cosmos)
     assert type(failure) is Doubtful
@@ -104,7 +104,7 @@ async def test_a_repeated_503_is_doubtful_and_both_requests_are_reported(databas
 
 @pytest.mark.parametrize("when", list(When))
 async def test_a_dropped_connection_is_doubtful(database: Database, cosmos: Subject, when: When) -> None:
-    """The SDK does not resend the commit."""
+    """The commit's result is unknown, and the SDK must not resend it."""
     database.server.faults.add(batch_fault(drop=True, when=when))
     assert type(await failed_commit(cosmos)) is Doubtful
     assert statuses(cosmos.events) == [0]
@@ -120,7 +120,7 @@ async def test_a_commit_that_times_out_is_doubtful(database: Database, cosmos: S
 
 
 async def test_a_cancelled_commit_stays_cancelled(database: Database, cosmos: Subject) -> None:
-    """When the host stops a function, the cancellation must propagate. The request is still reported."""
+    """When the host stops a function, the cancellation must propagate. The request still appears in telemetry."""
     database.server.faults.add(batch_fault(hold=True))
     commit = asyncio.create_task(cosmos.store.commit(cosmos.partition, [Create("marker", {})]))
     await database.server.holds.until(1)
@@ -132,7 +132,7 @@ async def test_a_cancelled_commit_stays_cancelled(database: Database, cosmos: Su
 
 
 async def test_status_413_raises_too_large(database: Database, cosmos: Subject) -> None:
-    """This covers the case that Cosmos DB measures a request differently from our own check."""
+    """Cosmos DB may find a request too large even though it passed the store's own size check."""
     for place in ({}, {"operation_index": 0}):
         database.server.faults.add(batch_fault(status=413, **place))
         with pytest.raises(TooLarge):
@@ -152,7 +152,7 @@ async def test_a_bad_request_error_propagates_unchanged(
 
 
 async def test_a_404_inside_a_batch_is_a_failed_precondition(cosmos: Subject) -> None:
-    """The document was deleted after it was read."""
+    """A 404 for one operation means that its document was deleted after it was read."""
     with pytest.raises(PreconditionFailed) as refused:
         await cosmos.store.commit(cosmos.partition, [Create("a", {}), Delete("gone", '"x"')])
     assert refused.value.index == 1
@@ -163,7 +163,7 @@ async def test_a_404_inside_a_batch_is_a_failed_precondition(cosmos: Subject) ->
     ("status", "substatus"), [(408, 0), (410, 0), (429, 0), (449, 0), (500, 0), (503, 0), (401, 0), (403, 0)]
 )
 async def test_a_failed_read_is_transient(database: Database, cosmos: Subject, status: int, substatus: int) -> None:
-    """Returning None would make a duplicate look like a new message."""
+    """If a failed read of a marker returned None, a duplicate would look like a new message."""
     database.server.faults.add(Fault(operation="Read", status=status, substatus=substatus, times=9))
     with pytest.raises(TransientFailure) as failed:
         await cosmos.store.read(cosmos.partition, "marker")
@@ -179,9 +179,7 @@ async def test_a_read_of_a_missing_container_is_transient(database: Database, co
 
 
 async def test_a_read_behind_its_bookmark_is_transient(cosmos: Subject) -> None:
-    """A replica that has not reached the bookmark must not serve the read. This also shows that the
-    bookmark is sent.
-    """
+    """A read must fail if the replica has not yet reached the session token (bookmark) that the read was given."""
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     with pytest.raises(TransientFailure):
         await cosmos.store.read(cosmos.partition, "marker", bookmark="0:-1#999999999")

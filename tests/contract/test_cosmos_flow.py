@@ -1,4 +1,4 @@
-"""The consumer on Cosmos DB: under any fault, a message takes effect once and its outcome is reported correctly."""
+"""Tests that under each Cosmos DB fault a message takes effect once and the consumer reports the right outcome."""
 
 import asyncio
 from typing import Any
@@ -88,7 +88,7 @@ async def test_the_requests_that_a_duplicate_costs(database: Database, cosmos: S
 
 
 async def test_a_second_delivery_is_a_duplicate(cosmos: Subject) -> None:
-    """It returns the first result, whatever the delivery count. The same id with different content is rejected."""
+    """A duplicate gets the first result at any delivery count. The same id with different content is rejected."""
     first = await consumer(cosmos).consume(delivery())
     assert first == Processed({"total": 5})
     for attempt in (1, 2):
@@ -117,7 +117,7 @@ async def test_a_second_delivery_is_a_duplicate(cosmos: Subject) -> None:
 async def test_a_fault_before_or_after_the_commit_applies_the_message_once(
     database: Database, cosmos: Subject, effect: dict[str, Any], when: When
 ) -> None:
-    """The attempt id in the marker identifies the consumer's own commit, so the outcome is never `Duplicate`."""
+    """The marker records which attempt wrote it, so the consumer does not mistake its own commit for a duplicate."""
     database.server.faults.add(Fault(operation="Batch", when=when, **effect))
     outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
     assert outcome == Processed({"total": 5})
@@ -136,7 +136,7 @@ async def test_a_temporarily_failing_batch_operation_is_retried(
 
 
 async def test_a_commit_that_lands_late_changes_nothing(database: Database, cosmos: Subject) -> None:
-    """The commit times out, reaches the database after its own retry, and conflicts with the marker."""
+    """A commit times out and is retried. When the first request finally arrives, it conflicts with the marker."""
     cosmos.store = database.store(commit_seconds=0.5)
     database.server.faults.add(Fault(operation="Batch", hold=True))
     outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
@@ -150,7 +150,7 @@ async def test_a_commit_that_lands_late_changes_nothing(database: Database, cosm
 
 
 async def test_one_of_many_concurrent_copies_is_processed(cosmos: Subject) -> None:
-    """The other fifteen are duplicates and return the same result."""
+    """Of sixteen concurrent copies, fifteen are reported as duplicates, and all return the same result."""
     outcomes = await asyncio.gather(*(consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET) for _ in range(16)))
     assert sum(isinstance(outcome, Processed) for outcome in outcomes) == 1
     assert sum(isinstance(outcome, Duplicate) for outcome in outcomes) == 15
@@ -170,7 +170,7 @@ async def test_an_etag_conflict_reruns_the_handler_on_the_current_document(datab
 
 
 async def test_the_bookmark_of_a_conflict_is_the_session_token(database: Database, cosmos: Subject) -> None:
-    """The store must pass it on, because the SDK does not keep the session token of a batch."""
+    """The store must put the session token in the exception, because the SDK does not keep the token of a batch."""
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     with pytest.raises(Conflict) as refused:
         await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
@@ -179,7 +179,7 @@ async def test_the_bookmark_of_a_conflict_is_the_session_token(database: Databas
 
 
 async def test_an_entity_is_its_own_marker(database: Database, cosmos: Subject) -> None:
-    """A commit is a single create. A lost response and a redelivery behave as they do with a separate marker."""
+    """The business document doubles as the marker, so a commit is one create. Duplicates are still detected."""
     entities = consumer(cosmos, handler=open_entity, placement=EntityAsMarker(lambda delivery: "m1"))
     database.server.faults.add(Fault(operation="Batch", drop=True, when=When.AFTER))
     assert await entities.consume(delivery(), patience=_RETRY_BUDGET) == Processed({"total": 5})
@@ -198,8 +198,9 @@ async def test_a_message_is_processed_again_after_its_marker_expires(cosmos: Sub
 async def test_a_marker_that_expired_only_by_our_clock_causes_a_transient_failure(
     database: Database, cosmos: Subject
 ) -> None:
-    """Reads hide the marker, but a create still conflicts with it. The message is retried instead of
-    processed again.
+    """Reads hide the marker because the app's clock is ahead, but the database still has it.
+
+    Creating a new marker therefore conflicts, and the message is retried instead of processed again.
     """
     await consumer(cosmos).consume(delivery())
     database.clock.ahead += DAY.seconds

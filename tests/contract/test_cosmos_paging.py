@@ -1,4 +1,4 @@
-"""A query returns each document exactly once, even if a page is throttled or a partition splits."""
+"""Tests that a query returns each document exactly once, even if a page is throttled or a partition splits."""
 
 from uuid import uuid4
 
@@ -19,7 +19,7 @@ THROTTLED = {"status": 429, "retry_after_ms": 10}
 
 @pytest_asyncio.fixture(scope="module", loop_scope="package")
 async def container(database):
-    """Thirty documents in two physical partitions."""
+    """Create a container with thirty documents in two physical partitions."""
     owner = await database.client.create_database(uuid4().hex)
     container = await owner.create_container("c", PartitionKey("/orderId"), offer_throughput=12_000)
     for n in range(30):

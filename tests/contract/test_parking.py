@@ -1,4 +1,7 @@
-"""Parking on Azurite: any event is stored durably and only once, and a failure to store it is always raised."""
+"""Tests parking (saving a rejected event for an operator) against Azurite.
+
+Any event must be stored exactly once, and a failure to store it must always be raised.
+"""
 
 import asyncio
 import json
@@ -28,7 +31,7 @@ UNREACHABLE = "http://127.0.0.1:1/devstoreaccount1"
 
 
 class ParkingBench:
-    """A `TableParkingLot`, separate clients to inspect its storage, and a consumer name that no other test uses."""
+    """Parks events under a consumer name that no other test uses, and reads back the stored rows and blobs."""
 
     def __init__(self, connection_string: str, **changes: Any) -> None:
         self.consumer = uuid4().hex
@@ -149,7 +152,7 @@ any_text = st.text(st.characters(codec=None), max_size=60)
 )
 @settings(max_examples=30)
 async def test_any_event_can_be_parked(storage: str, changes: dict[str, Any]) -> None:
-    """An event that could not be parked would block its partition forever."""
+    """An event that could not be saved for an operator would block its Event Hubs partition forever."""
     async with opened(storage) as bench:
         await bench.park(**changes)
         [row] = await bench.rows()
@@ -159,7 +162,7 @@ async def test_any_event_can_be_parked(storage: str, changes: dict[str, Any]) ->
 
 
 async def test_a_missing_table_and_container_are_created_on_first_write(bench: ParkingBench) -> None:
-    """This works with concurrent writers, and again after both have been deleted."""
+    """Concurrent writers can all try to create them. They are also created again after being deleted."""
     for _ in range(2):
         with suppress(ResourceNotFoundError):
             await bench.clients.table.delete_table()
@@ -240,7 +243,7 @@ async def test_a_conflict_without_a_row_is_transient() -> None:
 
 @pytest.mark.parametrize("status", [400, 413])
 async def test_an_invalid_request_error_propagates_unchanged(status: int) -> None:
-    """It indicates a bug in the library."""
+    """An invalid request indicates a bug in the library, so it is not treated as a transient failure."""
     async with fake_table_service(status) as service, opened(service) as bench:
         with pytest.raises(HttpResponseError):
             await bench.park()
@@ -256,7 +259,6 @@ async def test_a_write_without_a_response_times_out() -> None:
 async def test_a_failure_to_connect_is_transient_and_the_next_event_reconnects(
     storage: str, bench: ParkingBench, failure: Exception
 ) -> None:
-    """This holds for a missing setting and for an unexpected exception."""
     answers: list[Any] = [failure, connect(KeyedAccount(storage))]
 
     def try_to_connect() -> Clients:

@@ -1,4 +1,4 @@
-"""The contract for every sender, tested against local brokers: messages arrive in order and unchanged."""
+"""Tests against local brokers that every sender delivers messages in order and unchanged, and reports failures."""
 
 from collections.abc import AsyncIterator
 
@@ -13,7 +13,7 @@ from .destinations import Target, event_hub, service_bus
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-OVERHEAD = 37  # bytes; between the overhead of a single message (33) and that of a batch of one (41)
+OVERHEAD = 37  # bytes; a message needs 33 on top of its body when sent alone, and 41 in a batch
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module", params=list(DestinationKind))
@@ -52,7 +52,7 @@ async def test_a_message_arrives_as_it_was_published(target: Target) -> None:
 
 
 async def test_one_request_holds_messages_of_one_key(target: Target) -> None:
-    """The first message sets the key. Order is kept within a key, but not across keys."""
+    """A request holds only messages with the first message's partition key. Order is kept only within a key."""
     messages = [outgoing(f"keys-{number}", partition_key=key) for number, key in enumerate("abab")]
     assert await target.sender.send(messages) == [messages[0], messages[2]]
     assert await target.sender.send(messages[1::2]) == messages[1::2]
@@ -76,7 +76,7 @@ async def test_a_message_that_fits_no_batch_is_sent_alone(target: Target) -> Non
 
 
 async def test_an_oversized_message_is_permanently_refused(target: Target) -> None:
-    """The sender can still send the next message."""
+    """After the refusal, the same sender can still send the next message."""
     messages = [outgoing("too-large", bytes(target.largest)), outgoing("behind")]
     with pytest.raises(SendingRefused) as refused:
         await target.sender.send(messages)
@@ -96,7 +96,7 @@ async def test_a_missing_destination_is_a_possibly_temporary_refusal(target: Tar
 
 
 async def test_a_dropped_connection_is_reopened_without_a_failure(target: Target) -> None:
-    """Brokers close idle connections."""
+    """Brokers close idle connections, so a dropped connection must not make the next send fail."""
     await target.sender.send([outgoing("before", partition_key="k")])
     assert [delivery.message_id for delivery in await target.read(1)] == ["before"]
     target.broker.drop_connections()

@@ -1,4 +1,4 @@
-"""How senders classify broker errors: as a permanent refusal, a possibly temporary refusal, or a transient failure."""
+"""Tests whether senders treat each broker error as a permanent refusal, a temporary refusal or a transient failure."""
 
 from dataclasses import dataclass
 
@@ -50,7 +50,6 @@ async def failure(kind: DestinationKind, respond: Responder) -> Exception:
 async def test_an_error_condition_maps_to_a_refusal_reason(
     kind: DestinationKind, condition: str, reason: SendRefusal, *, may_heal: bool
 ) -> None:
-    """The refusal also says whether a retry may succeed."""
     refused = await failure(kind, rejects(condition))
     assert isinstance(refused, SendingRefused)
     assert (refused.reason, refused.heals_within > 0) == (reason, may_heal)
@@ -69,7 +68,7 @@ async def test_an_error_condition_maps_to_a_refusal_reason(
 async def test_busy_full_disabled_and_timeout_errors_are_transient(
     kind: DestinationKind, condition: str, *, waits: bool
 ) -> None:
-    """Messages for a full or disabled queue are retried indefinitely instead of parked."""
+    """Messages for a full or disabled queue are retried indefinitely, not parked (saved for an operator)."""
     error = await failure(kind, rejects(condition))
     assert isinstance(error, TransientFailure)
     assert (error.retry_after is not None) is waits
@@ -77,7 +76,7 @@ async def test_busy_full_disabled_and_timeout_errors_are_transient(
 
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_link_closed_with_an_internal_error_is_a_possibly_temporary_refusal(kind: DestinationKind) -> None:
-    """If it were treated as a broken connection, a message that causes it would be retried forever."""
+    """If this error were treated as a broken connection, a message that causes it would be retried forever."""
     refused = await failure(kind, ends_the_link("amqp:internal-error"))
     assert isinstance(refused, SendingRefused)
     assert refused.reason is SendRefusal.REFUSED
@@ -121,7 +120,6 @@ class Identity:
 async def test_without_a_key_a_credential_is_used_and_closed(
     kind: DestinationKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An unreachable namespace is a transient failure with a credential too."""
     identity = Identity()
     monkeypatch.setattr(namespace, "DefaultAzureCredential", lambda: identity)
     brokers = brokers_of(kind)(lambda: KeylessNamespace("localhost"))

@@ -1,4 +1,4 @@
-"""Sender behaviour specific to Service Bus: scheduling, sessions, duplicate detection and property limits."""
+"""Tests sender features specific to Service Bus: scheduling, sessions, duplicate detection and property limits."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
@@ -23,7 +23,7 @@ async def target() -> AsyncIterator[Target]:
 
 
 async def test_duplicate_detection_drops_a_resent_message(target: Target) -> None:
-    """The message keeps its id, whether it is sent alone or in a batch."""
+    """Duplicate detection works because a message has the same id whether it is sent alone or in a batch."""
     first, second = outgoing("first"), outgoing("second")
     await target.sender.send([first])
     await target.sender.send([first, second])
@@ -32,7 +32,7 @@ async def test_duplicate_detection_drops_a_resent_message(target: Target) -> Non
 
 
 async def test_a_scheduled_message_arrives_when_it_is_due(target: Target) -> None:
-    """It does not delay the other messages in its batch."""
+    """A scheduled message does not delay the other messages in its batch."""
     due = datetime.now(UTC) + timedelta(hours=1)
     await target.sender.send([outgoing("later", due=due), outgoing("now")])
     assert [delivery.message_id for delivery in await target.read(1)] == ["now"]
@@ -64,7 +64,7 @@ async def test_a_session_queue_accepts_only_messages_with_a_session_id(target: T
 async def test_a_message_over_service_bus_limits_is_refused_before_sending(
     target: Target, beyond: dict[str, object]
 ) -> None:
-    """The broker would close the link without giving a reason."""
+    """The sender checks the limits itself, because the broker would close the link without giving a reason."""
     with pytest.raises(SendingRefused) as refused:
         await target.sender.send([outgoing("bad", **beyond)])
     assert (refused.value.reason, refused.value.heals_within) == (SendRefusal.UNSENDABLE, 0)

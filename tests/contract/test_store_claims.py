@@ -1,4 +1,7 @@
-"""Every store protects a claim with its ETag, and indexed stores find unconfirmed claims."""
+"""Tests how stores handle claims. A claim is a marker that leases a message to one worker while it is processed.
+
+Every store must protect a claim with its ETag, and the stores with an index must find claims by their end time.
+"""
 
 from datetime import UTC, datetime
 
@@ -13,18 +16,18 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 def claim(id: str, until: object) -> Create:
-    """Build a claim with only the fields that a store queries."""
+    """Build a marker that is leased (claimed) until the given time, with only the fields that a store queries."""
     return create(id, type="marker", claimedUntil=until)
 
 
 async def claims(subject: Subject, until: float, since: float = 0) -> list[tuple[str, Document]]:
-    """Query for claims, leaving out those of other tests."""
+    """Query for leased markers (claims) that end in this time range, leaving out those of other tests."""
     results = await subject.store.claimed(datetime.fromtimestamp(since, UTC), datetime.fromtimestamp(until, UTC))
     return [each for each in results if each[0].startswith(subject.partition)]
 
 
 async def test_a_commit_returns_etags_that_the_next_write_can_use(subject: Subject) -> None:
-    """There is one ETag for each operation, empty for a delete. This lets a claim be renewed without a read."""
+    """A commit returns one ETag for each operation, empty for a delete, so a lease can be renewed without a read."""
     await commit(subject, create("old"), create("gone"))
     old, gone = await found(subject, "old"), await found(subject, "gone")
     operations = [
@@ -52,7 +55,7 @@ async def test_a_commit_with_the_old_etag_of_a_renewed_claim_writes_nothing(subj
 
 
 async def test_claims_are_found_by_the_time_they_end(indexed: Subject) -> None:
-    """They are returned from all partitions, oldest first. Confirmed markers and other document types are left out."""
+    """The query searches all partitions, and returns the earliest end time first. Other documents are left out."""
     ends = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}
     for id, until in ends.items():
         await indexed.store.commit(indexed.partition + id, [claim(id, until)])

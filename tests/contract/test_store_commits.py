@@ -1,4 +1,4 @@
-"""Every store commits atomically, and checks ETags on replace and delete."""
+"""Tests that every store commits atomically, and checks ETags on replace and delete."""
 
 import asyncio
 from typing import Any
@@ -14,7 +14,6 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 async def test_replace_and_delete_succeed_with_the_current_etag(subject: Subject) -> None:
-    """A replace changes the ETag."""
     await commit(subject, create("a", n=1), create("b"))
     first = await found(subject, "a")
     await commit(subject, replace(first, n=2), Delete("b", (await found(subject, "b")).etag))
@@ -25,7 +24,7 @@ async def test_replace_and_delete_succeed_with_the_current_etag(subject: Subject
 
 
 async def test_a_commit_can_create_and_delete_the_same_document(subject: Subject) -> None:
-    """This checks that the document is absent without leaving one behind."""
+    """A commit uses this pair of operations to require that a document does not exist, without creating it."""
     await commit(subject, create("a"), Delete("a", None), create("b"))
     assert await body(subject, "a") is None
     assert await body(subject, "b") == {"id": "b"}
@@ -80,7 +79,7 @@ async def test_a_deleted_document_can_be_created_again(subject: Subject) -> None
 
 @pytest.mark.parametrize("failing", [0, 1, 3])
 async def test_one_failed_operation_rolls_back_the_commit(subject: Subject, failing: int) -> None:
-    """This holds for any position in the commit, and the error gives the operation's index."""
+    """The failing operation can be at any position in the commit, and the error gives its index."""
     await commit(subject, create("there", n=0), create("kept", n=0))
     kept = await found(subject, "kept")
     operations: list[Any] = [create("a"), upsert("b"), replace(kept, n=1)]
@@ -105,7 +104,7 @@ async def test_operations_are_applied_in_order(subject: Subject) -> None:
 
 
 async def test_exactly_one_of_many_concurrent_creates_succeeds(subject: Subject) -> None:
-    """Deduplication depends on this: of 32 concurrent commits, 31 get a conflict on the marker and write nothing."""
+    """Of 32 concurrent commits of one marker, 31 get a conflict and write nothing. Deduplication relies on this."""
 
     async def one(number: int) -> CommitConflict | None:
         try:
@@ -157,7 +156,7 @@ async def test_every_request_is_reported_once_with_its_status_and_charge(subject
         ("read", "orders", 200),
         ("read", "orders", 404),
         ("commit", "orders", 409),
-        *[("read", "orders", 200)] * subject.is_table,  # to check for expiry
+        *[("read", "orders", 200)] * subject.is_table,  # Table storage reads the conflicting row to see if it expired
         ("commit", "orders", 412),
     ]
     assert len(calls) == len(subject.events)

@@ -1,4 +1,4 @@
-"""Every store returns a document as it was written, until it expires."""
+"""Tests that every store returns a document as it was written, until it expires."""
 
 import pytest
 
@@ -104,7 +104,7 @@ async def test_the_same_id_in_another_partition_is_another_document(subject: Sub
 
 
 async def test_an_expired_document_is_gone(subject: Subject) -> None:
-    """It is readable until its TTL has passed, and its body never includes `ttl`."""
+    """A document is readable until its TTL has passed, and its body never includes `ttl`."""
     await commit(subject, create("marker", ttl=3600, n=1), create("order"))
     subject.advance(3590)
     assert await body(subject, "marker") == {"id": "marker", "n": 1}

@@ -1,4 +1,4 @@
-"""Indexed stores find documents across partitions, by an indexed field or by partition and id."""
+"""Tests how the Cosmos DB and in-memory stores find documents across partitions, by an indexed field or by id."""
 
 from collections import Counter
 from dataclasses import replace

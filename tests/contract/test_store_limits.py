@@ -1,4 +1,4 @@
-"""Every store rejects data that is too large, could not be read back, or would be read back changed."""
+"""Tests that every store rejects data that is too large, could not be read back, or would be read back changed."""
 
 import pytest
 
@@ -83,9 +83,7 @@ async def test_an_id_of_1023_bytes_can_be_read_back(subject: Subject) -> None:
     ],
 )
 async def test_a_document_that_would_not_be_read_back_unchanged_is_refused(subject: Subject, operation: Create) -> None:
-    """The cases are a mismatched id or partition key, a system field, a number that cannot be stored, and an invalid
-    TTL.
-    """
+    """The cases are a wrong id or partition key, a system field, an unstorable number and an invalid TTL."""
     with pytest.raises(ValueError, match=r"."):
         await commit(subject, create("before"), operation)
     assert subject.events == []

@@ -1,4 +1,4 @@
-"""For any sequence of operations, the Cosmos DB, Table storage and in-memory stores behave the same."""
+"""Tests that the Cosmos DB, Table storage and in-memory stores give the same results for random operations."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 _IDS = ("a", "b", "c")
 _TTL = 60
-"""The TTL in seconds. It is far from both clock steps, 1 and 1000, so the test's real duration cannot affect expiry."""
+"""The TTL in seconds. The clock advances by 1 or 1000 s at a time, so real elapsed time cannot affect expiry."""
 
 
 @dataclass(frozen=True)
@@ -26,9 +26,7 @@ class OperationSpec:
     kind: str
     id: str
     version: int
-    """An index into the ETags seen so far, where -1 is the newest. An index out of range gives an ETag that never
-    matches.
-    """
+    """Which ETag to use, as an index into those seen so far (-1 is the newest). If out of range, it never matches."""
     number: int
 
 
@@ -91,5 +89,5 @@ def _operation(spec: OperationSpec, etags: dict[str, list[str]]) -> Operation:
 async def test_all_stores_give_the_same_results(
     memory: Subject, cosmos: Subject, table: Subject, steps: list[Step]
 ) -> None:
-    """The steps are random commits, some with stale ETags, and clock advances."""
+    """Each step is either a random commit, which may use stale ETags, or an advance of the clock."""
     assert await run_steps(cosmos, steps) == await run_steps(memory, steps) == await run_steps(table, steps)

@@ -1,4 +1,4 @@
-"""Indexed stores find unsent messages across partitions, and every store can expire a sent message's record."""
+"""Tests the query for unsent outbox messages across partitions, and the expiry of a sent message's document."""
 
 from datetime import UTC, datetime
 from uuid import uuid4
@@ -30,7 +30,7 @@ async def ids(subject: Subject, until: float, since: float = 0) -> list[str]:
 
 
 async def test_unsent_messages_are_returned_oldest_first(indexed: Subject) -> None:
-    """The query covers all partitions, includes both ends of the range, and returns current ETags."""
+    """The query searches all partitions, includes both ends of the time range, and returns current ETags."""
     ages = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}
     for id, at in ages.items():
         await indexed.store.commit(indexed.partition + id, [staged(id, at), create(f"order-{id}", n=at)])
@@ -49,14 +49,14 @@ async def test_sent_and_expired_messages_are_not_returned(indexed: Subject) -> N
 
 
 async def test_other_documents_with_an_unsent_field_are_not_returned(indexed: Subject) -> None:
-    """They would never be marked as sent, so they would stay at the front of the results forever."""
+    """Such documents would never be marked as sent, so they would stay at the front of the results forever."""
     await commit(indexed, *(staged(f"d{n}", each) for n, each in enumerate([None, True, "1", [1], {"a": 1}])))
     await commit(indexed, create("newsletter", type="newsletter", unsent=1))
     assert await ids(indexed, 9) == []
 
 
 async def test_a_query_returns_the_oldest_hundred(indexed: Subject) -> None:
-    """Once those are marked as sent, the next query returns the rest."""
+    """After the first hundred are marked as sent, the next query returns the rest."""
     for part in range(3):
         await indexed.store.commit(
             f"{indexed.partition}-{part}", [staged(f"{part}-{n}", 1_000 + n + part / 4) for n in range(50)]
@@ -70,7 +70,7 @@ async def test_a_query_returns_the_oldest_hundred(indexed: Subject) -> None:
 
 
 async def test_a_replaced_document_may_expire(subject: Subject) -> None:
-    """The TTL counts from the replace. A later version without a TTL does not expire."""
+    """A TTL starts when the document is replaced. Replacing the document again without a TTL cancels the expiry."""
     await commit(subject, staged("a", 1), staged("b", 1))
     for id in ("a", "b"):
         await commit(subject, Replace(id, {"id": id, "sent": 1}, (await found(subject, id)).etag, ttl=10))

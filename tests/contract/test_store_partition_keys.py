@@ -1,4 +1,4 @@
-"""Existing containers: each kind of partition key either works or is refused with an error that gives the remedy."""
+"""Tests that each kind of partition key in an existing container either works or gives an error with a remedy."""
 
 from datetime import UTC, datetime
 from uuid import uuid4

@@ -1,4 +1,4 @@
-"""`find` and a document's own time to live behave alike on every store."""
+"""Tests that `UnitOfWork.find` and a document's own `ttl` field behave the same on every store."""
 
 import pytest
 

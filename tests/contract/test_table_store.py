@@ -1,6 +1,4 @@
-"""Behaviour specific to Table storage, on Azurite: the row format, expiry without TTL, the purge, and
-failed requests.
-"""
+"""Tests the Table storage store against Azurite: its row format, expiry, deletion of expired rows, and errors."""
 
 import asyncio
 import re
@@ -37,7 +35,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 @pytest_asyncio.fixture(loop_scope="package")
 async def orders_table(storage):
-    """A new table for each test."""
+    """Create a new table for each test."""
     async with TableClient.from_connection_string(storage, f"t{uuid4().hex}") as client:
         await client.create_table()
         yield client
@@ -254,6 +252,6 @@ async def test_requests_have_a_deadline(through):
 
 
 async def test_azurite_keeps_idle_connections_longer_than_the_client(orders_table):
-    """Otherwise a request can be sent on a connection that Azurite is just closing."""
+    """If Azurite's idle timeout were the shorter one, a request could be sent on a connection that it is closing."""
     async with ClientSession() as session, session.get(orders_table.url) as response:
         assert int(response.headers["Keep-Alive"].removeprefix("timeout=")) > session.connector._keepalive_timeout
