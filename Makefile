@@ -1,4 +1,4 @@
-# The two commands of this project are `make run` and `make test`. Both create what they need first; see local/prepare.sh.
+# The main targets are `make run` and `make test`. Both install their dependencies first; see local/prepare.sh.
 
 ORDERS ?= 200
 DUPLICATES ?= 0.3
@@ -24,7 +24,7 @@ SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/ac
 	$(wildcard tests/compat/test_forks.py) tests/distribution tests/local
 SETTINGS := local/.run/settings.json
 
-# Installs the Python packages and Azurite in parallel.
+# Run two jobs at a time, so that the Python packages and Azurite install in parallel.
 MAKEFLAGS += -j2
 
 # Prints a heading, runs a check, and names the check if it fails: $(call check,name,command)
@@ -33,7 +33,7 @@ check = @printf '\n── %s\n' '$(1)'; $(2) || { printf '\nmake stopped: %s fai
 # The tests start hundreds of Python processes. Allowing .pyc files saves each of them from compiling its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-# Make would silently ignore a parameter in lowercase, such as orders=10.
+# Reject a parameter in lowercase, such as orders=10, because make would silently ignore it.
 $(foreach name,orders duplicates crashes events seed minutes jobs verbose free_ports again,$(if $(filter command%,$(origin $(name))), \
 	$(error $(name)=$($(name)): write the parameter name in uppercase)))
 
@@ -118,7 +118,8 @@ clean:
 	rm -rf build/docs build/docs-venv docs/site/node_modules
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# A fork of version 0.1 keeps its entities in shared/topology.json, but the local services read topology.json.
+# Projects forked from version 0.1 list their resources in shared/topology.json. Copy that list to topology.json,
+# which the local services read.
 run up services func: $(if $(wildcard shared/topology.json),old-topology)
 old-topology: $(PYTHON_READY)
 	@$(BIN)/python -m ops topology
@@ -130,7 +131,8 @@ prerequisites:
 $(PYTHON_READY): requirements.txt requirements-ops.txt requirements-dev.txt constraints.txt | prerequisites
 	@PYTHON='$(PYTHON)' sh local/prepare.sh python $@
 
-# Compiles the tests and their imports once, while mypy runs, instead of in every test process. The test run reports errors.
+# Compiles the tests and their imports once, while mypy runs, instead of in every test process.
+# Errors are ignored here, because the test run reports them.
 $(TESTS_COMPILED): $(PYTHON_READY)
 	@$(BIN)/python -m pytest --collect-only >/dev/null 2>&1; touch $@
 

@@ -1,4 +1,4 @@
-"""Run all benchmarks at a small size: `make bench`, or `python -m bench`.
+"""Run all benchmarks with small workloads: `make bench`, or `python -m bench`.
 
 Each benchmark runs in its own process and prints its tables. See `README.md`.
 """

@@ -19,9 +19,9 @@ class Cost:
     requests: float
     """Database requests."""
     request_units: float
-    """As estimated by the local Cosmos DB stand-in."""
+    """The request charge in RU, as estimated by the local Cosmos DB server."""
     cpu_ratio: float
-    """CPU time of the client process, divided by that of the baseline."""
+    """CPU time of the client process, divided by the CPU time of a bare SDK request."""
 
 
 type Costs = Mapping[str, Mapping[Phase, Cost]]
@@ -29,7 +29,7 @@ type Costs = Mapping[str, Mapping[Phase, Cost]]
 
 
 def of(variants: Sequence[Variant], results: Results) -> Costs:
-    """Return the costs at a concurrency of 1, leaving out the baselines."""
+    """Compute each variant's cost per message at a concurrency of 1. The bare-SDK baselines are left out."""
     baselines = {variant.name: variant.baseline or variants[0].name for variant in variants}
 
     def cost(name: str, phase: Phase) -> Cost:

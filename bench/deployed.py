@@ -2,9 +2,10 @@
 
     python -m bench.deployed [--messages 200] [--batches 10] [--rounds 2]
 
-The local stack runs `deployed_app.py` with the settings of a deployed app. Orders arrive through a Service Bus queue,
-and stock movements arrive in batches from an event hub. Each stage adds one layer of the app, so the difference between
-two rows is the cost of that layer. Only the worker process is measured, including its telemetry export.
+`deployed_app.py` runs on the local services with the settings of a deployed app. Orders arrive through a Service Bus
+queue, and stock movements arrive in batches from an event hub. Each table row (stage) adds one layer of the app, such
+as the database or telemetry, so the difference between two rows is the cost of that layer. Only the worker process is
+measured, including its telemetry export.
 """
 
 import argparse
@@ -48,7 +49,11 @@ AS_DEPLOYED = {
     "OTEL_METRIC_EXPORT_INTERVAL": "60000",
     "IDEMPOTENCY_LOG_EVERY_EVENT": "false",
 }
-"""The defaults in Azure. Spans and logs keep the short local export interval, so that they count for their stage."""
+"""The telemetry settings of a deployed app.
+
+Spans and logs keep the short export interval of local runs, so that they are exported, and their CPU time is measured,
+before the next stage starts.
+"""
 FULL_BATCHES = {
     "AzureFunctionsJobHost__extensions__eventHubs__minEventBatchSize": "100",
     "AzureFunctionsJobHost__extensions__eventHubs__maxWaitTime": "00:00:02",
@@ -138,7 +143,10 @@ class Instance:
 
 
 async def measure_memory(instance: Instance, producer: Producer, orders: int, events: int) -> None:
-    """Print the worker's memory after each of ten equal loads. Run it first: the in-memory stage keeps documents."""
+    """Send ten equal loads, and print the worker's peak memory after each.
+
+    Call this before `measure`, whose in-memory store keeps its documents and would inflate the figures.
+    """
     print("| orders | events | peak worker memory, MiB |\n|---|---|---|")
     for load in range(1, 11):
         await instance.cost(producer.orders, "orders-memory", orders)

@@ -1,6 +1,7 @@
-"""The function app that `bench.deployed` measures. It runs the sample's consumers in stages that each add one layer.
+"""Defines the function app that `bench.deployed` measures.
 
-Each stage has its own queue and event hub. `GET /api/spent` reports progress and resource usage.
+It runs the sample's consumers in several configurations (stages), each of which adds one layer, such as the database or
+telemetry. Each stage has its own queue and event hub. `GET /api/spent` reports progress and resource usage.
 """
 
 import json
@@ -122,6 +123,6 @@ for name, each in stages(RECORD_MOVEMENT.consumer, "stock", "sku").items():
 
 @app.route(route="spent", trigger_arg_name="request", methods=["GET"], auth_level=func.AuthLevel.ANONYMOUS)
 async def spent(request: func.HttpRequest) -> func.HttpResponse:  # noqa: ARG001 - required by the trigger
-    """This process's progress, CPU seconds and peak memory in MiB."""
+    """Return this process's message and invocation counts, CPU seconds and peak memory in MiB."""
     used = {"seconds": time.process_time(), "memory": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / MEBIBYTE}
     return func.HttpResponse(json.dumps({"done": DONE, "calls": CALLS, **used}))

@@ -2,7 +2,7 @@
 
     python -m bench.event_batches [--events 200] [--skus 1 10 100] [--batches 10 100] [--rounds 7] [--latency 0]
 
-`CosmosStore` and Microsoft's SDK talk to the local Cosmos DB stand-in, which runs in a separate process. `--latency`
+`CosmosStore` and Microsoft's SDK talk to the local Cosmos DB server, which runs in a separate process. `--latency`
 delays each response to simulate the network. Only this process's CPU time is counted. The variants take turns, in
 reverse order every other round, and the table shows medians. Requests and request charge do not depend on the machine.
 """
@@ -31,7 +31,7 @@ type Variant = tuple[int, int | None]
 """The number of articles and the batch size. A batch size of None means one `consume` call per event."""
 
 _ALL_REQUESTS = 10**9
-"""A fault count so large that every request is delayed."""
+"""How many requests the local database is told to delay. It is large enough to include every request."""
 
 
 @dataclass(slots=True)

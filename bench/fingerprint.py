@@ -1,9 +1,10 @@
-"""Compare the CPU time of fingerprinting a body with `json.loads`, and measure how long it blocks the event loop.
+"""Measure the CPU time of hashing (fingerprinting) a message body, and how long the hashing blocks the event loop.
 
     python -m bench.fingerprint [--rounds 9]
 
-The two take turns, and the table shows medians over the rounds. Blocking is measured as the longest CPU time for which
-another task cannot run. This includes time in which a worker thread holds the GIL.
+For comparison, `json.loads` is timed on the same body in alternation. The table shows medians over the rounds. Blocking
+is measured as the longest CPU time for which another task cannot run. This includes time in which a worker thread holds
+the GIL.
 """
 
 import argparse
@@ -26,7 +27,7 @@ _random = Random(1)  # noqa: S311 - seeded, so that every run uses the same bodi
 
 
 def order(lines: int) -> dict[str, Any]:
-    """An order of the sample app."""
+    """Return an order of the sample app with this number of line items."""
     bought = [{"sku": f"sku-{n}", "quantity": n % 20 + 1, "unitPrice": f"{n % 100}.99"} for n in range(lines)]
     return {"orderId": "1001", "customerId": "customer-7", "currency": "EUR", "lines": bought}
 

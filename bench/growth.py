@@ -38,7 +38,7 @@ DATABASE = "growth"
 _MARKERS_PER_TRANSACTION = 50_000
 """Markers written in one transaction; a dot is printed for each."""
 _ZERO = "0000000"
-"""A placeholder in the first marker. Each copy replaces it with its own number."""
+"""A placeholder in the ids of the marker that is copied to fill a container. Each copy puts its own number there."""
 _COPIES = """
 WITH RECURSIVE numbers(n, text) AS (
     SELECT :first, printf('%07d', :first) UNION ALL SELECT n + 1, printf('%07d', n + 1) FROM numbers WHERE n + 1 < :end)
@@ -74,7 +74,10 @@ def fill(file: Path, sizes: Sequence[int], marker: dict[str, Any]) -> None:
 
 
 def _first(container: Container, number: int, marker: dict[str, Any]) -> Item:
-    """Return the marker to copy. The copies share its effective partition key, which is harmless as none is read."""
+    """Return the marker that is copied to fill a container.
+
+    All copies get the same partition key hash (effective partition key). That is harmless, because none is read.
+    """
     order_id, marker_id = f"old-{_ZERO}", f"marker-{_ZERO}"
     partition_key = partition_keys.canonical([order_id])
     return Item(
@@ -94,7 +97,7 @@ def _first(container: Container, number: int, marker: dict[str, Any]) -> Item:
 
 @asynccontextmanager
 async def database_on(file: Path) -> AsyncIterator[Cosmos]:
-    """Run the local Cosmos DB stand-in on this file, in a separate process."""
+    """Run the local Cosmos DB server on this database file, in a separate process."""
     async with AsyncExitStack() as exits:
         session = await exits.enter_async_context(aiohttp.ClientSession())
         yield await start_cosmos(Launcher(exits, session, file.parent), 0, TOPOLOGY, file)

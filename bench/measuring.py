@@ -24,7 +24,7 @@ _WARM_UP = 20
 
 
 class Phase(StrEnum):
-    """Each round delivers the same messages once per phase, in this order."""
+    """The kinds of delivery that are measured. Each round delivers the same messages once per phase, in this order."""
 
     NEW = "new"
     """The first delivery."""
@@ -49,7 +49,7 @@ class Variant:
     reset: Callable[[], None] = lambda: None
     """Clears the variant's in-process cache."""
     context: Callable[[], AbstractContextManager[Any]] = nullcontext
-    """Entered during the measurement, to set process-wide state such as a log level."""
+    """Returns a context manager that sets process-wide state, such as a log level, while this variant is measured."""
     threads: bool = False
     """Whether `handle` is blocking and needs one thread per concurrent message."""
     baseline: str | None = None
@@ -67,10 +67,13 @@ class Samples:
     requests: int = 0
     """The total number of database requests."""
     charge: float = 0.0
-    """The total request units, as estimated by the local Cosmos DB stand-in."""
+    """The total request units, as estimated by the local Cosmos DB server."""
 
     def cpu_ratio(self, baseline: "Samples") -> float:
-        """Return CPU time relative to the baseline, as the median of per-round ratios because machine load varies."""
+        """Return CPU time relative to the baseline.
+
+        Machine load varies between rounds, so this computes a ratio for each round and returns the median.
+        """
         return statistics.median(own / base for own, base in zip(self.cpu, baseline.cpu, strict=True))
 
     def percentile(self, percent: int) -> float:

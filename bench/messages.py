@@ -2,7 +2,7 @@
 
     python -m bench.messages [--messages 100] [--rounds 15] [--at-once 1 32] [--new-only] [--profile]
 
-Microsoft's SDK talks to the local Cosmos DB stand-in, which runs in a separate process. The baseline parses the message
+Microsoft's SDK talks to the local Cosmos DB server, which runs in a separate process. The baseline parses the message
 and sends its document and a prepared marker in one transactional batch, with no error handling. For a duplicate, it
 reads the marker. `measuring.py` describes the method.
 """
@@ -55,7 +55,7 @@ from .profiling import print_profile
 
 DAY = RetentionWindow(86_400)
 TRACES_PER_SECOND = 5
-"""The default of Azure Monitor's distro, which the deployment does not change."""
+"""The default trace sampling rate of the Azure Monitor OpenTelemetry distro. A deployed app uses this rate."""
 
 app = IdempotentApp(database="retail")
 orders = app.container("orders", partition_key="/orderId")
@@ -111,7 +111,7 @@ def as_service_bus_message(delivery: Delivery) -> ServiceBusMessage:
 
 @dataclass(slots=True)
 class Baseline:
-    """The minimum work with the SDK alone: one batch for a new message, and one point read for a duplicate."""
+    """Processes an order with the SDK alone: one batch for a new message, or one point read for a duplicate."""
 
     container: ContainerProxy
     marker: dict[str, Any]
@@ -199,7 +199,7 @@ def info_logs(handler: logging.Handler) -> Iterator[None]:
 def with_telemetry(
     name: str, container: ContainerProxy, sampler: Sampler | None = None, *, log_every_event: bool = False
 ) -> Variant:
-    """The generated Azure function with telemetry. The default arguments match a deployed app's settings."""
+    """Return a variant that runs the generated Azure function with telemetry. The defaults match a deployed app."""
     records = LoggerProvider()
     records.add_log_record_processor(BatchLogRecordProcessor(DiscardingExporter()))
     handler = LoggingHandler(logger_provider=records)
@@ -219,9 +219,9 @@ def with_telemetry(
 
 
 def variants(container: ContainerProxy, default_container: ContainerProxy, marker: dict[str, Any]) -> list[Variant]:
-    """Return the baseline and the library with different telemetry settings.
+    """Return the variants to compare: the bare SDK, and the library with different telemetry settings.
 
-    `default_container` is the same container, opened by a client with the SDK's default settings.
+    `default_container` is the same container as `container`, opened by a client with the SDK's default settings.
     """
     bare = Library(CosmosStore(container=container, partition_property="orderId"))
     return [

@@ -40,7 +40,7 @@ BLOCKING_BASELINE = "baseline: the SDK's blocking client"
 
 @dataclass(slots=True)
 class BlockingBaseline:
-    """The same as `messages.Baseline`, but with the synchronous client."""
+    """Processes an order with the synchronous SDK alone: one batch for a new message, one read for a duplicate."""
 
     container: BlockingContainer
     marker: dict[str, Any]

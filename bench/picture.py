@@ -1,4 +1,4 @@
-"""Draws the README chart from `cost.json`, in a light and a dark version: `python -m bench.picture`."""
+"""Draws the chart in bench/README.md from `cost.json`, in a light and a dark version: `python -m bench.picture`."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ _INCHES = (8.6, 3.2)
 
 @dataclass(frozen=True, slots=True)
 class Theme:
-    """The colours are safe for colour-blind readers, and highlighted rows are also set in bold."""
+    """The output file and colours of one version of the chart. The colours are safe for colour-blind readers."""
 
     file: Path
     ink: str
@@ -34,7 +34,7 @@ THEMES = (
 _STYLE = {
     "svg.fonttype": "none",  # write labels as text, not as paths
     "svg.hashsalt": "names inside the file are the same each time",  # a fixed salt gives reproducible SVG ids
-    "font.sans-serif": ["DejaVu Sans", "Segoe UI", "Helvetica", "Arial"],  # the first ships with matplotlib
+    "font.sans-serif": ["DejaVu Sans", "Segoe UI", "Helvetica", "Arial"],  # matplotlib includes DejaVu Sans
     "font.size": 10.5,
     "axes.titlesize": 10.5,
     "axes.titlelocation": "left",

@@ -1,6 +1,6 @@
-"""Splits a message's CPU time by component.
+"""Measures how the CPU time of a message is split among the library's components.
 
-It samples the stack: a tracing profiler would overstate code that is made of many small calls.
+It samples the stack, because a tracing profiler would overstate code that makes many small calls.
 """
 
 import signal
@@ -26,7 +26,11 @@ _COMPONENTS = {
     "shared.stores": "store: validation, deadline, session",
     "shared": "trigger and decorator",
 }
-"""Components by module prefix. The innermost matching frame decides, so OpenTelemetry's time goes to its caller."""
+"""The component name for each module prefix.
+
+Each stack sample counts towards the innermost frame whose module is listed here. OpenTelemetry is not listed, so its
+time counts towards the component that called it.
+"""
 
 
 async def print_profile(variant: Variant, deliveries: Sequence[Delivery]) -> None:

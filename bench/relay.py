@@ -2,7 +2,7 @@
 
     python -m bench.relay [--messages 1000] [--rounds 3]
 
-Microsoft's SDKs talk to the local Cosmos DB and Service Bus stand-ins, which run in separate processes. The messages
+Microsoft's SDKs talk to the local Cosmos DB and Service Bus servers, which run in separate processes. The messages
 are committed before the measurement starts. The table shows this process's CPU time, and the requests to the database
 and the broker, which do not depend on the machine.
 """
@@ -82,7 +82,7 @@ class CountedSender:
 
 @asynccontextmanager
 async def counted_relay(stack: Stack, tally: Tally) -> AsyncIterator[OutboxRelay]:
-    """Yield a relay from the local database to the local broker, with its requests counted in `tally`."""
+    """Yield an `OutboxRelay` that sends from the local database to the local broker. `tally` counts its requests."""
     service_bus = ServiceBus(lambda: KeyedNamespace(stack.service_bus.connection_string))
     async with open_client(Account.from_connection_string(stack.cosmos.connection_string)) as client:
         container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
@@ -118,7 +118,7 @@ async def published(store: OutboxStore, count: int, together: int) -> list[Unsen
 
 
 async def measure(stack: Stack, count: int, page: int, together: int) -> Tally:
-    """Relay `count` new messages in pages of `page` messages."""
+    """Measure the cost of sending `count` new outbox messages, in change feed pages of `page` messages."""
     tally = Tally()
     async with counted_relay(stack, tally) as relay:
         await relay.relay(await published(relay.store, 1, 1))  # warm up connections and imports

@@ -1,11 +1,11 @@
-"""Latency from a commit to the next receiver: through the change feed, and with `send_immediately`.
+"""Measure how soon a published message arrives, when sent from the change feed and with `send_immediately`.
 
     python -m bench.relay_latency [--messages 100]
 
-The local stack runs bench/relay_app. Requests for the two paths alternate, at random moments. The time runs from the
-start of the commit, which the outbox document records, until an SDK receiver has the message; all processes share a
-clock. Duplicate detection is off, so that copies can be counted. Consumer and relay share one worker, which makes
-copies rarer than between instances.
+The app in bench/relay_app runs on the local services. Requests alternate between the two paths, with random pauses.
+Latency is measured from the start of the commit, which the outbox document records, until an SDK receiver has the
+message; all processes share a clock. Duplicate detection is off, so that copies can be counted. The consumer and the
+change feed function run in one worker, so copies are rarer than they would be with several instances.
 """
 
 import argparse
@@ -64,7 +64,7 @@ async def arrivals(stack: Stack, count: int) -> dict[str, list[float]]:
                 print(".", end="", flush=True, file=sys.stderr)
             async with asyncio.timeout(ARRIVAL_SECONDS):
                 await all_arrived.wait()
-            await asyncio.sleep(4 * LONGEST_PAUSE)  # let the relay finish and late duplicates arrive
+            await asyncio.sleep(4 * LONGEST_PAUSE)  # wait for late copies sent from the change feed
         finally:
             for each in receivers:
                 each.cancel()

@@ -26,8 +26,11 @@ print(ready - before, time.process_time() - ready, loaded - known, len(sys.modul
 
 
 def imported(*options: str) -> list[float]:
-    """Return the CPU seconds of the worker's imports and of the app's, followed by the module count of each."""
-    # With PYTHONDONTWRITEBYTECODE set, there would be no compiled files to measure.
+    """Time the imports in a new process, started with these Python options.
+
+    Return the CPU seconds of the worker's imports and of the app's, followed by the module count of each.
+    """
+    # Remove PYTHONDONTWRITEBYTECODE, or there would be no compiled files to measure.
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     command = (sys.executable, *options, "-c", PROGRAM)
     ran = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)  # noqa: S603

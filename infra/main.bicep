@@ -46,12 +46,12 @@ param environmentName string
 @metadata({ azd: { type: 'location' } })
 param location string
 
-// Defaults belong here and not in main.parameters.json. azd omits a parameter whose variable is empty, and prompts for
-// it unless the template has a default.
-@description('Object id of the principal that runs azd. A user gets roles to read messages and documents and to resubmit messages. If empty, no such roles are assigned.')
+// Put parameter defaults in this file, not in main.parameters.json. azd treats an empty value in that file as unset,
+// and prompts for the parameter unless it has a default here.
+@description('Object id of the principal that runs azd. If it is a user, it gets roles to read messages and documents and to resubmit messages. If empty, no such roles are assigned.')
 param principalId string = ''
 
-@description('Type of that principal, User or ServicePrincipal, as set by azd. A service principal can only send the smoke test message and cannot read data.')
+@description('Type of the principal that runs azd: User or ServicePrincipal. azd sets it. A service principal gets only the role to send the smoke test message, and cannot read data.')
 param principalType string = ''
 
 @description('If true, the app uses private endpoints and the services disable public network access. This needs Service Bus Premium. Choose before the first deployment.')
@@ -88,7 +88,7 @@ param trial bool = false
 @description('Values for deployment.appSettings in topology.json, as a base64-encoded JSON object keyed by setting name. The preprovision hook builds it from azd variables.')
 param appVariables string = ''
 
-@description('Kept for older parameters files. Sets the app setting PaymentsUrl if topology.json declares it and appVariables has no value for it.')
+@description('Value of the app setting PaymentsUrl, used if topology.json declares that setting and appVariables has no value for it. This parameter exists so that older parameters files still deploy.')
 param paymentsUrl string = ''
 
 @description('Email address that receives alerts. If empty, alerts appear only in the portal.')
@@ -98,7 +98,7 @@ param alertEmail string = ''
 @description('Monthly budget of the resource group in the currency of the subscription, or 0 for none. It only sends notifications, and needs alertEmail.')
 param monthlyBudget int = 0
 
-@description('First day of the month in which the budget was created. Azure rejects a change, so the preprovision hook looks it up.')
+@description('Start date of the budget: the first day of the month in which it was created. Azure does not allow this date to change, so the preprovision hook reads it from the existing budget.')
 param budgetStart string = utcNow('yyyy-MM-01')
 
 // Without any(), the compiler rejects access to optional sections that are missing from this project's topology.json.
@@ -116,7 +116,8 @@ var relays = topology.?deployment.?relays ?? []
 var httpConsumers = topology.?deployment.?httpConsumers ?? []
 var aliasedVariables = empty(paymentsUrl) ? {} : { PaymentsUrl: paymentsUrl }
 
-// A service that the app does not use is not created, and neither are its roles, settings, endpoints and alerts.
+// These flags say which services the app uses. An unused service is not created, and neither are its roles, settings,
+// endpoints and alerts.
 var uses = {
   serviceBus: !empty(queues) || !empty(topics)
   eventHubs: !empty(hubs)
@@ -240,8 +241,8 @@ module peopleAccess 'modules/people-access.bicep' = if (!empty(principalId) && p
     cosmosName: uses.cosmos ? cosmos!.outputs.name : 'unused'
     componentName: monitoring.outputs.componentName
   }
-  // Assign these roles after the app's. Cosmos DB rejects concurrent changes to an account with "another user operation
-  // in progress".
+  // Assign the user's roles after the app's roles, because Cosmos DB rejects concurrent changes to an account ("another
+  // user operation in progress").
   dependsOn: [
     appAccess
   ]
@@ -277,7 +278,8 @@ module privateNetwork 'modules/private-network.bicep' = if (privateNetworking) {
     location: location
     tags: tags
   }
-  // Adding a private endpoint also changes the Cosmos DB account, so it must wait for the role assignments.
+  // Wait for the role assignments. They and the private endpoint both change the Cosmos DB account, which rejects
+  // concurrent changes.
   dependsOn: [
     appAccess
     peopleAccess
@@ -307,7 +309,8 @@ module functionApp 'modules/function-app.bicep' = {
     location: location
     tags: tags
   }
-  // Without its roles, the app cannot read its package or its queues and would fail for the first few minutes.
+  // Assign the app's roles first. Without them, it cannot read its package or its queues and would fail for the first
+  // few minutes.
   dependsOn: [
     appAccess
   ]
@@ -372,10 +375,12 @@ output AZURE_RESOURCE_GROUP string = group.name
 output SERVICE_API_NAME string = functionApp.outputs.name
 output SERVICE_API_URI string = functionApp.outputs.uri
 output APPLICATION_INSIGHTS_NAME string = monitoring.outputs.componentName
-// Identity-based connection settings under their default names. The value is empty if the app does not use the service.
+// These outputs are named like the app's default connection settings, so that they can be used as local settings. An
+// output is empty if the app does not use that service.
 output AzureWebJobsStorage__accountName string = storage.outputs.name
 output ServiceBusConnection__fullyQualifiedNamespace string = uses.serviceBus ? serviceBus!.outputs.host : ''
 output EventHubConnection__fullyQualifiedNamespace string = uses.eventHubs ? eventHubs!.outputs.host : ''
 output CosmosConnection__accountEndpoint string = uses.cosmos ? cosmos!.outputs.endpoint : ''
-// Operator commands log their changes to Application Insights with this. It is not a secret; see monitoring.bicep.
+// The idempotent-consumers CLI uses this connection string to log the changes that operators make. It is not a secret,
+// because sending telemetry also requires a Microsoft Entra identity.
 output APPLICATIONINSIGHTS_CONNECTION_STRING string = monitoring.outputs.connectionString

@@ -2,8 +2,9 @@
 
     python infra/smoke.py
 
-Run it in the project folder after `azd deploy`, signed in to azd. The message is `deployment.smokeTest` in
-topology.json, where `{id}` stands for its new message id. It is processed for real: choose one without external calls.
+Run it in the project folder after `azd deploy`, signed in to azd. The message is defined by `deployment.smokeTest`
+in topology.json, where `{id}` is replaced by a new message id. The deployed app really processes the message, so choose
+one whose handler calls no external system.
 """
 
 import asyncio
@@ -25,7 +26,10 @@ import azd
 
 _API_VERSION = "2024-01-01"
 _TIMEOUT_SECONDS = 300
-"""Timeout for sending, and again for processing. A cold start takes tens of seconds, a new role several minutes."""
+"""The timeout for sending and, separately, for processing.
+
+A cold start takes tens of seconds, and a new role assignment can take several minutes to apply.
+"""
 _POLL_SECONDS = 10
 
 
@@ -50,12 +54,12 @@ def verdict(before: Counts, now: Counts) -> str | None:
 
 
 def body_of(test: dict, message_id: str) -> bytes:
-    """The body of `deployment.smokeTest` for this message id."""
+    """Return the smoke test's message body as JSON, with `{id}` replaced by the message id."""
     return json.dumps(test["body"]).replace("{id}", message_id).encode()
 
 
 def read_counts(host: str, queue: str) -> Counts:
-    """Read the counts from Resource Manager, which needs no permission to read messages."""
+    """Read the queue's message counts from Resource Manager, which needs no permission to read messages."""
     path = f"Microsoft.ServiceBus/namespaces/{host.partition('.')[0]}/queues/{queue.replace('/', '~')}"
     details = azd.resource(azd.value("AZURE_RESOURCE_GROUP"), f"{path}?api-version={_API_VERSION}")["countDetails"]
     return Counts(details["activeMessageCount"], details["deadLetterMessageCount"])

@@ -1,1 +1,1 @@
-"""The alternatives that `bench/peers.py` compares with this library, all running on Cosmos DB."""
+"""Implements the other deduplication approaches that `bench/peers.py` compares with this library, on Cosmos DB."""

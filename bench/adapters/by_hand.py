@@ -1,4 +1,4 @@
-"""Three ways to deduplicate without a library. Only the transactional batch is safe against crashes."""
+"""Implements three ways to deduplicate without a library. Only the transactional batch is safe against crashes."""
 
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -19,9 +19,9 @@ class ByHand:
     container: ContainerProxy
 
     async def transactional_batch(self, delivery: Delivery) -> None:
-        """Create the marker and the document atomically. A conflict on the marker means that it is a duplicate.
+        """Create the marker and the document atomically. If the marker already exists, the message is a duplicate.
 
-        A redelivered message has usually been committed already, so a point read is tried before the batch.
+        A redelivered message has usually been committed already, so its marker is read first to avoid the batch.
         """
         order_id = order_id_of(delivery)
         if delivery.attempt > 1 and await self._has_marker(order_id):

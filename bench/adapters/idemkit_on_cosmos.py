@@ -1,7 +1,7 @@
-"""A Cosmos DB backend for idemkit, modelled on idemkit's own DynamoDB backend.
+"""Implements a Cosmos DB backend for the idemkit library, modelled on idemkit's own DynamoDB backend.
 
-Each key has one item. Claiming the key creates the item, and completing it patches the item. `check` runs idemkit's
-conformance suite against this backend.
+Each idempotency key has one Cosmos DB item, which is created when processing starts (`claim`) and patched when it ends
+(`complete`). `check` runs idemkit's conformance suite against this backend.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ _LOCK_SECONDS = 60.0
 """The duration of the broker's message lock."""
 _POLL_SECONDS = 0.05
 _GRACE_SECONDS = 60
-"""An item's TTL exceeds its lease by this much, so that the next claim can tell that a lease expired."""
+"""How long an item outlives its lease, so that the next attempt can tell an expired lease from a new key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class CosmosBackend:
         response_body: bytes,
         expires_after_seconds: float,
     ) -> bool:
-        """Store the result if the claim token still matches."""
+        """Store the result, if the record is still locked with `claim_token`."""
         now = time.time()
         return await self._patch(
             effective_key,
@@ -102,7 +102,7 @@ class CosmosBackend:
         )
 
     async def release(self, effective_key: str, claim_token: str) -> bool:
-        """Delete the record if the claim token still matches."""
+        """Delete the record, if it is still locked with `claim_token`."""
         try:
             found = await self.container.read_item(effective_key, effective_key)
             if found["claim_token"] != claim_token or found["state"] != State.CLAIMED:
@@ -115,7 +115,7 @@ class CosmosBackend:
         return True
 
     async def renew(self, effective_key: str, claim_token: str, lease_ttl_seconds: float) -> bool:
-        """Extend the lease if the claim token still matches."""
+        """Extend the lease, if the record is still locked with `claim_token`."""
         return await self._patch(
             effective_key,
             claim_token,

@@ -1,4 +1,4 @@
-"""The work that every alternative does: parse an order and build one document from it."""
+"""Parses an order and builds one document from it. Every approach in the comparison does this same work."""
 
 from typing import Any
 
@@ -8,7 +8,7 @@ from shared.retail.orders import PlaceOrder
 from ..messages import order_document
 
 CACHE_SIZE = 10_000
-"""The size of each library's in-process cache, equal to that of this library."""
+"""The number of entries in the in-process caches of idemkit and Powertools. This library caches as many."""
 
 
 def document_of(delivery: Delivery) -> dict[str, Any]:

@@ -1,6 +1,7 @@
-"""A Cosmos DB persistence layer for Powertools for AWS Lambda, modelled on its own DynamoDB layer.
+"""Implements a Cosmos DB persistence layer for Powertools for AWS Lambda, modelled on its own DynamoDB layer.
 
-Each key has one item. It is created with the status INPROGRESS and replaced when the function returns.
+Each idempotency key has one Cosmos DB item. The item is created with the status INPROGRESS and replaced when the
+function returns.
 """
 
 import time
@@ -144,7 +145,7 @@ class Powertools:
     def consume(self, delivery: Delivery) -> None:
         self.place(record={"messageId": delivery.message_id, "body": delivery.body.decode()}, delivery=delivery)
 
-    def _place(self, record: dict[str, Any], delivery: Delivery) -> dict[str, str]:  # noqa: ARG002 - used for the key
+    def _place(self, record: dict[str, Any], delivery: Delivery) -> dict[str, str]:  # noqa: ARG002 - Powertools reads it
         document = document_of(delivery)
         self.container.create_item(document)
         return {"orderId": document["orderId"]}

@@ -1,4 +1,4 @@
-"""The app that bench/relay_latency.py measures: it forwards each request to the queue that the request names."""
+"""Forwards each request to the queue that the request names. bench/relay_latency.py measures this app."""
 
 from shared.app import IdempotentApp
 from shared.idempotency import UnitOfWork

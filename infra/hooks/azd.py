@@ -9,7 +9,7 @@ from typing import Any
 
 RESOURCE_MANAGER = "https://management.azure.com"
 _TIMEOUT = 60
-"""In seconds. It is generous because azd may have to refresh a token."""
+"""The timeout in seconds for azd commands and HTTP requests. It is long because azd may have to refresh a token."""
 
 
 def run(*arguments: str) -> str:
@@ -24,7 +24,10 @@ def run(*arguments: str) -> str:
 
 
 def value(name: str) -> str:
-    """Return a variable of the selected environment, or an empty string. azd passes all of them to its hooks."""
+    """Return a variable of the selected azd environment, or an empty string if it is not set.
+
+    In a hook, azd has already exported its variables, so the process environment is checked first.
+    """
     if name in os.environ:
         return os.environ[name]
     try:
@@ -34,7 +37,7 @@ def value(name: str) -> str:
 
 
 def resource(group: str, path: str) -> Any:
-    """Return the properties of a resource. Raises `OSError`, or its subclass `HTTPError`."""
+    """Read a resource's properties from Azure Resource Manager. Raises `OSError`, or its subclass `HTTPError`."""
     token = json.loads(run("auth", "token", "--output", "json"))["token"]
     url = f"{RESOURCE_MANAGER}/subscriptions/{value('AZURE_SUBSCRIPTION_ID')}/resourceGroups/{group}/providers/{path}"
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})  # noqa: S310 - fixed scheme

@@ -1,4 +1,7 @@
-"""Write .azure/<environment>/settings.json, which the operator commands read. It holds addresses and no key."""
+"""Write .azure/<environment>/settings.json, which tells the `idempotent-consumers` CLI where the services are.
+
+The file contains service addresses, but no access keys.
+"""
 
 import json
 from pathlib import Path
@@ -15,7 +18,7 @@ _TELEMETRY = "APPLICATIONINSIGHTS_CONNECTION_STRING"
 
 
 def main() -> None:
-    if not (storage := azd.value(_OUTPUTS["storage"])):  # azd also runs this hook after --preview
+    if not (storage := azd.value(_OUTPUTS["storage"])):  # empty after --preview, which also runs this hook
         print("Nothing is provisioned, so there are no settings to write.")
         return
     deployment = azd.deployment()
@@ -25,7 +28,8 @@ def main() -> None:
         if address := azd.value(output):
             names = deployment.get("connections", {}).get(service, [default])
             values |= {f"{name}__{suffix}": address for name in names}
-    # Defaults only: a developer's machine must not call the external systems of a deployed environment.
+    # Write the default of each custom setting, not its deployed value, so that a developer's machine does not call the
+    # external systems of a deployed environment.
     for name, setting in deployment.get("appSettings", {}).items():
         values[name] = setting.get("default", "")
         values |= {f"AzureWebJobs.{function}.Disabled": "true" for function in setting.get("requiredBy", [])}

@@ -1,4 +1,4 @@
-"""Install requirements.txt into .python_packages for the plan's platform, and compile it together with the app.
+"""Install requirements.txt into .python_packages for Azure's Linux hosts, and compile the libraries and the app.
 
 azd runs this before packaging. Run it yourself before `func azure functionapp publish NAME --python --no-build`.
 """
@@ -19,7 +19,10 @@ _VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 def install(python: str) -> None:
-    """Install only wheels, since a source build would target this machine. pip still builds git URLs and folders."""
+    """Install the requirements as wheels, because a build from source would target this machine instead of Azure.
+
+    pip still builds requirements that are given as git URLs or folders.
+    """
     command = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
     command += ["--no-warn-conflicts", f"--target={_TARGET}", "--only-binary=:all:", "--implementation=cp"]
     command += [f"--python-version={_VERSION}", *(f"--platform={platform}" for platform in _PLATFORMS)]

@@ -38,9 +38,10 @@ def python_with_cli() -> str:
 
 
 def check_topology() -> None:
-    """Exit with an error if the app declares anything that would not be provisioned.
+    """Exit with an error if the app declares a resource that topology.json lacks, because it would not be created.
 
-    A fork of version 0.1 keeps its entities in shared/topology.json. They are copied to topology.json first.
+    Projects forked from version 0.1 list their resources in shared/topology.json. That list is first copied to
+    topology.json.
     """
     script = "import sys; from idempotent_consumers.cli.main import main; sys.exit(main())"
     check = [] if Path("shared/topology.json").exists() else ["--check"]

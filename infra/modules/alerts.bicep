@@ -1,7 +1,7 @@
-// The action group and the alerts on platform metrics. Alerts on the app's telemetry are in log-alerts.bicep.
+// Creates the action group and the alerts on platform metrics. Alerts on the app's telemetry are in log-alerts.bicep.
 param actionGroupName string
 param email string
-@description('Flags for the services that the app uses; see main.bicep.')
+@description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object
 param cosmosId string
 param serviceBusId string
@@ -12,8 +12,8 @@ param topicNames array
 param hubs array
 param tags object
 
-// Only event hubs that the app reads get an alert. Hubs that it only publishes to are left to their consumers to
-// monitor.
+// Only event hubs that the app reads get an alert. If the app only publishes to a hub, the application that reads the
+// hub must monitor it.
 var hubNames = map(filter(hubs, hub => !empty(hub.value.consumerGroups)), hub => hub.key)
 
 // Azure Monitor's severities: 1 error, 2 warning, 3 informational.
@@ -146,8 +146,8 @@ resource deadLetters 'Microsoft.Insights/metricAlerts@2018-03-01' = if (uses.ser
   }
 }
 
-// This alert and the next need the broker to report 0 when nothing happens, and we have not verified that it does.
-// The workspace rules in log-alerts.bicep cover the same cases and treat a missing metric as 0.
+// The two "stands still" alerts in this file fire only if the broker reports a metric of 0 when nothing is read, which
+// has not been verified in Azure. log-alerts.bicep therefore has equivalent rules that treat a missing metric as 0.
 resource queueStalled 'Microsoft.Insights/metricAlerts@2018-03-01' = [for queue in queueNames: {
   name: 'queue-stands-still-${replace(queue, '/', '~')}'
   location: 'global'

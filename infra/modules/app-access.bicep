@@ -1,8 +1,8 @@
-// All role assignments of the app's managed identity, each with its reason.
+// Assigns all roles of the app's managed identity.
 param principalId string
 @description('If true, assigns Azure Service Bus Data Owner, which the plan needs to read queue lengths. If false, the app can only receive and send.')
 param targetBasedScaling bool
-@description('Flags for the services that the app uses; see main.bicep.')
+@description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object
 param storageName string
 param serviceBusName string
@@ -12,7 +12,7 @@ param componentName string
 
 var roles = loadJsonContent('../roles.json')
 
-// 'because' becomes the description of the role assignment, which the portal shows.
+// The roles to assign, by service. The 'because' text becomes the description of the role assignment in the portal.
 var grants = {
   storage: [
     {
@@ -122,7 +122,7 @@ resource onComponent 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for
   }
 }]
 
-// Cosmos DB has its own data plane role assignments, which have no description property.
+// Cosmos DB uses its own resource type for data plane role assignments. That type has no description property.
 resource onCosmos 'Microsoft.DocumentDB/databaseAccounts/sqlRoleAssignments@2024-11-15' = [for grant in uses.cosmos ? grants.cosmos : []: {
   parent: cosmos
   name: guid(cosmos.id, principalId, grant.role)

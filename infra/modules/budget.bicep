@@ -1,4 +1,5 @@
-// A monthly budget for the resource group. It sends an email at 80% of actual cost or 100% of forecast cost.
+// Creates a monthly budget for the resource group. An email is sent when the actual cost reaches 80% of the budget, or
+// the forecast reaches 100%.
 param amount int
 param start string
 param email string

@@ -1,12 +1,12 @@
-// The Cosmos DB account, database and containers. Deduplication markers are stored in the same containers as the
-// business documents, so that one transactional batch can write both.
+// Creates the Cosmos DB account, database and containers. Deduplication markers are stored in the same containers as
+// the business documents, so that one transactional batch can write both.
 param name string
 param databaseName string
 @description('The containers in topology.json, as returned by items().')
 param containers array
 @description('Name of the lease container for the change feed triggers. It is created here because the identity of the app cannot create containers.')
 param leaseContainer string
-@description('Whether to create the lease container. Only an app with an outbox reads the change feed.')
+@description('Whether to create the lease container. It is needed only if the app publishes messages, which are sent from the change feed.')
 param withLeases bool
 @description('Autoscale maximum in RU/s, shared by all containers, or 0 for serverless.')
 param maxThroughput int
@@ -20,7 +20,8 @@ param privateNetworking bool
 param location string
 param tags object
 
-// A partition key is one path, or several for a hierarchical key: '/tenantId,/userId:number'.
+// The partition key paths of each container. topology.json separates the paths of a hierarchical key with commas and
+// adds ':number' to a numeric path, as in '/tenantId,/userId:number'. Cosmos DB needs the paths without that suffix.
 var keyPaths = toObject(containers, entry => entry.key, entry => split(replace(entry.value.partitionKeyPath, ':number', ''), ','))
 
 resource account 'Microsoft.DocumentDB/databaseAccounts@2025-04-15' = {
@@ -39,8 +40,8 @@ resource account 'Microsoft.DocumentDB/databaseAccounts@2025-04-15' = {
         isZoneRedundant: zoneRedundant
       }
     ]
-    // Each instance must be able to read what another instance has just committed. In a single region, the only extra
-    // cost of Strong consistency is that reads take twice the RU.
+    // Use Strong consistency, so that each app instance can read what another has just committed. In a single region,
+    // the only extra cost is that reads take twice the RU.
     consistencyPolicy: { defaultConsistencyLevel: 'Strong' }
     capabilities: maxThroughput == 0 ? [{ name: 'EnableServerless' }] : []
     disableLocalAuth: true
@@ -101,8 +102,8 @@ resource leases 'Microsoft.DocumentDB/databaseAccounts/sqlDatabases/containers@2
         kind: 'Hash'
         version: 2
       }
-      // The change feed processor takes a lock while it creates the first leases, and relies on TTL to expire that
-      // lock.
+      // Enable TTL. The change feed processor writes a lock document while it creates the first leases, and relies on
+      // TTL to expire that document.
       defaultTtl: -1
     }
   }

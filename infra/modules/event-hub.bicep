@@ -1,4 +1,4 @@
-// One event hub and the consumer groups that the app uses.
+// Creates one event hub and the consumer groups that the app uses.
 param namespaceName string
 param name string
 param partitionCount int
@@ -19,7 +19,7 @@ resource hub 'Microsoft.EventHub/namespaces/eventhubs@2024-01-01' = {
   }
 }
 
-// Azure creates the $Default consumer group with every event hub.
+// Skip the $Default consumer group, because Azure creates it with every event hub.
 resource group 'Microsoft.EventHub/namespaces/eventhubs/consumergroups@2024-01-01' = [for groupName in filter(consumerGroups, one => one != '$Default'): {
   parent: hub
   name: groupName

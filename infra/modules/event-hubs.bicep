@@ -1,5 +1,5 @@
-// The Event Hubs namespace and its hubs. It uses the Standard tier, because Basic retains events for only one day and
-// has only one consumer group.
+// Creates the Event Hubs namespace and its hubs. It uses the Standard tier, because Basic retains events for only one
+// day and has only one consumer group.
 param name string
 @description('The event hubs in topology.json, as returned by items().')
 param hubs array

@@ -1,4 +1,4 @@
-// The Flex Consumption plan and the function app.
+// Creates the Flex Consumption plan and the function app.
 param name string
 param planName string
 @description('If true, instances are spread over availability zones.')
@@ -11,7 +11,7 @@ param serviceBusHost string
 param eventHubsHost string
 param cosmosEndpoint string
 param componentConnectionString string
-@description('deployment.connections of topology.json: the setting names under which the app expects each service.')
+@description('The connection names that the app uses for each service, from deployment.connections in topology.json.')
 param connectionNames object
 @description('Names of the functions that get an always-ready instance.')
 param alwaysReady array
@@ -28,19 +28,21 @@ param tags object
 // with one core.
 var instanceMemoryMB = 2048
 
-// The scale-out limit for each function. 40 is the lowest limit that the plan has always accepted. At 16 concurrent
-// messages per instance, the database becomes the bottleneck first; see docs/reference/host-settings.md.
+// The scale-out limit for each function. 40 is the lowest value that all versions of Flex Consumption accept. With 16
+// concurrent messages per instance, the database becomes the bottleneck before this limit is reached; see
+// docs/reference/host-settings.md.
 var maximumInstanceCount = 40
 
-// The plan's default for Python is 1, which starts an instance for every concurrent request. Handlers are async, so an
-// instance can handle as many concurrent requests as queue messages.
+// Concurrent HTTP requests per instance. The default for Python is 1, which starts an instance for every concurrent
+// request. Handlers are async, so this uses the same concurrency as for queue messages.
 var httpConcurrency = 16
 
-// The outbox relay needs an always-ready instance. The change feed may not wake an app that has scaled to zero, and
-// outbox messages would then wait for the timer that sweeps up unsent messages.
+// Always-ready instances for each relay, which is the change feed function that sends the app's outgoing messages. The
+// change feed may not wake an app that has scaled to zero, and a fallback timer would then send the messages minutes
+// late.
 var relayInstances = 1
 
-// The package hook reads the same file, so the packaged wheels match the runtime.
+// hooks/package.py also reads .python-version, so the wheels that it installs match this runtime version.
 var pythonVersion = join(take(split(trim(loadTextContent('../../.python-version')), '.'), 2), '.')
 
 var services = [
@@ -57,7 +59,8 @@ var connections = flatten(map(filter(services, service => !empty(service.address
 
 var customSettings = toObject(appSettings, setting => setting.key, setting => appVariables[?setting.key] ?? setting.value.?default ?? '')
 
-// A function whose setting has no value is disabled, so its messages wait instead of failing until they are dead-lettered.
+// If an app setting has no value, disable the functions in its requiredBy list. Their messages then wait in the queue
+// instead of failing until they are dead-lettered.
 var unset = filter(appSettings, setting => !contains(appVariables, setting.key))
 var disabled = union(flatten(map(unset, setting => setting.value.?requiredBy ?? [])), [])
 var disableSettings = toObject(disabled, one => 'AzureWebJobs.${one}.Disabled', one => 'true')
@@ -67,7 +70,8 @@ var commonSettings = {
   APPLICATIONINSIGHTS_CONNECTION_STRING: componentConnectionString
   APPLICATIONINSIGHTS_AUTHENTICATION_STRING: 'ClientId=${identityClientId};Authorization=AAD'
   PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY: 'true'
-  // The library creates a span for each database request. These instrumentations would record the same request again.
+  // The library already creates a span for each database request. Disable the instrumentations that would record the
+  // same request again.
   OTEL_PYTHON_DISABLED_INSTRUMENTATIONS: 'azure_sdk,requests,urllib,urllib3'
 }
 var settings = union(commonSettings, shallowMerge(connections), disableSettings, customSettings)

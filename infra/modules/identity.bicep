@@ -1,5 +1,5 @@
-// The app's managed identity. It is user-assigned so that its roles can be assigned before the app is created, and
-// remain if the app is deleted.
+// Creates the app's managed identity. It is user-assigned so that its roles can be assigned before the app is created,
+// and remain if the app is deleted.
 param name string
 param location string
 param tags object

@@ -1,12 +1,13 @@
-// Log search alerts, on Application Insights or, where they need broker metrics or log entries, on the workspace.
-// Each query returns a number 'value' for each 'subject'. A rule with 'when' is created only if that is true.
+// Creates the log search alerts. Most query Application Insights; those that need broker metrics or log entries query
+// the Log Analytics workspace. Each query returns a numeric column 'value', which is compared with the threshold, and a
+// column 'subject', such as the consumer's name. A rule with a 'when' field is created only if that field is true.
 param actionGroupIds array
 param componentId string
 param workspaceId string
-@description('Flags for the services that the app uses; see main.bicep.')
+@description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object
 param topology object
-@description('Consumers whose rejections are HTTP responses and need no operator.')
+@description('Names of the consumers that report a rejection to their HTTP client. Their rejections raise no alert, because no operator needs to act.')
 param httpConsumers array
 param location string
 param tags object
@@ -17,8 +18,8 @@ var readsHubs = length(hubs) > length(publishOnlyHubs)
 var receivers = items(topology.?deployment.?serviceBusConsumers ?? {})
 var deliveryLimits = toObject(receivers, one => one.key, one => contains(one.value, 'queue') ? topology.queues[one.value.queue].maxDeliveryCount : topology.topics[one.value.topic].subscriptions[one.value.subscription].maxDeliveryCount)
 
-// The query files are the same for every app. They declare these variables as empty, and the replacements below insert
-// the values from topology.json.
+// The .kql files are the same for every app, so they declare app-specific variables with empty values. These text
+// replacements fill in the values from topology.json.
 var placeholders = {
   'httpConsumers = dynamic([])': 'httpConsumers = dynamic(${string(httpConsumers)})'
   'publishOnlyHubs = dynamic([])': 'publishOnlyHubs = dynamic(${string(publishOnlyHubs)})'
@@ -82,8 +83,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // The threshold is a percentage. The sweep normally sends part of the backlog after an outage, so the rule fires
-    // only if this lasts for 45 minutes.
+    // The threshold is a percentage of outgoing messages. A fallback timer (the sweep) sends those that the change feed
+    // has missed. That is normal after an outage, so the rule fires only if it lasts for 45 minutes.
     name: 'outbox-swept'
     description: 'Most outbox messages are sent minutes late by the sweep. Check that the change feed function is running and its lease container exists.'
     when: uses.outbox
@@ -94,7 +95,8 @@ var logAlerts = [
     periods: 3
   }
   {
-    // reconcile_effects reports the metric on every run, so the alert stays active until an operator resolves the call.
+    // The reconcile_effects timer reports each unresolved external call on every run, so the alert stays active until
+    // an operator resolves the call.
     name: 'uncertain-effects'
     description: 'An external call needs an operator and will not be retried. Run "idempotent-consumers effects list", check the external system and resolve the call.'
     when: uses.cosmos
@@ -105,8 +107,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // The threshold is in seconds. After a crash, a message is redelivered within minutes. During an outage, its ten
-    // delivery attempts take about 35 minutes. After an hour, no redelivery is expected.
+    // The threshold is the age in seconds of an unfinished message. Redelivery takes minutes after a crash, and all ten
+    // delivery attempts take about 35 minutes during an outage. After an hour, no redelivery is expected.
     name: 'claims-left'
     description: 'A message with external calls was started an hour ago and has not completed. Run "idempotent-consumers effects list" and resubmit it; completed calls are not repeated.'
     when: uses.cosmos
@@ -180,7 +182,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // Flex Consumption has no Http5xx metric. Requests are sampled, so under load a single failure may be missed.
+    // This rule queries request telemetry, because Flex Consumption has no Http5xx metric. Requests are sampled, so
+    // under load a single failure may be missed.
     name: 'app-answers-5xx'
     description: 'The app returned HTTP 5xx responses. See Failures in Application Insights, and run "idempotent-consumers doctor".'
     query: loadTextContent('../queries/alerts/app-answers-5xx.kql')
@@ -236,9 +239,9 @@ var workspaceAlerts = [
     periods: 1
   }
   {
-    // The threshold is in seconds. The sweep runs every minute and looks for outbox messages older than five minutes,
-    // and its metric takes a few more minutes to arrive. The one-day window keeps the alert active for up to a day
-    // after the sweep has stopped reporting.
+    // The threshold is in seconds, and allows for normal delays: a fallback timer (the sweep) runs every minute and
+    // looks for outgoing messages that are still unsent after five minutes, and its metric takes a few more minutes to
+    // arrive. The one-day window keeps the alert active for up to a day after the timer has stopped reporting.
     name: 'outbox-falls-behind'
     description: 'An outbox message is unsent after 15 minutes, or the sweep has stopped. Check that the app is running, then the RelayRetrying and OutboxParked log entries.'
     when: uses.outbox
@@ -263,7 +266,7 @@ resource logAlert 'Microsoft.Insights/scheduledQueryRules@2023-12-01' = [for ale
     severity: alert.severity
     enabled: true
     scopes: [alert.scope]
-    // A new workspace has no tables yet, and validation would fail the first deployment.
+    // Skip validation, because a new workspace has no tables yet and the first deployment would fail.
     skipQueryValidation: true
     evaluationFrequency: 'PT5M'
     windowSize: alert.window

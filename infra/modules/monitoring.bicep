@@ -1,5 +1,5 @@
-// The Log Analytics workspace and workspace-based Application Insights. Sending telemetry requires a Microsoft Entra
-// identity; the instrumentation key alone is not accepted.
+// Creates the Log Analytics workspace and workspace-based Application Insights. Sending telemetry requires a Microsoft
+// Entra identity; the instrumentation key alone is not accepted.
 param workspaceName string
 param componentName string
 param privateNetworking bool

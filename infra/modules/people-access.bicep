@@ -1,7 +1,7 @@
-// Data roles for the user who runs azd, each with its reason. Local authentication is disabled, so without these roles
-// even a subscription owner cannot read messages or documents. Pipelines do not get these roles.
+// Assigns data roles to the user who runs azd. Local authentication is disabled, so without these roles even a
+// subscription owner cannot read messages or documents. Pipelines do not get these roles.
 param principalId string
-@description('Flags for the services that the app uses; see main.bicep.')
+@description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object
 param storageName string
 param serviceBusName string

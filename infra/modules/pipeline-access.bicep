@@ -1,4 +1,5 @@
-// The only data role of a pipeline that runs azd. The pipeline cannot read messages, events or documents.
+// Lets a pipeline that runs azd send the smoke test message to Service Bus. The pipeline gets no role to read messages,
+// events or documents.
 param principalId string
 param serviceBusName string
 

@@ -1,6 +1,6 @@
-// Private endpoints and private DNS zones for every service that the app uses, including Azure Monitor. A virtual
-// network is created unless existing subnets are given. The function app itself stays public: its health check is
-// anonymous, and deploying a package requires a token.
+// Creates private endpoints and private DNS zones for every service that the app uses, including Azure Monitor. A
+// virtual network is created unless existing subnets are given. The function app itself stays public: its health check
+// is anonymous, and deploying a package requires a token.
 param networkName string
 param scopeName string
 param endpointPrefix string
@@ -11,7 +11,7 @@ param appSubnetId string
 param endpointSubnetId string
 @description('Set to false if the DNS records of the private endpoints are managed elsewhere.')
 param dnsZones bool
-@description('Flags for the services that the app uses; see main.bicep.')
+@description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object
 param storageId string
 param serviceBusId string

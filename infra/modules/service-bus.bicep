@@ -1,5 +1,6 @@
-// The Service Bus namespace with its queues and topics. It uses the Standard tier, because Basic has neither topics nor
-// duplicate detection. Private endpoints need Premium, and an existing namespace cannot switch between the two.
+// Creates the Service Bus namespace with its queues and topics. The default tier is Standard, because Basic has neither
+// topics nor duplicate detection. Private networking uses Premium, which private endpoints require. An existing
+// namespace cannot switch between Standard and Premium.
 param name string
 @description('The queues in topology.json, as returned by items(). Duplicate detection and sessions cannot be switched on or off later; that needs a queue with a new name.')
 param queues array
@@ -31,7 +32,8 @@ resource queue 'Microsoft.ServiceBus/namespaces/queues@2024-01-01' = [for entry 
   // Resource Manager writes a slash in an entity name as a tilde.
   name: replace(entry.key, '/', '~')
   properties: {
-    // Service Bus drops a message whose id it has seen within the window. Markers catch later copies and redeliveries.
+    // Service Bus drops a message whose id it has seen within the detection window. Later copies and redeliveries are
+    // stopped by the app's deduplication markers.
     requiresDuplicateDetection: true
     duplicateDetectionHistoryTimeWindow: entry.value.duplicateDetectionHistoryTimeWindow
     requiresSession: entry.value.?requiresSession ?? false

@@ -1,14 +1,14 @@
-// The storage account for the Functions host (leases and Event Hubs checkpoints), the deployment package, and parked
-// events, which are events that could not be processed. The app creates the table and blob container for parked events
-// on first use.
+// Creates the storage account. It holds the leases and Event Hubs checkpoints of the Functions host, the deployment
+// package, and events that could not be processed and were saved for an operator (parked). The app creates the table
+// and blob container for parked events on first use.
 param name string
-@description('The tables that hold markers and documents.')
+@description('Names of the tables that hold deduplication markers and documents, for an app that uses Table storage.')
 param tableNames array
 @description('If true, a delete lock protects the account.')
 param lock bool
 @description('If true, uses zone-redundant storage (ZRS) instead of locally redundant storage (LRS).')
 param zoneRedundant bool
-@description('Resource id of the Log Analytics workspace that logs blob deletions, such as those of checkpoints or parked events.')
+@description('Resource id of the Log Analytics workspace that logs blob deletions, such as those of Event Hubs checkpoints or of failed events that were saved for an operator.')
 param workspaceId string
 param privateNetworking bool
 param location string
@@ -39,7 +39,7 @@ resource account 'Microsoft.Storage/storageAccounts@2025-06-01' = {
   resource blobs 'blobServices' = {
     name: 'default'
     properties: {
-      // Soft delete keeps an accidentally deleted blob, such as the body of a parked event, recoverable for a week.
+      // Soft delete keeps an accidentally deleted blob, such as the saved body of a failed event, for a week.
       deleteRetentionPolicy: {
         enabled: true
         days: 7

@@ -1,4 +1,4 @@
-// One Service Bus subscription and its rules.
+// Creates one Service Bus subscription and its rules.
 param namespaceName string
 param topicName string
 param name string

@@ -1,4 +1,4 @@
-// One topic and its subscriptions.
+// Creates one Service Bus topic and its subscriptions.
 param namespaceName string
 param name string
 param defaultMessageTimeToLive string

@@ -1,7 +1,7 @@
-// The Application Insights workbook. Its layout and text are in workbook.json. Each query step (type 3) gets its query
-// from the .kql file with the same name as the step.
+// Creates the Application Insights workbook. Its layout and text are in workbook.json. Each query step (type 3) gets
+// its query from the .kql file with the same name as the step.
 param componentId string
-@description('Consumers whose rejections are HTTP responses and need no operator.')
+@description('Names of the consumers that report a rejection to their HTTP client. Their rejections are left out of the failures that need an operator.')
 param httpConsumers array
 param location string
 param tags object

@@ -1,7 +1,8 @@
-"""Expands a compiled template into the resources it would create: conditions, loops, modules and expressions.
+"""Evaluates a compiled ARM template and lists the resources that it would create.
 
-Only the functions that our templates use are known. As in Resource Manager, it is an error to read a missing property
-or the outputs of a module that is not deployed. Values that Azure assigns are placeholders.
+It supports conditions, loops, modules and the template functions that this project uses. As in Resource Manager, it is
+an error to read a missing property or the outputs of a module that is not deployed. Values that Azure would assign are
+replaced by placeholders.
 """
 
 import base64

@@ -26,7 +26,7 @@ class Expression:
 
 @dataclass(frozen=True, slots=True)
 class Loop:
-    """`[for … in over: body]`."""
+    """A Bicep for-expression: `[for item in <over>: <body>]`."""
 
     over: str
     """The source text of the collection."""
@@ -35,14 +35,11 @@ class Loop:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Resource:
-    """A resource declaration."""
-
     symbol: str
     """The symbolic name. A nested resource is named `parent::child`."""
     type: str
     """Full type without the version, such as `Microsoft.Storage/storageAccounts`."""
     version: str
-    """The API version."""
     existing: bool
     """Whether it is declared with the `existing` keyword."""
     condition: str | None
@@ -54,10 +51,7 @@ class Resource:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Module:
-    """A module declaration."""
-
     symbol: str
-    """The symbolic name."""
     path: Path
     """The path of the module's file, which may not exist."""
     condition: str | None
@@ -74,12 +68,12 @@ class BicepFile:
     scope: str
     """The target scope, which defaults to `resourceGroup`."""
     parameters: Mapping[str, bool]
-    """Maps each parameter name to whether it has a default."""
+    """Whether each parameter has a default, by parameter name."""
     decorators: Mapping[str, str]
-    """Maps each parameter name to the source text of its decorators."""
+    """The source text of each parameter's decorators, by parameter name."""
     variables: Mapping[str, Value]
     resources: tuple[Resource, ...]
-    """Includes nested resources."""
+    """All resource declarations, including nested ones."""
     modules: tuple[Module, ...]
     outputs: Mapping[str, Value]
     loaded: tuple[Path, ...]

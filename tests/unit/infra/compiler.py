@@ -10,7 +10,10 @@ from pathlib import Path
 import pytest
 
 _NEWER_API_VERSION = "Warning BCP081"
-"""An older compiler has no types for the newest API versions. The workflow's `bicep` job allows no warning at all."""
+"""The only warning that is allowed: an older compiler has no types for the newest API versions.
+
+The `bicep` job in GitHub Actions is stricter and allows no warnings.
+"""
 
 
 def compile_bicep(path: Path) -> dict:

@@ -1,4 +1,4 @@
-"""A project folder with the deployment scripts, a fake azd and a fake Resource Manager."""
+"""Provides a temporary project folder with the deployment scripts, a fake azd and a fake Resource Manager."""
 
 import json
 import shutil
@@ -39,7 +39,10 @@ def project(tmp_path, monkeypatch):
 
 @pytest.fixture
 def resource_manager(project, monkeypatch):
-    """Yield a dict that maps a path to a status code or to resource properties. Other paths return 404."""
+    """Run a fake Resource Manager, and yield a dict in which the test sets its responses.
+
+    Each key is a URL path, and each value is a status code or a resource's properties. Other paths return 404.
+    """
     responses = {}
 
     class Handler(BaseHTTPRequestHandler):

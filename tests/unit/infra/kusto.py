@@ -1,4 +1,4 @@
-"""Microsoft's KQL parser, with the tables that our queries use ("Azure Monitor Logs table reference")."""
+"""Checks queries with Microsoft's KQL parser. The table schemas are from "Azure Monitor Logs table reference"."""
 
 import json
 import subprocess
@@ -25,7 +25,10 @@ SCOPES = {
 
 
 def analyze(queries):
-    """Check `{name: (scope, text)}` and return `{name: {"errors": [...], "columns": {name: type}}}`."""
+    """Return the errors and result columns of each query.
+
+    Takes `{name: (scope, text)}` and returns `{name: {"errors": [...], "columns": {name: type}}}`.
+    """
     given = {name: {"scope": scope, "text": text} for name, (scope, text) in queries.items()}
     result = subprocess.run(  # noqa: S603
         ["node", ROOT / "tests/kusto/check.cjs"],  # noqa: S607

@@ -17,13 +17,16 @@ type Ignores = Callable[[str], bool]
 
 
 def azd_ignores(lines: list[str]) -> Ignores:
-    """Match like .gitignore, because azd reads `.funcignore` with go-gitignore."""
+    """Return a matcher for `.funcignore` with .gitignore rules, which is how azd reads the file (go-gitignore)."""
     spec = GitIgnoreSpec.from_lines(lines)
     return spec.match_file
 
 
 def core_tools_ignores(lines: list[str]) -> Ignores:
-    """Match like Core Tools' `GitIgnoreParser`: each line is a path prefix that must end at a word boundary."""
+    """Return a matcher for `.funcignore` with the rules of `GitIgnoreParser` in Core Tools.
+
+    Each line is a path prefix that must end at a word boundary.
+    """
     patterns = {False: [], True: []}
     for line in map(str.strip, lines):
         if line and not line.startswith("#"):
@@ -42,7 +45,7 @@ def _as_regex(pattern: str) -> str:
 
 
 def kept(ignores: Ignores, root: Path = ROOT) -> Iterator[str]:
-    """Yield the packaged files. Both tools walk the folder, so files that git ignores are included."""
+    """Yield the files that would be packaged. Like azd and Core Tools, this includes files that git ignores."""
     for path in sorted(root.iterdir()):
         name = path.name
         if ignores(name) or (path.is_dir() and ignores(f"{name}/")):

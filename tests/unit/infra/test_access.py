@@ -1,4 +1,4 @@
-"""The role assignments are exactly those listed in the `grants` variables of the access modules."""
+"""Tests which roles the templates assign to the app, to the user who runs azd and to a pipeline."""
 
 import json
 import re
@@ -70,7 +70,7 @@ def test_only_the_access_modules_assign_roles():
 
 
 def test_the_app_gets_its_roles_before_it_starts():
-    """Otherwise the app cannot fetch its package and fails for its first few minutes."""
+    """Without its roles, the app cannot fetch its package and fails for its first few minutes."""
     (app,) = [module for module in FILES["main"].modules if module.symbol == "functionApp"]
     assert "appAccess" in [text(one) for one in app.body["dependsOn"]]
 
@@ -87,7 +87,7 @@ def test_only_a_user_principal_gets_the_operator_roles():
 
 
 def test_changes_to_the_cosmos_account_are_sequential():
-    """Cosmos DB rejects concurrent changes to an account. Adding a private endpoint counts as a change."""
+    """Cosmos DB rejects concurrent changes to an account, such as role assignments and new private endpoints."""
     after = {module.symbol: [text(one) for one in module.body.get("dependsOn", [])] for module in FILES["main"].modules}
     assert after["peopleAccess"] == ["appAccess"]
     assert after["privateNetwork"] == ["appAccess", "peopleAccess"]

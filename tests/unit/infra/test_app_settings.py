@@ -1,4 +1,4 @@
-"""The app settings of the deployed function app."""
+"""Tests the app settings that the templates give the function app."""
 
 import re
 
@@ -14,7 +14,7 @@ ADDRESS_PROPERTY = {
     "EventHubConnection": "fullyQualifiedNamespace",
     "CosmosConnection": "accountEndpoint",
 }
-# Flex Consumption rejects these settings or reexpected them with functionAppConfig ("App settings reference").
+# Flex Consumption rejects these settings or has replaced them with functionAppConfig ("App settings reference").
 NOT_ON_FLEX = re.compile(
     "FUNCTIONS_WORKER_RUNTIME|FUNCTIONS_EXTENSION_VERSION|FUNCTIONS_WORKER_PROCESS_COUNT|WEBSITE_RUN_FROM_PACKAGE"
     "|WEBSITE_CONTENT.*|SCM_DO_BUILD_DURING_DEPLOYMENT|ENABLE_ORYX_BUILD"
@@ -45,6 +45,6 @@ def test_the_package_is_fetched_with_the_managed_identity():
 
 
 def test_outputs_use_the_names_of_the_connection_settings():
-    """A signed-in user can then connect with the output of `azd env get-values`."""
+    """With these names, a signed-in user can use the output of `azd env get-values` as connection settings."""
     expected = {f"{connection}__{suffix}" for connection, suffix in ADDRESS_PROPERTY.items()}
     assert {name for name in FILES["main"].outputs if "__" in name} == expected

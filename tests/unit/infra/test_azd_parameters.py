@@ -1,4 +1,4 @@
-"""With a default environment, azd does not prompt for any parameter of main.bicep."""
+"""Tests that azd does not prompt for any parameter of main.bicep in a default environment."""
 
 import json
 import re
@@ -48,7 +48,7 @@ def test_empty_pipeline_variables_cause_no_prompt():
 
 
 def test_a_parameter_without_a_template_default_causes_a_prompt():
-    """This shows that the tests above can fail: an empty default in the parameters file is not enough."""
+    """An empty default in main.parameters.json does not prevent a prompt; the template needs its own default."""
     given = {"alertEmail": {"value": "${ALERT_EMAIL=}"}}
     assert prompted_parameters(given, {"alertEmail": False}, KNOWN) == ["alertEmail"]
 

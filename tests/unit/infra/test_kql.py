@@ -1,4 +1,4 @@
-"""Every query file parses and binds with Microsoft's language service."""
+"""Tests with Microsoft's KQL parser that every query has valid syntax and uses only known tables and columns."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The KQL queries use only names from docs/reference/telemetry.md, and match the alert rules and the workbook."""
+"""Tests that the KQL queries use only documented telemetry names, and agree with the alert rules and the workbook."""
 
 import json
 import re
@@ -42,7 +42,7 @@ VALUES = {
 
 
 def statements(query):
-    """The query without comments."""
+    """Return the query without its comments."""
     return re.sub(r"//.*", "", query)
 
 
@@ -125,7 +125,10 @@ def test_each_alert_loads_its_query_which_has_a_timestamp_only_for_several_perio
 
 
 def test_one_stalled_partition_exceeds_the_threshold_of_the_unread_events_alert():
-    """Half of one partition's events must exceed the threshold. A second consumer group would hide the stall."""
+    """The alert must fire if half of one partition's events are unread.
+
+    Each hub may have only one consumer group, because the reads of a second group would hide the unread events.
+    """
     (alert,) = [alert for alert in WORKSPACE_ALERTS if alert["name"] == "streams-fall-behind"]
     query = statements((INFRA / "queries" / "workspace-alerts" / "streams-fall-behind.kql").read_text())
     assert dict(re.findall(r"(\w+) = sumif\(Total, MetricName == '(\w+)'", query)) == {
@@ -161,7 +164,7 @@ def test_the_outbox_alert_detects_a_stopped_sweep_and_tolerates_normal_delays():
 
 
 def test_the_claims_alert_waits_longer_than_all_delivery_attempts_take():
-    """During a database outage a message is redelivered up to MaxDeliveryCount, and needs no operator until then."""
+    """The alert on unfinished messages must not fire while Service Bus is still redelivering them after failures."""
     (alert,) = [alert for alert in ALERTS if alert["name"] == "claims-left"]
     subscriptions = [each for topic in TOPOLOGY.topics.values() for each in topic.subscriptions.values()]
     deliveries = max(one.max_delivery_count for one in [*TOPOLOGY.queues.values(), *subscriptions])

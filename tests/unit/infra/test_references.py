@@ -1,4 +1,4 @@
-"""Checks that the Bicep compiler does not make: unused files, unused abbreviations and missing parameters."""
+"""Tests for mistakes that the Bicep compiler does not report: unused files or abbreviations, and missing parameters."""
 
 import json
 import re

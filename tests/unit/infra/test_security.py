@@ -1,4 +1,4 @@
-"""The templates require Entra identities and TLS, and private networking covers every service."""
+"""Tests that the templates require Entra identities and TLS, and that private networking applies to every service."""
 
 import re
 

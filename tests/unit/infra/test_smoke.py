@@ -1,4 +1,4 @@
-"""The logic of the deployment smoke test, infra/smoke.py."""
+"""Tests the deployment smoke test, infra/smoke.py, without a deployment."""
 
 import pytest
 from azure.servicebus.exceptions import ServiceBusAuthorizationError

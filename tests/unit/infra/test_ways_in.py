@@ -1,4 +1,4 @@
-"""azure.yaml, the GitHub workflows and the dev container are consistent with the templates and scripts."""
+"""Tests that azure.yaml, the GitHub workflows and the dev container agree with the templates and scripts."""
 
 import ast
 import json
@@ -25,7 +25,6 @@ def test_the_function_app_is_tagged_with_its_azd_service_name():
 
 
 def test_azd_supplies_location_environment_name_and_principal():
-    """`azd up` therefore needs no arguments."""
     assert "type: 'location'" in FILES["main"].decorators["location"]
     assert FILES["main"].variables["tags"].keys() == {"azd-env-name"}
     assert FILES["main"].scope == "subscription"
@@ -75,14 +74,14 @@ def test_a_pull_request_only_previews_and_deployment_needs_a_manual_run():
 
 
 def test_the_job_is_skipped_for_a_pull_request_that_cannot_sign_in():
-    """This applies to pull requests from forks, and before the pipeline is configured."""
+    """A pull request cannot sign in to Azure if it comes from a fork, or if the pipeline is not configured yet."""
     (job,) = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())["jobs"].values()
     for wanted in ("inputs.stage || (", "vars.AZURE_CLIENT_ID && ", "head.repo.full_name == github.repository"):
         assert wanted in job["if"]
 
 
 def test_a_preview_does_not_cancel_a_queued_deployment():
-    """GitHub keeps only the newest pending run of a concurrency group."""
+    """Previews and deployments need separate concurrency groups: GitHub keeps only a group's newest pending run."""
     group = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())["concurrency"]
     assert group == "deploy-${{ inputs.stage || github.ref }}"
 
@@ -102,7 +101,7 @@ def test_actions_are_pinned_by_commit(name):
 
 
 def test_shell_hooks_are_executable():
-    """azd runs a script directly by its path (`bash.go`)."""
+    """azd executes a hook script directly, so it needs the executable bit (see `bash.go` in azd's source)."""
     scripts = sorted((INFRA / "hooks").glob("*.sh"))
     assert scripts
     assert [script.name for script in scripts if not os.access(script, os.X_OK)] == []
@@ -131,7 +130,8 @@ def test_linter_rules_are_errors_except_two_that_the_templates_cannot_satisfy():
     rules = json.loads(source)["analyzers"]["core"]["rules"]
     assert rules.pop("use-resource-id-functions") == {"level": "off"}
     assert {rule["level"] for rule in rules.values()} == {"error"}
-    # `WhatIfShortCircuitingRule` would reject this: modules receive account names from other modules' outputs.
+    # The what-if-short-circuiting rule must stay off, because it rejects resource names that come from another module's
+    # outputs, such as this one.
     (access,) = [module for module in FILES["main"].modules if module.symbol == "appAccess"]
     assert ".outputs." in text(access.body["params"]["cosmosName"])
     assert "what-if-short-circuiting" not in rules

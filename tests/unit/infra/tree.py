@@ -1,4 +1,4 @@
-"""Access to the repository's Bicep files and topology.json."""
+"""Reads the repository's Bicep files and topology.json for the tests."""
 
 import json
 from collections.abc import Mapping
@@ -20,7 +20,6 @@ def files() -> Mapping[str, BicepFile]:
 
 @cache
 def topology() -> Any:
-    """Return the contents of topology.json."""
     return json.loads((ROOT / "topology.json").read_text())
 
 

@@ -1,4 +1,7 @@
-"""The hotel app without a host: Service Bus and Cosmos DB in this process, and one Azurite for all tests."""
+"""Provides the `hotel` fixture, which runs the test app in tests/hotel.py without a Functions host.
+
+Local Service Bus and Cosmos DB servers run in the test process. All tests share one Azurite.
+"""
 
 import json
 from contextlib import AsyncExitStack
@@ -48,14 +51,14 @@ class Hotel:
         return await self.services.consumers[consumer].consumer.consume(delivery)
 
     async def dead_letter(self, *messages: ServiceBusMessage, queue: str = "bookings") -> None:
-        """Dead-letter messages by letting them expire. They get the names `<queue>:1`, `<queue>:2` and so on."""
+        """Dead-letter messages by letting them expire. The CLI lists them as `<queue>:1`, `<queue>:2` and so on."""
         async with self.services.service_bus().get_queue_sender(queue) as sender:
             for start in range(0, len(messages), 500):
                 await sender.send_messages(messages[start : start + 500])
         self.bus.advance(TIME_TO_LIVE.total_seconds() + 1)
 
     def counts(self, queue: str = "bookings") -> tuple[int, int]:
-        """The numbers of active and of dead-lettered messages."""
+        """Return the numbers of active and dead-lettered messages."""
         counts = self.bus.statistics()["queues"][queue]
         return counts["active"], counts["dead_letter"]
 
@@ -64,7 +67,7 @@ class Hotel:
             return await receiver.peek_messages(100, sequence_number=1)
 
     async def park(self, body: bytes, id: str, consumer: str = "portal", description: str = "No.", **fields) -> str:
-        """Park a webhook's event, and return its name."""
+        """Save a webhook event as rejected (parked), and return the name by which operator commands refer to it."""
         delivery = Delivery(source="/portal", message_id=id, body=body, meaning=("booked", ""), **fields)
         position = Position(hub="http/portal", partition="webhook", sequence_number=0)
         before = await ParkedEvents(self.services).find(Selection())
@@ -87,7 +90,7 @@ async def azurite(tmp_path_factory):
 
 @pytest_asyncio.fixture
 async def hotel(azurite, tmp_path, request):
-    """A test module can name another app in `APP`."""
+    """Run the hotel test app on local services. To run another app, set `APP = "module:name"` in the test module."""
     name = getattr(request.module, "APP", "tests.hotel:app")
     declarations = declarations_of(resolve_name(name))
     (topology := tmp_path / "topology.json").write_text(json.dumps(declarations.topology.to_json()))

@@ -1,4 +1,4 @@
-"""The hotel's handler on every kind of partition key, and on Table storage."""
+"""Defines a test app that runs the handler from tests/hotel.py with each kind of partition key and on Table storage."""
 
 import json
 from datetime import timedelta

@@ -1,4 +1,4 @@
-"""Operators' changes are recorded in the audit table and in the app's telemetry."""
+"""Tests that changes made by operators are recorded in the audit table and in the app's telemetry."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Reading Event Hubs Capture files, including empty, truncated and corrupt ones."""
+"""Tests reading Event Hubs Capture files, including empty, truncated and corrupt ones."""
 
 import io
 import json
@@ -36,7 +36,7 @@ def deliveries(records: Sequence[Record]) -> list[Delivery]:
 
 
 def identity(delivery: Delivery) -> tuple[object, ...]:
-    """The fields that determine a message's key, partition and fingerprint."""
+    """Return the fields from which a message's deduplication key, partition and content hash are computed."""
     return delivery.source, delivery.message_id, delivery.partition_key, delivery.body, delivery.meaning
 
 
@@ -47,7 +47,7 @@ def identity(delivery: Delivery) -> tuple[object, ...]:
     ids=["with an id", "without", "events in an event"],
 )
 def test_a_captured_event_has_the_same_identity_as_the_live_event(sent: Sent, subscribed: StreamConsumer[Any]) -> None:
-    """A replay therefore finds the marker that the trigger wrote, and the other way round."""
+    """An event that was processed live must be recognized as a duplicate when it is replayed, and vice versa."""
     live = arrivals_in(batch(sent), hub=HUB, attempt=1, keyless=subscribed.keyless, max_body_bytes=2**20)
     found = deliveries(read(captured([sent]), subscribed=subscribed))
     assert [identity(each) for each in found] == [identity(each.delivery) for each in live]
@@ -57,13 +57,13 @@ def test_a_captured_event_has_the_same_identity_as_the_live_event(sent: Sent, su
     "at", ["1/31/2026 12:00:00 PM", "2026-01-31T12:00:00", "2026-01-31T14:00:00+02:00", "2026-01-31T12:00:00.0000000Z"]
 )
 def test_the_enqueued_time_is_parsed_in_every_format(at: str) -> None:
-    """The enqueued time decides whether the event's marker may have expired."""
+    """A replay uses the enqueued time to skip events that are so old that their markers may have expired."""
     (delivery,) = deliveries(read(captured([movement()], at=at)))
     assert delivery.enqueued_at == datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
 def test_windows_without_events_are_empty() -> None:
-    """For such a window, Capture writes a file with only a header, or an empty file."""
+    """For a time window without events, Capture writes an empty file or a file with only a header."""
     assert read(captured([])) == read(b"") == []
 
 
@@ -97,7 +97,7 @@ def test_a_file_that_is_not_avro_is_reported_as_damaged() -> None:
 
 
 def test_only_keyless_consumers_need_the_default_path_format() -> None:
-    """They identify an event by its partition and sequence number, and only the path has the partition."""
+    """A keyless consumer identifies events by partition and sequence number; only the file path has the partition."""
     assert deliveries(read(captured([movement()]), "events.avro")) != []
     (record,) = read(captured([movement()]), "events.avro", KEYLESS)
     assert record.unreadable

@@ -1,4 +1,4 @@
-"""The command line's exit codes, error messages and JSON output, and its escaping of text from producers."""
+"""Tests the CLI's exit codes, error messages and JSON output, and that it escapes text that comes from messages."""
 
 import re
 import shlex

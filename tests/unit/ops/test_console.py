@@ -1,4 +1,4 @@
-"""The web console: authentication, escaping, and the preview before each change."""
+"""Tests that the web console requires sign-in, escapes message text and shows a preview before each change."""
 
 import html
 import re

@@ -1,4 +1,4 @@
-"""Each recovery task, carried out from start to finish in the web console."""
+"""Tests that an operator can recover from each kind of failure in the web console, from start to finish."""
 
 import html
 import re
@@ -19,7 +19,7 @@ from tests.hotel import booking
 
 
 class Console:
-    """An HTTP client for the console. It asserts that every page names its target."""
+    """An HTTP client for the console. It asserts that every page shows which environment the console acts on."""
 
     def __init__(self, client, auth):
         self.client, self.auth = client, auth

@@ -1,4 +1,4 @@
-"""The `doctor` checks of Service Bus, Event Hubs and the lease container."""
+"""Tests how the `doctor` command checks Service Bus, Event Hubs and the change feed's lease container."""
 
 from collections.abc import AsyncIterator, Mapping
 from datetime import UTC, datetime, timedelta
@@ -25,7 +25,7 @@ def declared() -> dict[str, Any]:
 
 
 async def lines(module: Any, services: Services, about: str) -> list[str]:
-    """The output lines of the checks whose description starts with `about`."""
+    """Run the `doctor` checks whose description starts with `about`, and return their output lines."""
     return [str(await run_check(services, check)) for check in module.checks(services) if check.what.startswith(about)]
 
 
@@ -37,7 +37,7 @@ def services_with(**clients: Any) -> Any:
 
 
 async def check_broker(topology: Mapping[str, Any], about: str) -> list[str]:
-    """The output lines for a local Service Bus that was created from this topology."""
+    """Start a local Service Bus with this topology, run the checks selected by `about`, and return their output."""
     async with ServiceBus.serving(topology) as bus:
         namespace = KeyedNamespace(bus.connection_string)
         return await lines(service_bus, services_with(administration=lambda: administration(namespace)), about)
@@ -99,7 +99,7 @@ class Queues:
 
 
 async def test_a_queue_with_auto_forwarding_is_reported() -> None:
-    """Its consumer would never receive a message."""
+    """The consumer of a queue that forwards its messages would never receive one."""
     async with (
         ServiceBus.serving(declared()) as bus,
         administration(KeyedNamespace(bus.connection_string)) as client,
@@ -126,7 +126,7 @@ async def test_a_missing_role_is_named_and_does_not_fail_the_check() -> None:
     ],
 )
 async def test_a_differing_subscription_rule_is_reported(rule) -> None:
-    """Such a rule can filter out a resubmitted message."""
+    """A rule that differs from topology.json can filter out a message that an operator resubmits."""
     topology = declared()
     assert await check_broker(topology, "rules") == ["ok   rules of subscription news/billing match the topology"]
     topology["topics"]["news"]["subscriptions"]["billing"]["rules"] = {"$Default": rule}
@@ -193,7 +193,7 @@ async def test_a_healthy_hub_reports_its_owners_and_checkpoint_age() -> None:
 
 
 async def test_unowned_partitions_without_unread_events_are_healthy() -> None:
-    """An idle app scales to zero, and a new app has no checkpoints yet."""
+    """Partitions have no owner when an idle app has scaled to zero, and no checkpoint when the app is new."""
     left = blob("ownership", 0, LONG_AGO, ownerid="a")
     assert "0 of 2" in await check_hub(Hub(7, -1), left, blob("checkpoint", 0, LONG_AGO, sequencenumber="7"))
     assert "no checkpoint yet" in await check_hub(Hub(-1, -1))
@@ -221,7 +221,7 @@ async def test_unread_events_in_unowned_or_stalled_partitions_are_reported() -> 
     ],
 )
 async def test_the_lease_container_must_exist_be_partitioned_by_id_and_have_no_ttl(answer, output) -> None:
-    """Otherwise the change feed cannot be read or, when leases expire, is read again from the start."""
+    """The change feed trigger needs this container. If its leases expire, the feed is read again from the start."""
 
     async def read(container: str) -> Any:
         if isinstance(answer, Exception):

@@ -1,4 +1,4 @@
-"""The console's percentage of duplicates, queried from a stand-in for Application Insights."""
+"""Tests how the console queries the percentage of duplicates, using a local substitute for Application Insights."""
 
 import asyncio
 from datetime import UTC, datetime, timedelta
@@ -19,13 +19,13 @@ from shared.operations.duplicates import duplicates
 
 
 def app(insights: str | None, credential: object = None) -> Any:
-    """A fake `Services` with two consumers and this Application Insights connection string."""
+    """Return a fake `Services` with two consumers. `insights` is its Application Insights connection string."""
     consumers = ("place_order", "register_customer")
     return SimpleNamespace(consumers=consumers, insights=insights, has_storage=True, credential=credential)
 
 
 class FakeCredential(AsyncTokenCredential):
-    """A user's credential. Without a token, the user is not signed in."""
+    """A fake Azure credential. If `token` is None, it behaves as if the user is not signed in."""
 
     def __init__(self, token: str | None) -> None:
         self.token = token
@@ -41,7 +41,7 @@ class FakeCredential(AsyncTokenCredential):
 
 
 def metric(number: int, outcome: str, ago: timedelta) -> dict[str, Any]:
-    """A metric of deliveries to `place_order`, as the exporter sends it."""
+    """Return a delivery count for the `place_order` consumer, in the format of the Azure Monitor exporter."""
     attributes = {"consumer": "place_order", "outcome": outcome}
     metrics = [{"name": "idempotency.deliveries", "value": number}]
     return {
@@ -94,7 +94,7 @@ async def test_the_query_uses_the_users_token_and_a_failure_names_its_cause(
 
 
 async def test_a_slow_query_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise it would delay the whole page."""
+    """A slow Application Insights query must not delay the whole console page."""
     monkeypatch.setattr("shared.operations.insights._TIMEOUT", 0.01)
     user = FakeCredential("good")
     monkeypatch.setattr(user, "get_token", lambda _: asyncio.Event().wait())

@@ -1,4 +1,4 @@
-"""The history of a message: processing, failures, operator actions and later duplicates."""
+"""Tests that `explain` and the console show a message's processing, failures, operator actions and duplicates."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
@@ -43,7 +43,7 @@ async def app(hotel, insights: str | None, key: str = KEY) -> Any:
 
 
 def ended(outcome: str, attempt: int, after: timedelta = timedelta(seconds=30), key: str = KEY) -> dict[str, Any]:
-    """The log record of a finished delivery, as the exporter sends it."""
+    """Return the log record of a finished delivery, in the format of the Azure Monitor exporter."""
     fields = {"event": "DeliveryEnded", "outcome": outcome, "key": key, "attempt": str(attempt)}
     properties = {**fields, "attemptId": f"{outcome}-{attempt}"}
     return {
@@ -56,8 +56,10 @@ def ended(outcome: str, attempt: int, after: timedelta = timedelta(seconds=30), 
 
 @pytest.fixture
 async def insights(tmp_path: Path) -> AsyncIterator[str]:
-    """The connection string of an Application Insights with two duplicates of `KEY`, and records that must not
-    match."""
+    """Run a local Application Insights and yield its connection string.
+
+    It holds log records for two duplicates of the message with `KEY`, and other records that must not be listed.
+    """
     items = [
         ended("processed", 1, timedelta(milliseconds=5)),
         ended("duplicate", 2),
@@ -71,14 +73,14 @@ async def insights(tmp_path: Path) -> AsyncIterator[str]:
 
 
 async def printed(app: Any) -> str:
-    """The output of `explain`."""
+    """Run `explain` for the order and return its output."""
     ran = await app.cli("explain", ORDER_ID)
     assert ran.code == 0
     return ran.out
 
 
 async def shown(app: Any) -> str:
-    """The HTML of the console's history page."""
+    """Return the HTML of the order's history page in the console."""
     auth = Auth()
     async with TestClient(TestServer(site(app.services, auth))) as client:
         await client.get("/style.css", params={"token": auth.token or ""})

@@ -1,4 +1,4 @@
-"""Commands refuse to choose between exported connections and an azd environment that points elsewhere."""
+"""Tests that commands stop with an error if environment variables and the azd environment name different accounts."""
 
 import json
 import os

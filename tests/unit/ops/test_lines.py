@@ -1,4 +1,4 @@
-"""Reading messages from JSON files: bodies are kept exactly, and each invalid entry gets a reason."""
+"""Tests reading messages to replay from JSON files: bodies stay unchanged, and invalid entries are explained."""
 
 import io
 import json
@@ -49,7 +49,7 @@ def test_a_cloud_event_in_a_line_has_its_own_identity() -> None:
     ],
 )
 def test_an_invalid_line_gets_a_reason_and_later_lines_are_still_read(line: str, why: str) -> None:
-    """The reason must not quote the line's content."""
+    """The error text must not quote the invalid line, which may contain secrets."""
     wrong, right = read(line, '{"body": 1}')
     assert wrong.unreadable
     assert why in wrong.unreadable

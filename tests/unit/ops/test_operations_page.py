@@ -33,7 +33,7 @@ def test_every_documented_command_parses(line: str) -> None:
 
 
 def test_the_documented_next_steps_match_those_that_status_suggests() -> None:
-    """The next step of a reason is the last cell of its row."""
+    """In the page's table of dead-letter reasons, the last column has the command to run next."""
     rows = re.findall(r"^\| `(\w+)` \|.*\| (?:`dead-letters ([^`]+)`|—) \|$", PAGE, flags=re.MULTILINE)
     assert {reason: tuple(re.sub(r" NAME| --reason \w+", "", step).split()) for reason, step in rows} == {
         reason: step.arguments for reason, step in REMEDIES.items()

@@ -1,4 +1,4 @@
-"""The commands that change data, on nested, numeric and hierarchical partition keys."""
+"""Tests that the operator commands that change data work with nested, numeric and hierarchical partition keys."""
 
 from datetime import UTC, datetime
 

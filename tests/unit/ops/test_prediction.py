@@ -1,4 +1,4 @@
-"""Predicting the outcome of a resubmission."""
+"""Tests the check that predicts, before a failed message is resubmitted, whether its consumer would process it."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -51,8 +51,10 @@ async def advice(consumer: IdempotentConsumer[Any], *deliveries: Any, **given: A
 
 
 async def test_the_advice_depends_on_the_marker(consumer, clock) -> None:
-    """A new message is sent, a processed one is done, and one with other content is skipped. Predicting writes
-    nothing."""
+    """The advice is SEND for a new message, DONE for a processed one, and SKIP for a known id with other content.
+
+    The prediction itself writes nothing.
+    """
     order = examples.delivery(attempt=2, enqueued_at=clock.now())
     for _ in range(2):
         assert (await advice(consumer, order))[0] is Advice.SEND
@@ -64,7 +66,7 @@ async def test_the_advice_depends_on_the_marker(consumer, clock) -> None:
 
 
 async def test_a_message_older_than_the_retention_is_sent_only_on_request(consumer, clock) -> None:
-    """Its marker may have expired, so it could be processed twice."""
+    """The marker of such an old message may have expired, so resubmitting could process the message twice."""
     order = examples.delivery(attempt=2, enqueued_at=clock.now())
     await consumer.consume(order)
     clock.advance(KEPT.total_seconds() + 1)
@@ -74,7 +76,7 @@ async def test_a_message_older_than_the_retention_is_sent_only_on_request(consum
 
 
 async def test_a_message_with_several_events_gets_one_prediction(consumer) -> None:
-    """It is sent if any event is new, unless an event must be skipped. An empty batch counts as done."""
+    """The advice is SKIP if any event must be skipped, else SEND if any is new, else DONE (also with no events)."""
     done, new = examples.delivery(attempt=2), examples.delivery(examples.place_order_body("2"), message_id="2/placed")
     bad = examples.delivery(b"{", message_id="3/placed")
     await consumer.consume(done)

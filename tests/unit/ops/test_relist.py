@@ -1,8 +1,9 @@
-"""`effects relist`, on claims that release 69464a0 wrote to Cosmos DB.
+"""Tests `effects relist`, which finds completed external calls that version 0.1.0 did not list for an operator.
 
-Each claim is in the partition that is named after its message:
+The test data is three records of a message's external calls (claims), as commit 69464a0 wrote them to Cosmos DB. Each
+is stored in a partition with the name of its message:
 
-* `charged`: the effect `charge` completed, and `pickup` was refused.
+* `charged`: the call `charge` completed, and `pickup` was refused.
 * `declined`: `charge` was refused.
 * `ambiguous`: `charge` completed, the handler ignored a timeout of `notify`, and `pickup` was refused.
 """

@@ -1,4 +1,4 @@
-"""A replay skips processed messages, processes the missing ones, and resumes from its journal."""
+"""Tests that a replay skips processed messages, processes the others, and resumes from its progress file (journal)."""
 
 import dataclasses
 import json
@@ -84,7 +84,7 @@ async def test_missing_messages_are_processed_and_the_others_are_counted(shop: S
 
 
 async def test_a_dry_run_writes_nothing(shop: Shop) -> None:
-    """It counts the missing messages, and those whose content differs from what was processed."""
+    """A dry run reports how many messages are unprocessed, and how many reuse a processed id with other content."""
     shop.write("a.jsonl", ("1", 1))
     await shop.replay()
     shop.write("a.jsonl", ("1", 1), ("2", 2), ("1", 9), ("4", 0))
@@ -143,11 +143,11 @@ async def test_a_journal_without_digests_applies_to_unchanged_files(shop, tmp_pa
 
 
 async def _succeed() -> None:
-    """Lets a commit succeed."""
+    """Do nothing. As an entry in `on_commit`, this lets one commit succeed."""
 
 
 async def test_messages_older_than_the_retention_are_skipped_unless_requested(shop: Shop) -> None:
-    """Their markers may have expired, so they could be processed twice."""
+    """The markers of such old messages may have expired, so a replay could process the messages twice."""
     shop.write("a.jsonl", ("1", 1), at="2026-01-30T11:59:59Z")
     shop.write("b.jsonl", ("2", 2), at="2026-01-30T12:00:01Z")
     report = await shop.replay()
@@ -192,6 +192,6 @@ async def test_progress_adds_up_to_the_total_size_and_message_count(shop: Shop) 
 
 
 def test_a_dry_run_is_refused_for_a_latest_state_consumer() -> None:
-    """It has no markers to compare with."""
+    """A dry run looks up each message's marker, and a latest-state consumer writes no markers."""
     with pytest.raises(InvalidRequest, match="rates"):
         comparing(Runtime(app, {}).consumers["rates/$Default"].consumer)

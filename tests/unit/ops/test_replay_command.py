@@ -1,4 +1,4 @@
-"""The `replay` command: skipped files, journals, encodings, size limits and failure reports."""
+"""Tests how the `replay` command selects and decodes files, saves its progress, limits sizes and reports failures."""
 
 import io
 import json

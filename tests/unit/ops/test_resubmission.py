@@ -1,4 +1,4 @@
-"""Resubmitting, editing and discarding failed messages."""
+"""Tests how operators resubmit, edit and discard failed messages."""
 
 import asyncio
 from contextlib import aclosing

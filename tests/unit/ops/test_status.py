@@ -1,4 +1,4 @@
-"""`status`, and the `effects`, `sessions` and `outbox` commands."""
+"""Tests the `status`, `effects`, `sessions` and `outbox` commands."""
 
 from dataclasses import replace
 

@@ -1,4 +1,7 @@
-"""An app with a table beside its containers, on Azurite: operator commands, a resource and the purge timer."""
+"""Tests an app that uses Table storage (Azurite) as well as Cosmos DB.
+
+The operator commands, an HTTP resource and the timer that deletes expired markers must all work on the table.
+"""
 
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta

@@ -1,4 +1,4 @@
-"""Which environment a command acts on, and how settings files are read."""
+"""Tests how a command selects the environment that it acts on, and how it reads settings files."""
 
 import json
 import os

@@ -1,4 +1,7 @@
-"""A large dead-letter queue on Service Bus Standard, which has 1,000 credits a second."""
+"""Tests that commands limit their request rate on a large dead-letter queue, and retry throttled requests.
+
+Service Bus Standard throttles a namespace that uses more than 1,000 credits per second.
+"""
 
 import asyncio
 from collections import Counter

@@ -1,4 +1,4 @@
-"""The throughput and backlog figures of the console's overview."""
+"""Tests the throughput and backlog figures on the console's overview page."""
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import nullcontext
@@ -65,7 +65,7 @@ async def rates_and_backlogs(app: Any) -> dict[str, tuple[float | None, str]]:
 
 
 def markers(number: int, over: timedelta) -> list[tuple[str, datetime]]:
-    """Markers that are spread evenly over a period, newest first."""
+    """Return the consumer name and time of `number` markers, spread evenly over the period `over`, newest first."""
     return [("bookings", NOON - over * place / number) for place in range(1, number + 1)]
 
 
@@ -75,7 +75,7 @@ def markers(number: int, over: timedelta) -> list[tuple[str, datetime]]:
 async def test_the_rate_is_correct_below_and_above_the_marker_limit(
     number: int, over: timedelta, a_minute: float
 ) -> None:
-    """Above the limit only the newest markers are read, so the rate is measured over a shorter period."""
+    """The console reads a limited number of markers. If there are more, it computes the rate from the newest ones."""
     app = FakeServices()
     app.done["rooms"] = markers(number, over)
     rates = await rates_and_backlogs(app)

@@ -1,4 +1,4 @@
-"""Runs commands in an empty folder."""
+"""Provides the `cli` fixture, which runs `idempotent-consumers` commands in an empty folder."""
 
 import json
 import sys
@@ -10,7 +10,10 @@ from shared.cli.main import main
 
 @pytest.fixture
 def cli(tmp_path, monkeypatch, capsys):
-    """Returns the exit code and the JSON document. Each call imports the app anew, as a new process would."""
+    """Provide a function that runs a command and returns its exit code and JSON output.
+
+    Each call imports the app again, as a new process would.
+    """
     monkeypatch.chdir(tmp_path)
 
     def run(*arguments):
