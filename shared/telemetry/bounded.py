@@ -10,12 +10,15 @@ type Fields = Mapping[str, str | int | float | None]
 """The structured fields of a log record."""
 
 _MAX_ID_LENGTH = 256
-"""In characters: twice the Service Bus limit for a message id."""
+"""The longest id in telemetry, in characters. It is twice the Service Bus limit for a message id."""
 _MAX_TEXT_LENGTH = 1024
-"""In characters, for descriptions and error messages. A description lists at most ten validation errors."""
+"""The longest description or error message, in characters. A description lists at most ten validation errors."""
 _ELLIPSIS = "…"
 _MAX_NAMES = 50
-"""Distinct values of one metric attribute. Each is a billed time series, and a real app declares fewer than this."""
+"""The limit on distinct values of one metric attribute.
+
+Each value is a billed time series, and real apps need fewer.
+"""
 _OTHERS = "others"
 
 

@@ -1,4 +1,8 @@
-"""Log records for effects (external calls) and expired claims. docs/reference/telemetry.md lists the fields."""
+"""Builds the log records for external calls (effects) and expired claims.
+
+A claim is the lease that a worker takes on a message before making its external calls. If it expires, the message was
+left unfinished. docs/reference/telemetry.md lists the fields of each record.
+"""
 
 import json
 import logging
@@ -19,7 +23,7 @@ _NEXT_STEP = {
 
 
 def level(event: EffectEvent) -> int:
-    """Return the log level. An expired claim is an error only if redelivering its message cannot resolve it."""
+    """Return the log level. An expired claim (an unfinished message) is an error only if it needs an operator."""
     match event:
         case EffectDone():
             return logging.INFO
@@ -28,7 +32,7 @@ def level(event: EffectEvent) -> int:
 
 
 def sentence(event: EffectEvent) -> str:
-    """Return the log message. For an expired claim, it includes the operator's next step."""
+    """Return the log message. For an expired claim (an unfinished message), it includes the operator's next step."""
     match event:
         case EffectDone():
             return f"{event.consumer}: effect {event.effect} {event.how} in {event.seconds:.2f} s (key {event.key})"

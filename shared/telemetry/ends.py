@@ -1,4 +1,4 @@
-"""The outcome names and other attribute values that metrics, logs and traces share."""
+"""Defines the outcome names and other attribute values that metrics, logs and traces share."""
 
 from enum import StrEnum
 
@@ -26,7 +26,7 @@ class End(StrEnum):
     DUPLICATE = "duplicate"
     STALE = "stale"
     BUSY = "busy"
-    """Another worker has claimed the message, so it will be redelivered."""
+    """Another worker is processing the message, so it will be redelivered."""
     REJECTED = "rejected"
     FAILED = "failed"
     """The delivery ended with an exception, so the message will be redelivered."""
@@ -62,21 +62,24 @@ def cause_of(event: Retrying | RelayRetrying) -> str:
 
 
 def fault_in(event: Held) -> str:
-    """Return the likely cause of a repeated failure: `message` if other messages have succeeded since, else `code`."""
+    """Return why a message probably keeps failing: `message` if others have succeeded meanwhile, otherwise `code`."""
     return "message" if event.others_got_through else "code"
 
 
 def waits_for(event: ClaimLeft) -> str:
-    """Return what an expired claim needs: `person` if an operator must resolve it, or `message` for a redelivery."""
+    """Return what an unfinished message is waiting for: `person` (an operator) or `message` (its own redelivery)."""
     return "person" if event.needs_a_person else "message"
 
 
 def those_behind(event: LineBroken) -> str:
-    """Return what the later messages of a session do after a rejection: `wait` if it is blocked, otherwise `goOn`."""
+    """Return `wait` if a rejected message blocks the later messages of its session, or `goOn` if they continue."""
     return "wait" if event.stopped else "goOn"
 
 
 def text_of(error: Exception) -> str:
-    """Return the exception's class name, plus its text for a `TransientFailure`. Other texts may quote the message."""
+    """Return the exception's class name, plus its text if it is a `TransientFailure`.
+
+    The text of any other exception is left out, because it may quote the message body.
+    """
     kind = type(error).__name__
     return f"{kind}: {error}" if isinstance(error, TransientFailure) else kind

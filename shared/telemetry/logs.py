@@ -1,4 +1,4 @@
-"""Turns events into log records: a message, and the fields that docs/reference/telemetry.md lists.
+"""Writes the library's telemetry events to the log. docs/reference/telemetry.md lists the fields of each record.
 
 The fields are attributes of the log record, which Application Insights shows as `customDimensions`. They never contain
 message bodies, and long text is truncated. An exception that propagates to the Functions host is logged here only by
@@ -40,11 +40,11 @@ def quiet_sdks() -> None:
 
 
 def tell(event: Event) -> None:
-    """Log an event. This function is a `Hook`."""
+    """Write a telemetry event to the log, if its level is enabled."""
     level = _level(event)
     if _logger.isEnabledFor(level):
         invocation = underway()
-        # Add the invocation's fields for context. A `DeliveryEnded` event already has all of them.
+        # Add the current invocation's fields, such as the message id. A `DeliveryEnded` event has them already.
         known = _invocation_fields(invocation) if invocation and not isinstance(event, DeliveryEnded) else {}
         fields = {"event": type(event).__name__, **known, **_fields(event, invocation)}
         _logger.log(level, "%s", _message(event, fields), extra=_without_empty(fields))
@@ -53,7 +53,7 @@ def tell(event: Event) -> None:
 def _level(event: Event) -> int:
     match event:
         case StoreCall():
-            return logging.DEBUG  # at least one per message, too many for the default level
+            return logging.DEBUG  # every message makes at least one database request, too many to log by default
         case DeliveryEnded(error=BaseException()) | Held() | LineBroken(stopped=True):
             return logging.ERROR
         case DeliveryEnded(outcome=Rejected()) | Retrying() | SettlementFailed() | Parked() | LineBroken():
@@ -166,7 +166,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
 
 
 def _invocation_fields(invocation: Underway) -> Fields:
-    """Return the fields that all records of an invocation share. If it has one delivery, they identify that too."""
+    """Return the log fields of an invocation: its consumer and, if it has only one delivery, that delivery's ids."""
     delivery = invocation.only
     if delivery is None:
         return {"consumer": invocation.consumer}

@@ -1,4 +1,4 @@
-"""Turns events into metrics. To keep cardinality low, no attribute holds a message id, key or partition."""
+"""Records telemetry events as metrics. To keep cardinality low, no attribute holds a message id, key or partition."""
 
 from collections.abc import Sequence
 
@@ -54,10 +54,10 @@ class Metrics:
         self._outbox_retries = meter.create_counter("idempotency.outbox.retries")
         self._outbox_lag = meter.create_histogram("idempotency.outbox.lag", "s")
         self._outbox_oldest = meter.create_histogram("idempotency.outbox.oldest", "s")
-        self._destination = FewNames()  # the relay reads destination names from documents, so they could be anything
+        self._destination = FewNames()  # these names are read from outbox documents, so there could be any number
 
     def tell(self, event: Event) -> None:
-        """Record the metrics for an event. This method is a `Hook`."""
+        """Record the metrics for a telemetry event."""
         match event:
             case DeliveryEnded():
                 self.record_deliveries((event,))
@@ -104,7 +104,10 @@ class Metrics:
                 self._outbox_retries.add(1, {**where, "cause": cause_of(event)})
 
     def record_deliveries(self, events: Sequence[DeliveryEnded]) -> None:
-        """Record an invocation's deliveries: the count, the longest duration and the greatest lag of each outcome."""
+        """Record the metrics for the deliveries of one invocation.
+
+        Deliveries with the same outcome are recorded together, as their count, longest duration and greatest lag.
+        """
         groups: dict[tuple[str, End, Reason | None], list[DeliveryEnded]] = {}
         for event in events:
             groups.setdefault((event.consumer, end_in(event), reason_in(event)), []).append(event)
@@ -118,5 +121,5 @@ class Metrics:
             if enqueued := [event.delivery.enqueued_at for event in group if event.delivery.enqueued_at]:
                 self._lag.record(max(0.0, (now - min(enqueued)).total_seconds()), who)
             for event in group:
-                if isinstance(event.outcome, Duplicate):  # one sample each, because the workbook counts the samples
+                if isinstance(event.outcome, Duplicate):  # the workbook counts these samples, so record every duplicate
                     self._duplicate_age.record(max(0.0, (now - event.outcome.processed_at).total_seconds()), who)

@@ -1,4 +1,7 @@
-"""Log records for the outbox and its relay. docs/reference/telemetry.md lists the fields."""
+"""Builds the log records for the outbox and for the relay, which sends committed outbox messages to the broker.
+
+docs/reference/telemetry.md lists the fields of each record.
+"""
 
 import json
 import logging
@@ -35,7 +38,7 @@ def level(event: OutboxEvent) -> int:
     """Return the log level. ERROR is used for failures that a retry cannot fix."""
     match event:
         case OutboxStaged() | OutboxSent():
-            return logging.DEBUG  # the consumer of the message logs it too
+            return logging.DEBUG  # the consumer that receives the message also logs it
         case OutboxParked():
             return logging.ERROR
         case OutboxWaiting():
@@ -123,10 +126,13 @@ def _advice(event: RelayRetrying) -> str:
 
 
 def _error(event: RelayRetrying) -> str:
-    """Describe the cause of a retry. The exception's text is included only for a refusal or a `TransientFailure`."""
+    """Describe the cause of a retry.
+
+    The exception's text is included only for a refused send or a transient failure.
+    """
     return bounded_text(str(event.cause) if event.refusal else text_of(event.cause))
 
 
 def _quoted(text: str) -> str:
-    """Truncate and JSON-quote a value. Other programs can write outbox documents, so it may contain line breaks."""
+    """Truncate and JSON-quote a value from an outbox document, so that a line break in it cannot forge a log line."""
     return json.dumps(bounded_id(text))

@@ -21,7 +21,7 @@ def producers_of(messages: Iterable[Mapping[str, Property]]) -> list[SpanContext
 
 
 def traceparent_for(delivery: Delivery) -> str | None:
-    """Return the `traceparent` for outgoing messages: that of the current span, or else the delivery's producer."""
+    """Return the `traceparent` for outgoing messages: the current span's, or else the incoming message's."""
     here = get_current_span().get_span_context()
     context = here if here.is_valid else _producer_of(delivery.properties)
     if context is None:

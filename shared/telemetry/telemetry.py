@@ -1,4 +1,4 @@
-"""The `Telemetry` class, which receives a worker's events and wraps its function invocations in spans."""
+"""Defines `Telemetry`, which records the library's events and wraps each function invocation in a span."""
 
 import os
 from collections.abc import Sequence
@@ -26,25 +26,25 @@ class Telemetry:
     def __init__(
         self, meter: metrics.Meter, tracer: trace.Tracer, clock: Clock | None = None, *, log_every_event: bool = True
     ) -> None:
-        """Without `log_every_event`, a message that is processed on its first delivery is counted but not logged."""
+        """If `log_every_event` is false, a message that succeeds on its first delivery is counted but not logged."""
         self._metrics = Metrics(meter, clock or SystemClock())
         self._traces = Traces(tracer, self._metrics.record_deliveries)
         self._log_every_event = log_every_event
 
     @classmethod
     def of_process(cls) -> Self:
-        """Use the process's OpenTelemetry providers and the app setting `IDEMPOTENCY_LOG_EVERY_EVENT`."""
+        """Create an instance from the global OpenTelemetry providers and the setting `IDEMPOTENCY_LOG_EVERY_EVENT`."""
         every_event = os.environ.get(LOG_EVERY_EVENT, "").strip().lower() in ("true", "1")
         return cls(metrics.get_meter(_SCOPE), trace.get_tracer(_SCOPE), log_every_event=every_event)
 
     def hook(self, event: Event) -> None:
-        """Record an event in metrics, traces and logs. Pass this method wherever a `Hook` is expected."""
+        """Record an event in metrics, traces and logs. Pass this method as a consumer's `hook`."""
         if not isinstance(event, DeliveryEnded):
             for tell in (self._metrics.tell, self._traces.tell, tracebacks.tell, logs.tell):
                 harmless(tell, event)
             return
         if (invocation := underway()) and not invocation.finished:
-            invocation.ended.append(event)  # recorded together when the invocation ends
+            invocation.ended.append(event)  # the metrics of all deliveries are recorded when the invocation ends
         else:
             harmless(self._metrics.tell, event)
         if self._log_every_event or not isinstance(event.outcome, Processed) or event.delivery.attempt > 1:
@@ -63,7 +63,7 @@ class Telemetry:
         return self._traces.request(consumer, route, deliveries)
 
     def page(self, container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:
-        """Return a context manager that traces the relay while it sends the outbox messages of a change feed page."""
+        """Return a context manager that traces the sending of the outbox messages in one change feed page."""
         return self._traces.page(container, entries)
 
     def traceparent(self, delivery: Delivery) -> str | None:

@@ -1,6 +1,6 @@
-"""Logs the traceback of a failing handler at its first retry, for development.
+"""Logs the traceback of a failing handler at its first retry, for use during development.
 
-An exception's text may quote the message, so this is off unless `IDEMPOTENCY_LOG_TRACEBACKS` is `true`.
+An exception's text may quote the message body, so this is off unless `IDEMPOTENCY_LOG_TRACEBACKS` is `true`.
 """
 
 import logging
@@ -17,7 +17,7 @@ _logger = logging.getLogger("idempotency")
 
 
 def tell(event: Event) -> None:
-    """Log the traceback if the event reports an unexpected exception. This function is a `Hook`."""
+    """Log the traceback if the event reports an unexpected exception and traceback logging is turned on."""
     if not isinstance(event, Retrying | Held) or os.environ.get(SETTING, "").lower() != "true":
         return
     error = event.cause if isinstance(event, Retrying) else event.error

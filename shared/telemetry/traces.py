@@ -1,4 +1,4 @@
-"""Creates spans for invocations, database requests and effects. docs/reference/telemetry.md lists them."""
+"""Creates spans for invocations, database requests and external calls (effects). See docs/reference/telemetry.md."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -24,10 +24,10 @@ _FIRST_ERROR = 400
 
 
 class Traces:
-    """Creates a span for each invocation, with a child span for each database request and each effect."""
+    """Creates a span for each invocation, with a child span for each database request and external call (effect)."""
 
     def __init__(self, tracer: trace.Tracer, on_end: Callable[[Sequence[DeliveryEnded]], None] | None = None) -> None:
-        """`on_end` receives the deliveries of each invocation when it returns or raises."""
+        """When an invocation returns or raises, `on_end` is called with the results of its deliveries."""
         self._tracer = tracer
         self._on_end = on_end
 
@@ -44,14 +44,14 @@ class Traces:
         return self._in_span(partial(self._start_request, consumer, route, deliveries), Underway(consumer, deliveries))
 
     def page(self, container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:
-        """Trace a change feed page, with links to the spans that published its messages.
+        """Trace the sending of the outbox messages in a change feed page, with links to the spans that published them.
 
         Most pages contain no outbox messages, and those get no span.
         """
         return self._in_span(partial(self._start_page, container, entries)) if entries else nullcontext()
 
     def tell(self, event: Event) -> None:
-        """Create a span for a database request or an effect that has just finished. This method is a `Hook`."""
+        """Create a span if the event reports a finished database request or external call (effect)."""
         if not isinstance(event, StoreCall | EffectDone) or _is_unsampled():
             return
         match event:
@@ -84,7 +84,7 @@ class Traces:
 
     def _start_request(self, consumer: str, route: str, deliveries: Sequence[Delivery]) -> Span:
         parent, links = _parent_and_links(deliveries)
-        # OpenTelemetry, "Semantic conventions for HTTP spans".
+        # The attribute `http.route` is from OpenTelemetry, "Semantic conventions for HTTP spans".
         attributes: Attributes = {"consumer": consumer, "http.route": route}
         return self._tracer.start_span(f"process {route}", parent, SpanKind.SERVER, attributes, links)
 
@@ -132,7 +132,7 @@ class Traces:
 
 
 def _linked(span: Span, messages: Iterable[Mapping[str, Property]]) -> Span:
-    """Link a span to its messages' producers. Their contexts are parsed only if the span is sampled."""
+    """Link a span to the traces of the messages' producers. If the span is not sampled, skip that work."""
     if span.is_recording():
         for producer in producers_of(messages):
             span.add_link(producer)
@@ -140,7 +140,7 @@ def _linked(span: Span, messages: Iterable[Mapping[str, Property]]) -> Span:
 
 
 def _is_unsampled() -> bool:
-    """Return whether the sampler dropped the span of this invocation or relay page, and so all its child spans."""
+    """Return whether sampling dropped the span of this invocation or change feed page. Its children are dropped too."""
     span = trace.get_current_span()
     if span.is_recording():
         return False
@@ -164,7 +164,10 @@ def _parent_and_links(deliveries: Sequence[Delivery]) -> tuple[context.Context, 
 
 
 def _end(span: Span, invocation: Underway | None, error: BaseException | None) -> None:
-    """End the span. Only an exception's class is recorded: its text may quote the message, and the host logs it."""
+    """End the span. Only an exception's class is recorded, because its text may quote the message body.
+
+    The Functions host logs the full exception.
+    """
     if invocation and span.is_recording():
         span.set_attributes(_delivery_attributes(invocation) if invocation.only else _outcome_counts(invocation))
     if error:

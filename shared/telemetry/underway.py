@@ -9,11 +9,10 @@ from ..idempotency import Delivery, DeliveryEnded
 
 @dataclass(slots=True)
 class Underway:
-    """One invocation of a trigger."""
+    """The state of one function invocation."""
 
     consumer: str
     deliveries: Sequence[Delivery]
-    """The deliveries that the invocation received."""
     ended: list[DeliveryEnded] = field(default_factory=list)
     """One event for each delivery that has ended so far."""
     finished: bool = False

@@ -1,4 +1,4 @@
-"""Test an app in memory. `Harness` runs scenarios; `verify` searches for races and faults that break a handler."""
+"""Runs an app in memory for tests. `Harness` runs scenarios; `verify` finds races and faults that break a handler."""
 
 from .harness import Harness
 from .messages import EffectCall, Message, PublishedMessage, RejectedMessage, Request, Response, Tick

@@ -33,11 +33,11 @@ class Call:
     kind: CallKind
     execute: Callable[[], Awaitable[Any]]
     describe: Callable[[], str]
-    """What the call does, as a phrase such as "reads 'balance'"."""
+    """Returns a phrase for the failure report, such as "reads 'balance'"."""
 
 
 type Gate = Callable[[Call], Awaitable[Any]]
-"""Decides when a call executes, and whether its caller gets the response."""
+"""A function that intercepts each outgoing call. It can delay the call, fail it, or drop its response."""
 
 
 @dataclass(slots=True, eq=False)
@@ -52,9 +52,9 @@ class Invocation:
     retrying: bool = False
     """Whether the invocation has waited to retry after a transient failure."""
     skipped_steps: set[str] = field(default_factory=set)
-    """The effects that `work.completed_effect` reported as completed by an earlier run of the handler."""
+    """The external calls (effects) that an earlier run of the handler had made, as found by `work.completed_effect`."""
     compensating_steps: set[str] = field(default_factory=set)
-    """The effects that the handler requested after `work.completed_effect` had found one, such as a refund."""
+    """The external calls, such as a refund, that the handler requested after finding a call from an earlier run."""
     partitions: set[Partition] = field(default_factory=set)
 
 

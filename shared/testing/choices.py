@@ -1,4 +1,4 @@
-"""The source of every scheduling decision in a run. Replaying the same choices reproduces the run."""
+"""Makes and records the scheduling choices in one run of `verify`. Replaying the same choices reproduces the run."""
 
 from collections.abc import Sequence
 from random import Random
@@ -19,7 +19,10 @@ class Choices:
         """The number of options that each decision had."""
 
     def pick(self, count: int, faults: int = 0) -> int:
-        """Pick one of `count` options, of which the last `faults` inject a fault. A sole option is not recorded."""
+        """Return an index below `count`. The last `faults` options are those that inject a fault.
+
+        If there is only one option, the choice is not recorded.
+        """
         if count == 1:
             return 0
         position = len(self.picked)
@@ -37,7 +40,7 @@ class Choices:
 
     @property
     def short(self) -> tuple[int, ...]:
-        """The picked indexes without trailing zeros, which a replay picks by default."""
+        """The picked indexes without trailing zeros. A replay does not need those, because it picks 0 by default."""
         end = len(self.picked)
         while end and not self.picked[end - 1]:
             end -= 1

@@ -1,4 +1,4 @@
-"""Compares the results of two runs, and explains the difference."""
+"""Compares the documents and published messages of two test runs, and describes the differences."""
 
 import json
 from collections import Counter
@@ -16,7 +16,7 @@ _MISSING = object()
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """One document or published message, without its ignored fields."""
+    """A document or published message in comparable form, without the fields that the test ignores."""
 
     place: str
     """The container or destination."""

@@ -1,4 +1,4 @@
-"""Fakes for the external services behind an app's effects."""
+"""Fakes the external services that an app's handlers call through `work.effect`."""
 
 import inspect
 from collections.abc import Collection, Mapping
@@ -15,14 +15,14 @@ from .messages import EffectCall
 
 
 class FakeEffects:
-    """Responds to every call and look-up, and records which calls took effect."""
+    """Simulates external services: responds to calls and to queries about earlier calls, and records what succeeded."""
 
     def __init__(self, fakes: Mapping[str, object], *, real: bool = False, repeatable: bool = False) -> None:
-        """`fakes` maps effect names to their fake responses.
+        """`fakes` maps the names of effects (external calls) to their fake responses.
 
-        * `real`: an effect without a fake runs the handler's own callable.
-        * `repeatable`: an idempotency key gets the same response in every run. A call whose outcome is unknown can
-          always be looked up, which simulates an operator who resolves it correctly.
+        * `real`: if true, an effect without a fake runs the handler's own callable.
+        * `repeatable`: if true, an idempotency key gets the same response in every run. A call whose outcome is unknown
+          can then always be looked up, which simulates an operator who resolves it correctly.
         """
         self.fakes = fakes
         self.calls: list[EffectCall] = []
@@ -36,11 +36,11 @@ class FakeEffects:
         self.calls, self._performed, self._results = [], [], {}
 
     def performed_by(self, invocations: Collection[Invocation]) -> list[EffectCall]:
-        """Return the calls that took effect, without repeats that the provider deduplicated by idempotency key."""
+        """Return the successful calls of these invocations, except repeats that the fake service deduplicated."""
         return [call for invocation, call in self._performed if invocation in invocations]
 
     def install(self, consumer: IdempotentConsumer[Any], gate: Gate) -> IdempotentConsumer[Any]:
-        """Return a copy of the consumer whose effect calls and look-ups go to this object."""
+        """Return a copy of the consumer that uses these fakes to make external calls and look up their results."""
         declared = {effect.name: effect for effect in consumer.effects}
 
         async def handler(message: object, work: UnitOfWork) -> Any:

@@ -1,6 +1,6 @@
-"""Runs a list of messages under one schedule, which is a sequence of choices.
+"""Runs a list of messages under one schedule: a sequence of choices that sets the order of calls and the faults.
 
-Every delivery runs until it calls the store, an external service or the broker. The schedule then picks what happens
+Every delivery pauses when it calls the store, an external service or the broker. The schedule then picks what happens
 next. Option 0 continues the delivery that ran last, so a schedule of zeros processes the messages one at a time. Every
 other choice introduces one race or one fault.
 """
@@ -24,11 +24,11 @@ from .sandbox import Sandbox
 MAX_JOBS = 100
 """The limit on messages in one run, including published ones. Exceeding it suggests a publishing cycle."""
 _MAX_FAULTS = 3
-"""The limit on faults in one run. It allows a fault during the recovery from another fault."""
+"""The limit on faults in one run. It is above 1 so that a fault can also hit the recovery from an earlier fault."""
 _MAX_DELIVERIES = 10
 """Service Bus's default `MaxDeliveryCount`."""
 _MAX_STEPS = 20_000
-"""Stops a run in which a handler polls forever."""
+"""The limit on scheduling steps in one run. It stops a handler that polls forever."""
 _REDELIVERY_SECONDS = 60.0
 """The delay before a failed message is redelivered. It equals the default lock duration of Service Bus."""
 
@@ -81,7 +81,10 @@ class Job:
 
     @property
     def decided_at(self) -> int:
-        """The step of the job's last commit, or else its last read. Sorting by it gives the likeliest serial order."""
+        """The step number of the job's last commit, or of its last read if it never committed.
+
+        Sorting jobs by this number gives the one-at-a-time order that is most likely to produce the same result.
+        """
         return self.last_commit or self.last_read
 
     @property
@@ -109,7 +112,10 @@ class Attempt(Invocation):
 
 
 class Execution:
-    """Runs jobs in a sandbox. Unless `route` is false, published messages become further jobs."""
+    """Delivers messages (jobs) to the in-memory app.
+
+    Messages that it publishes are delivered too if `route` is true.
+    """
 
     def __init__(self, sandbox: Sandbox, choices: Choices, *, route: bool = True) -> None:
         self.jobs: list[Job] = []
@@ -127,7 +133,7 @@ class Execution:
         sandbox.gate = self._gate
 
     def run(self, jobs: Sequence[Job]) -> None:
-        """Deliver the jobs until all have ended. Raises `Violation`."""
+        """Deliver the jobs until all have ended. Raises `Violation` if a handler fails or never finishes."""
         self._phase_start = len(self.jobs)
         for job in jobs:
             self._sandbox.clock.advance_to(job.envelope.sent_at)
@@ -170,8 +176,8 @@ class Execution:
             if lane is None or lane not in busy:
                 deliveries.append(partial(self._dequeue, entry))
                 busy.add(lane)
-        # Do not advance time while a call is pending, or while a retrying delivery may depend on a queued message.
-        # Otherwise that delivery could time out before the message arrives.
+        # Do not advance time while a call is pending. Do not advance it either while one delivery is retrying and
+        # another is queued: the first may need the queued message, and would time out before it arrives.
         waits = deliveries and any(each.retrying and not each.disturbed for each in self._running)
         timer = self._sandbox.loop.next_timer()
         if calls or waits or timer is None or not self._running:
@@ -204,7 +210,7 @@ class Execution:
             assert isinstance(attempt, Attempt)  # noqa: S101 - an Execution creates only Attempts
             parent = attempt.job
             parent.published.append(message)
-            # A handler that reschedules itself would never end, so only one delay in a chain is followed.
+            # Deliver at most one delayed message per chain, or a handler that reschedules itself would run forever.
             if self._route and not (message.due and parent.delayed):
                 for envelope in self._sandbox.router.subscribers(message.as_input(), parent.envelope.sent_at):
                     label = f"{parent.label}.{len(parent.published)} ({envelope.target.name})"

@@ -1,4 +1,4 @@
-"""`Harness`: runs an app in memory, one scenario at a time."""
+"""Defines `Harness`, which runs an app in memory, one test scenario at a time."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -19,7 +19,7 @@ _MAX_WAIT = timedelta(days=1)
 _STUCK_SECONDS = 5.0
 """How long, in real time, a handler may wait for the test, for example on an `asyncio.Event`."""
 _POLL_SECONDS = 0.001
-__tracebackhide__ = True  # pytest shows the test and the handler only
+__tracebackhide__ = True  # hides this module's frames in pytest tracebacks
 
 
 class _MessageFields(TypedDict, total=False):
@@ -53,10 +53,11 @@ class Harness:
     ) -> None:
         """Create a harness with empty containers.
 
-        * `effects`: fakes by effect name. Each is a result, an exception, or a function that takes the `EffectCall`.
+        * `effects`: fakes for external calls, by effect name. Each is a result, an exception, or a function that takes
+          the `EffectCall`.
         * `real_effects`: if true, an effect without a fake runs the handler's own callable. Otherwise it returns a
           placeholder: a string, or a value of its `result_shape`.
-        * `dependencies`: maps the result of `app.dependency` to the object to use instead.
+        * `dependencies`: replacement objects, keyed by the value that `app.dependency` returned.
         * `settings`: values for `app.setting`, by name.
         * `route`: whether published messages are delivered to the app's own consumers.
         * `now`: the time at which the virtual clock starts.
@@ -107,7 +108,7 @@ class Harness:
         return invocation.response
 
     async def run_timer(self, name: str, due: datetime | None = None) -> list[Outcome]:
-        """Run the timer `name` for the scheduled time `due`, and return the outcome of each occurrence.
+        """Run the timer `name` for the scheduled time `due`, and return one outcome for each scheduled time processed.
 
         `due` defaults to the latest scheduled time according to the timer's `every=`, or to now if it has none.
         """
@@ -156,7 +157,7 @@ class Harness:
         return list(self._sandbox.rejected)
 
     def calls(self, effect: str | None = None) -> list[EffectCall]:
-        """Return the calls of one effect, or of all effects, in order. Failed calls are included."""
+        """Return the external calls made for one effect, or for all effects, in order. Failed calls are included."""
         if effect is not None:
             known("effect", effect, self._sandbox.effect_names)
         return [each for each in self._sandbox.effects.calls if effect in (None, each.name)]

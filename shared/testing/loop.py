@@ -1,7 +1,7 @@
-"""A deterministic event loop with virtual time.
+"""Provides a deterministic asyncio event loop with virtual time.
 
-In the standard loop, real time and socket activity decide what runs next. This loop runs ready callbacks in order until
-none is left, and then stops. The caller decides which pending call completes, and when time passes.
+In the standard loop, the order of callbacks depends on real time and socket activity. This loop runs ready callbacks in
+order until none is left, and then stops. The caller chooses which pending call completes, and when time passes.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ class RealIOError(RuntimeError):
 
 
 class _Callback:
-    """A scheduled call; a cheaper `asyncio.Handle`."""
+    """A scheduled callback. It replaces `asyncio.Handle`, which is slower."""
 
     __slots__ = ("args", "context", "function")
 
@@ -38,7 +38,10 @@ class _Callback:
 
 
 class Loop(asyncio.AbstractEventLoop):
-    """Supports tasks, futures, locks, `gather`, `sleep`, `timeout` and `to_thread`, but no sockets or subprocesses."""
+    """An event loop with virtual time and no sockets or subprocesses.
+
+    It supports tasks, futures, locks, `gather`, `sleep`, `timeout` and `to_thread`.
+    """
 
     def __init__(self) -> None:
         self._ready: deque[_Callback] = deque()
@@ -58,13 +61,13 @@ class Loop(asyncio.AbstractEventLoop):
                     callback.context.run(callback.function, *callback.args)
 
     def next_timer(self) -> float | None:
-        """The time at which the earliest timer is due, or None if there is no timer."""
+        """Return the time at which the earliest timer is due, or None if there is no timer."""
         while self._timers and self._timers[0][2].cancelled():
             heapq.heappop(self._timers)
         return self._timers[0][0] if self._timers else None
 
     def advance_to(self, when: float) -> None:
-        """Move time forward, and make the timers that are due by then ready."""
+        """Move time forward to `when`, and queue the callbacks of the timers that are due by then."""
         self._time = max(self._time, when)
         while self._timers and self._timers[0][0] <= self._time:
             self._ready.append(heapq.heappop(self._timers)[2])
@@ -100,7 +103,7 @@ class Loop(asyncio.AbstractEventLoop):
         return asyncio.Task(coro, loop=self, **options)
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]  # noqa: ARG002
-        """Call the function at once, because a thread would make the order of events vary."""
+        """Call the function on the current thread, because another thread would make the order of events vary."""
         future = self.create_future()
         try:
             with _running(None):
@@ -135,7 +138,7 @@ class Loop(asyncio.AbstractEventLoop):
 
 @dataclass(frozen=True, slots=True)
 class VirtualClock:
-    """The `Clock` of code that runs on a `Loop`."""
+    """A clock that reads the virtual time of a test's event loop. Implements the `Clock` protocol."""
 
     loop: Loop
     start: datetime

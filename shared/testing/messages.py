@@ -1,4 +1,4 @@
-"""What a test sends to an app, and what it gets back."""
+"""Defines the messages and requests that a test sends to an app, and the results that it gets back."""
 
 import json
 from collections.abc import Mapping
@@ -18,12 +18,15 @@ class Message:
     """A Service Bus message or an Event Hubs event."""
 
     source: str
-    """The queue, topic or event hub. To reach only one consumer, use `topic/subscription`, `hub/group` or its name."""
+    """The name of the queue, topic or event hub.
+
+    To reach only one consumer, pass `topic/subscription`, `hub/group` or the consumer's name.
+    """
     body: object
     """`bytes` and `str` are sent as they are; a dict, list, dataclass or pydantic model is sent as JSON."""
     _: KW_ONLY
     message_id: str | None = None
-    """Generated if None. An empty string sends the message without an id."""
+    """The message id, which is generated if None. An empty string sends the message without an id."""
     subject: str | None = None
     session_id: str | None = None
     partition_key: str | None = None
@@ -42,10 +45,10 @@ class Request:
     path: str
     """The URL path, with or without the `/api/` prefix. It may include a query string."""
     body: object = b""
-    """Encoded like `Message.body`."""
+    """`bytes` and `str` are sent as they are; a dict, list, dataclass or pydantic model is sent as JSON."""
     _: KW_ONLY
     idempotency_key: str | None = None
-    """Generated if None. An empty string omits the header."""
+    """The `Idempotency-Key` header, which is generated if None. An empty string omits the header."""
     headers: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -109,7 +112,7 @@ class PublishedMessage(Outgoing):
 
 @dataclass(frozen=True, slots=True)
 class RejectedMessage:
-    """A delivery that was dead-lettered, parked, or refused with an HTTP error."""
+    """A delivery that was dead-lettered, parked (saved for an operator), or refused with an HTTP error."""
 
     consumer: str
     message_id: str | None
@@ -120,7 +123,7 @@ class RejectedMessage:
 
 @dataclass(frozen=True, slots=True)
 class EffectCall:
-    """One call of an effect."""
+    """An external call that a handler made through `work.effect`."""
 
     name: str
     key: str | int | None
@@ -146,7 +149,7 @@ def unbatched(sent: Input) -> list[Input]:
 
 
 def encode(body: object) -> tuple[bytes, str | None]:
-    """The bytes of a body, and the content type that a producer would declare for it."""
+    """Return the body as bytes, with the content type that a producer would declare for it."""
     if isinstance(body, bytes | str):
         return body.encode() if isinstance(body, str) else body, None
     value = to_json(body)

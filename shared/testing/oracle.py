@@ -1,4 +1,4 @@
-"""Checks that the result of a run equals that of processing the same messages once each, one at a time.
+"""Checks that the result of a test run equals that of some serial order: each message processed once, one at a time.
 
 A handler works in one partition, so the order of messages in different partitions does not matter. Each group of
 messages that share a partition is therefore compared on its own, which keeps the number of serial orders small.
@@ -18,7 +18,7 @@ from .report import Violation
 from .sandbox import Sandbox
 
 _MAX_ORDERS = 720
-"""The limit on serial orders tried for one group, likeliest first. 720 covers every order of six messages."""
+"""The limit on one-at-a-time orders to try for a group of messages. Six messages have 720 possible orders."""
 
 _IGNORE = 'If a field is a generated id or a timestamp, pass ignore=["field"].'
 _NOT_REPEATABLE = (
@@ -55,11 +55,11 @@ class _Group:
 class _Result:
     facts: Facts
     steps: Mapping[str, set[str]]
-    """The effects of each job, by its label. They may differ between runs: a race can add a call and its reversal."""
+    """The external calls of each job, by job label. They can vary, because a race can add a call and its reversal."""
 
 
 class Oracle:
-    """Compares runs with serial orders of the same messages, and caches the result of each order."""
+    """Compares a run with the results of processing its messages one at a time, and caches the result of each order."""
 
     def __init__(self, sandbox: Sandbox, ignore: Collection[str]) -> None:
         self.runs = 0
@@ -96,9 +96,10 @@ class Oracle:
                 raise Violation("An effect is unaccounted for.", [detail], advice)
 
     def _mismatch(self, group: _Group, actual: _Result) -> list[str] | None:
-        """Describe how the result differs from the closest serial order, or return None if an order matches.
+        """Describe how the result differs from that of the closest one-at-a-time order, or return None if one matches.
 
-        Raises `Violation` if the only orders that match leave out an effect call that the run made and did not reverse.
+        Raises `Violation` if the documents and messages match, but the run made an extra external call and did not
+        reverse it.
         """
         tried: dict[tuple[Job, ...], _Result | None] = {}
         unreversed: list[str] = []
@@ -135,7 +136,8 @@ class Oracle:
         replayed: dict[Job, Job] = {}
         for job in order:
             envelope = job.envelope
-            # The parent may have generated different ids in this replay, so use the message that it published now.
+            # The job that published this message may have generated different ids in this replay, so use the message
+            # from the replay instead of the original.
             if (parent := _parent(job, order)) and job.index < len(published := replayed[parent].published):
                 envelope = replace(envelope, input=published[job.index].as_input())
             replayed[job] = Job(job.label, envelope)
@@ -160,7 +162,10 @@ class Oracle:
 
 
 def _unreversed(jobs: Sequence[Job], actual: _Result, serial: _Result) -> Iterator[str]:
-    """Describe the extra effect calls that a handler found with `work.completed_effect` but did not compensate."""
+    """Describe each extra external call that a handler found with `work.completed_effect` but did not reverse.
+
+    A call is extra if the actual run made it and the one-at-a-time (`serial`) run did not.
+    """
     for job in jobs:
         extra = actual.steps[job.label] - serial.steps[job.label]
         if not any(extra & each.compensating_steps for each in job.deliveries):
@@ -180,7 +185,10 @@ def _parent(job: Job, among: Collection[Job]) -> Job | None:
 
 
 def _orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
-    """Yield serial orders, likeliest first: sorted by `decided_at`, then with one job moved, then all the others."""
+    """Yield the orders in which the jobs could run one at a time, starting with the likeliest to match the actual run.
+
+    The order of the actual commits comes first, then that order with one job moved, and then all the others.
+    """
     likely = sorted(jobs, key=lambda job: job.decided_at)
     rests = ((job, [each for each in likely if each is not job]) for job in likely)
     moved = ((*rest[:to], job, *rest[to:]) for job, rest in rests for to in range(len(likely)))

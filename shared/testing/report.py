@@ -14,13 +14,13 @@ from .store import business_fields
 
 _MAX_STEPS = 60
 _MAX_DETAILS = 12
-"""These two limits on the lines of a report keep it to about one screen."""
+"""The most schedule steps and detail lines in a report. These limits keep it to about one screen."""
 _WIDTH = 100
 _NOT_EXECUTED = object()
 
 
 class Violation(Exception):
-    """A run broke the processing guarantee. Violations with the same headline count as the same kind of failure."""
+    """A failure that `verify` found. Two violations with the same headline are treated as the same kind of failure."""
 
     def __init__(
         self, headline: str, details: Sequence[str], advice: str = "", *, cause: Exception | None = None
@@ -40,7 +40,7 @@ class Violation(Exception):
 
 @dataclass(slots=True)
 class Step:
-    """One step of a schedule. Its text is built lazily, because only a failing run is reported."""
+    """One line in a report's list of steps. Its text is built lazily, because only a failing run is reported."""
 
     actor: str
     phrase: str

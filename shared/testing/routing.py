@@ -1,4 +1,4 @@
-"""Decides which functions receive a message or request, as the brokers and the Functions host would."""
+"""Finds the functions that receive a test's message or request, as the brokers and the Functions host would."""
 
 import itertools
 import re
@@ -16,7 +16,7 @@ from .messages import Input, Message, Request, Tick, encode
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A consumer, or another generated HTTP function such as a resource."""
+    """A function that can receive a test's input: a consumer, or another HTTP function that the app generates."""
 
     name: str
     source: str
@@ -33,14 +33,17 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """An input addressed to one function. Its body is already encoded and its id is set, so every copy is identical."""
+    """A message, request or timer run that is addressed to one function.
+
+    Its body is already encoded and its id is set, so every delivery of it is identical.
+    """
 
     target: Target
     input: Input
     sent_at: datetime
     sequence_number: int = 0
     lane: Hashable = None
-    """The session or Event Hubs partition key. Envelopes in the same lane are delivered one at a time, in order."""
+    """Identifies the session or Event Hubs partition key. Envelopes that share it are delivered serially, in order."""
     route_params: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -128,7 +131,7 @@ def _envelopes(targets: Sequence[Target], message: Message, now: datetime, numbe
 
 
 def _pattern(route: str) -> str:
-    """A route template as a regular expression. Constraints such as `:int` are not checked."""
+    """Convert a route template to a regular expression. Constraints such as `:int` are not checked."""
     pattern, end, route = "", 0, "/" + route.strip("/")
     for parameter in ROUTE_PARAMETER.finditer(route):
         pattern += re.escape(route[end : parameter.start()])

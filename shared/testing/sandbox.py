@@ -1,4 +1,4 @@
-"""An app's runtime with every Azure service replaced by an in-memory fake. `Harness` and `verify` both use it."""
+"""Runs an app with every Azure service replaced by an in-memory fake. `Harness` and `verify` both use it."""
 
 import asyncio
 import logging
@@ -53,7 +53,7 @@ class Sandbox:
         documents: Sequence[tuple[str, object, object]] = (),
         expire: bool = True,
     ) -> None:
-        """`documents` are seeded at each reset. If `expire` is false, documents and signatures never expire."""
+        """Each reset stores `documents` again. If `expire` is false, documents and webhook signatures never expire."""
         if now.utcoffset() is None:
             raise ValueError("now= needs a time zone. Pass tzinfo=UTC.")
         if not all(isinstance(each, tuple | list) and len(each) == 3 for each in documents):
@@ -110,12 +110,12 @@ class Sandbox:
         return self.stores[known("container", container, self.stores)]
 
     def take_published(self) -> list[tuple[Invocation, PublishedMessage]]:
-        """The messages committed since the last call."""
+        """Return the messages that were committed to the outbox since the last call of this method."""
         taken, self._published = self._published, []
         return taken
 
     async def invoke(self, envelope: Envelope, count: int, invocation: Invocation) -> None:
-        """Run a function in the current task of `loop`, and record in `invocation` how it ended."""
+        """Run the envelope's function and record its result in `invocation`. Call this from a task on `self.loop`."""
         INVOCATION.set(invocation)
         SIGNATURE_CLOCK.set(self._signature_clock)
         try:
@@ -189,7 +189,10 @@ class Sandbox:
 
 
 class _Sink:
-    """Discards parked events and outgoing messages. The sandbox has already recorded them from hooks and commits."""
+    """A fake sender and store for rejected events.
+
+    It discards everything, because the sandbox keeps its own records.
+    """
 
     async def park(self, event: object) -> bool:  # noqa: ARG002 - required by the interface
         return True
@@ -202,13 +205,13 @@ class _Sink:
 
 
 async def _in_turn(call: Call) -> Any:
-    """Let every other invocation reach its next call first."""
+    """Execute a call after yielding to the event loop, so that concurrent invocations interleave."""
     await asyncio.sleep(0)
     return await call.execute()
 
 
 def _capture_http_error(record: logging.LogRecord) -> bool:
-    """A log filter that captures the exception behind a 500 response, so that the test raises it instead."""
+    """Log filter: save the exception behind a 500 response instead of logging it, so that the test can raise it."""
     invocation = INVOCATION.get(None)
     if invocation and record.exc_info and isinstance(error := record.exc_info[1], Exception):
         invocation.error = error

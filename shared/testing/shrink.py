@@ -4,14 +4,17 @@ from collections.abc import Callable, Iterator
 
 type Numbers = tuple[int, ...]
 type Fails = Callable[[Numbers, Numbers], bool]
-"""Runs a plan under a schedule, and returns whether the run fails."""
+"""Runs a test case, given as a list of inputs (plan) and a list of scheduling choices, and returns whether it fails."""
 
 _MAX_TRIES = 3_000
 """The limit on candidates that one call of `shortest` tries."""
 
 
 def shortest(plan: Numbers, schedule: Numbers, fails: Fails) -> tuple[Numbers, Numbers]:
-    """Return the simplest failing plan and schedule found. Removing numbers is tried before lowering them."""
+    """Return the simplest inputs (plan) and scheduling choices found for which `fails` is still true.
+
+    Removing numbers is tried before lowering them.
+    """
     tries, better = 0, True
     while better:
         better = False

@@ -1,4 +1,4 @@
-"""An in-memory container that a test can inspect. Its calls go through a `Gate`, which can delay or fail them."""
+"""Provides an in-memory container that a test can inspect. A `Gate` function can delay or fail each of its calls."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import fields
@@ -27,7 +27,7 @@ _BOOKKEEPING = ("version", "line")
 
 
 class GatedStore:
-    """A `MemoryStore` that reports the messages committed to its outbox."""
+    """An in-memory container that sends each call through `gate`, and each committed outbox message to `publish`."""
 
     _limits = Limits()
 
@@ -61,7 +61,7 @@ class GatedStore:
         _run_sync(self._commit(text, [Upsert(id, body)]))
 
     def documents(self, partition: object) -> list[dict[str, Any]]:
-        """The business documents of a partition, ordered by id."""
+        """Return the documents of a partition in id order, without the library's own, such as markers."""
         text = self._key.text(partition)
         stored = (_run_sync(self._memory.read(text, id)) for id in sorted(self._ids.get(text, ())))
         return [body for document in stored if document and (body := business_fields(document))]
@@ -145,7 +145,7 @@ class GatedTable(Unindexed, GatedStore):
 
 
 def business_fields(document: Document) -> dict[str, Any] | None:
-    """The document as a handler sees it; None if it is one of the library's own."""
+    """Return the document as a handler sees it, or None if it is one of the library's own, such as a marker."""
     body = document.whole
     is_bookkeeping = body.get("type") in _BOOKKEEPING and "consumer" in body
     if is_bookkeeping or is_tombstone(body) or document.id.startswith((MARKER_PREFIX, OUTBOX_PREFIX)):

@@ -1,4 +1,4 @@
-"""Builds the trigger objects that the Functions worker would, and passes them to the library's real trigger code."""
+"""Builds trigger objects as the Functions worker does, and passes them to the library's real transport code."""
 
 import base64
 import json
@@ -29,7 +29,7 @@ class _Settlement:
 
 
 async def trigger(declared: Declared, envelope: Envelope, count: int) -> func.HttpResponse | None:
-    """Run a consumer's function. `count` is the delivery count, from 1."""
+    """Run a consumer's function. `count` is the delivery count, starting at 1."""
     sent = envelope.input
     match declared:
         case service_bus.QueueConsumer() | service_bus.SubscriptionConsumer() if isinstance(sent, Message):
@@ -47,7 +47,7 @@ async def trigger(declared: Declared, envelope: Envelope, count: int) -> func.Ht
             with suppress(timer.OccurrenceRejected):
                 await timer.consume(declared, TimerRequest(past_due=count > 1, schedule_status=status))
         case timer.CatchUpConsumer(due=due) if isinstance(sent, Tick):
-            moment = sent.due or envelope.sent_at  # fixed, so that a redelivery catches up to the same time
+            moment = sent.due or envelope.sent_at  # not the current time, so that a repeated run has the same cut-off
             with suppress(timer.OccurrenceRejected):
                 await timer.catch_up(replace(declared, due=lambda _: due(moment)))
         case _:

@@ -1,4 +1,4 @@
-"""`verify`: runs a few messages under many orderings and faults, and reports any run with a wrong result."""
+"""Defines `verify`, which runs a few messages under many orderings and faults and reports any wrong result."""
 
 import asyncio
 from collections import Counter
@@ -20,24 +20,30 @@ from .sandbox import START, Sandbox
 from .shrink import Numbers, shortest
 
 _LABELS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
-"""The labels of the messages in a report. They also cap the number of messages; a race rarely needs more than three."""
+"""The labels of the messages in a report.
+
+Their number limits `verify` to 26 messages; a race rarely needs over three.
+"""
 _MAX_SYSTEMATIC = 2_000
-"""The limit on schedules with exactly one race or fault. It covers about ten messages; beyond that they are sampled."""
+"""The limit on runs that each try a single race or fault.
+
+It is enough to try them all for about ten messages. With more messages, a random sample is tried.
+"""
 _SHRINK_RUNS = 1_000
-"""The limit on runs for each of the two stages of shrinking a failure."""
+"""The limit on runs for each stage of simplifying a failure: removing messages, and removing races and faults."""
 _UNUSABLE = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
 _REUSED_ID = (Reason.FINGERPRINT_MISMATCH, Reason.IDENTITY_MISMATCH)
 
 type _Plan = Mapping[str, Mapping[str, Envelope]]
-"""Maps each message's label to the envelopes of its jobs, which are keyed by job label."""
+"""The messages of a run, keyed by message label and then by job label. A message has one job for each receiver."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verification:
-    """What a successful `verify` covered."""
+    """The statistics of a successful `verify`."""
 
     schedules: int
-    """The number of schedules that were run."""
+    """The number of runs. Each follows one schedule: an ordering of the handlers' calls, with the faults to inject."""
     faults: Mapping[str, int]
     """How often each kind of fault was injected."""
     outcomes: Mapping[str, int]
@@ -59,8 +65,8 @@ async def verify(
 ) -> Verification:
     """Run the app's handlers under duplicates, concurrent delivery, crashes and lost responses.
 
-    Each run follows a schedule: one ordering of the handlers' calls, with the faults to inject. Effects are always
-    faked, so neither their calls nor their look-ups reach a real service.
+    Each run follows a schedule: one ordering of the handlers' calls, with the faults to inject. External calls
+    (effects) are always faked, so neither they nor the look-ups of their results reach a real service.
 
     Raises `AssertionError`, with the shortest failing schedule found, if a handler raises an exception, if an effect is
     repeated or made without a matching commit, or if the documents and published messages could not have resulted from
@@ -107,7 +113,10 @@ def _input(given: object) -> Input:
 
 
 def _address(sandbox: Sandbox, label: str, sent: Input, now: datetime) -> Iterator[tuple[str, Envelope]]:
-    """Yield the labelled envelopes of an input. A batch is not one transaction, so it is split into ordered events."""
+    """Yield a report label and an envelope for each function that receives the input.
+
+    The events of a CloudEvents batch commit separately, so each gets its own envelope. They are delivered in order.
+    """
     parts = unbatched(sent)
     for index, part in enumerate(parts):
         envelopes = sandbox.router.address(part, now)
@@ -164,7 +173,7 @@ class _Search:
             yield self._run(plan, Choices(random=seeded(self._seed, number)))
 
     async def shorten(self, best: _Failure) -> _Failure:
-        """Shrink a failure by removing messages, and then choices, as long as it still fails in the same way."""
+        """Simplify a failure by removing messages, and then races and faults, while it still fails in the same way."""
         limit = self._spent + _SHRINK_RUNS
         for left_out in [*reversed(list(best.plan)), None]:
             plan = {label: each for label, each in best.plan.items() if label != left_out}
@@ -216,7 +225,7 @@ class _Search:
 def _phases(plan: _Plan) -> Iterator[list[Job]]:
     """Yield groups of jobs that may run concurrently.
 
-    A catch-up timer makes many commits, so it runs alone, after the messages listed before it.
+    A timer that catches up on missed runs makes many commits, so it runs alone, after the messages listed before it.
     """
     phases: list[list[Job]] = [[]]
     for envelopes in plan.values():
@@ -233,7 +242,10 @@ def _phases(plan: _Plan) -> Iterator[list[Job]]:
 
 
 def _check_published(jobs: Sequence[Job]) -> None:
-    """A subscriber may refuse the app's own message for a business reason, but must be able to read and identify it."""
+    """Fail if a subscriber cannot read or identify a message that the app published.
+
+    A business rejection is allowed.
+    """
     for job in jobs:
         for each in job.outcomes if job.ancestors else ():
             if isinstance(each, Rejected) and each.reason in _REUSED_ID + _UNUSABLE:

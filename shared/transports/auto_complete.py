@@ -1,7 +1,8 @@
-"""Detects that the host does not complete the messages of a function that leaves completion to it.
+"""Warns if a function relies on the host to complete its Service Bus messages, but auto-completion is turned off.
 
-The function cannot read that setting reliably: host.json, an app setting and the trigger's `auto_complete_messages` can
-each decide it. So the check is based on the symptom, a message that is redelivered after the function has succeeded.
+The setting cannot be read reliably, because it can come from host.json, an app setting or the trigger's
+`auto_complete_messages`. So this module looks for the symptom: a message that is redelivered after the function has
+succeeded.
 """
 
 import azure.functions as func
@@ -9,9 +10,9 @@ import azure.functions as func
 from ..idempotency.warn_once import warn_once
 
 _SUCCESSES = 3
-"""Successful invocations for one message before the warning. A single lost lock explains two."""
+"""The warning is logged after this many successful invocations for one message. Two can be due to a lost lock."""
 _MAX_TRACKED = 1000
-"""Only the first messages of a process are tracked, because a wrong setting affects every message."""
+"""The number of messages that a process tracks. The first ones are enough, because a wrong setting affects them all."""
 _returned: dict[tuple[str, str, int], set[tuple[int | None, str | None]]] = {}
 """The delivery count and lock token of each successful invocation, by consumer, source and sequence number."""
 

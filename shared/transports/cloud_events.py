@@ -1,6 +1,6 @@
 """Splits a message into deliveries: the message itself, or its CloudEvents in structured, batched or binary mode.
 
-A message counts as a CloudEvent if its content type says so, or if it has `specversion` as a property or top-level
+A message is treated as a CloudEvent if its content type says so, or if it has `specversion` as a property or top-level
 field. Such a message is rejected if it cannot be read. Falling back to the broker's message id would be unsafe, because
 a copy of the event can have another message id and would be processed again.
 """
@@ -19,16 +19,18 @@ from .legacy_readings import LegacyReadings
 from .resubmission import as_first_sent, with_resend_of
 
 MAX_EVENTS = 10_000
-"""The limit for one batch: twice the most that Event Grid sends (Microsoft Learn, "Event Grid message delivery and
-retry")."""
+"""The most events in one batch.
+
+It is twice Event Grid's maximum (Microsoft Learn, "Event Grid message delivery and retry").
+"""
 
 
 def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple[Delivery, ...]:
-    """Return the message itself, or one delivery for each CloudEvent in it, in order. A batch may be empty.
+    """Return one delivery for each CloudEvent in a message (`carrier`), in order, or the message itself if it is plain.
 
-    An event is identified by its source and id, whichever message carries it. An event that cannot be read is returned
-    with a `rejection`. A resubmitted message gets its original identity back. A message larger than `max_body_bytes` is
-    returned unparsed, for the consumer to reject.
+    An empty batch gives no deliveries. An event is identified by its source and id, whichever message carries it. An
+    event that cannot be read is returned with a `rejection`. A message that an operator resubmitted gets its original
+    id and source back. A message larger than `max_body_bytes` is returned unparsed, for the consumer to reject.
     """
     carrier = as_first_sent(carrier)
     if max_body_bytes is not None and len(carrier.body) > max_body_bytes:
@@ -43,8 +45,8 @@ def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple
         except Malformed as error:
             problem = error
     legacy = LegacyReadings(carrier, attributes, elements)
-    # If the properties hold all required attributes, the body is data even if it looks like an event. An event that is
-    # forwarded inside another has the identity of the outer one.
+    # If the properties hold all required CloudEvents attributes, the message is in binary mode, and its body is data
+    # even if it looks like an event. So an event forwarded inside another is identified by the outer one.
     by_shape = not attributes.keys() >= REQUIRED and any("specversion" in each.values for each in elements)
     try:
         if declared or by_shape:
@@ -63,9 +65,9 @@ def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple
 
 
 def elements_in(body: bytes) -> Sequence[Element]:
-    """The elements of a JSON array, up to one more than `MAX_EVENTS`, or the one value of any other JSON text.
+    """Return the elements of a JSON array, or any other JSON value as a single element. Raises `Malformed`.
 
-    Raises `Malformed`.
+    Parsing stops after `MAX_EVENTS` + 1 elements, which is enough to detect an oversized batch.
     """
     try:
         return taken_apart(body.decode("utf-8-sig"), MAX_EVENTS + 1).elements
@@ -78,9 +80,11 @@ def split_batch(
 ) -> Iterator[tuple[Delivery, Sequence[int]]]:
     """Yield each delivery of a batch, with the positions of the array elements that it came from.
 
-    Unreadable elements do not stop the others. They are combined into one rejected delivery with the content type
-    `batch_type`, at the position of the first, so that they are logged and parked only once. Raises `TooLarge` for more
-    than `MAX_EVENTS` elements, and `Malformed` if no element is an event.
+    Unreadable elements do not stop the others. They are combined into one rejected delivery, so that they are logged
+    and saved for an operator only once. That delivery has the content type `batch_type` and takes the place of the
+    first unreadable element.
+
+    Raises `TooLarge` for more than `MAX_EVENTS` elements, and `Malformed` if no element is an event.
     """
     if len(elements) > MAX_EVENTS:
         raise TooLarge(f"The batch has more than {MAX_EVENTS} events. Send smaller batches.")
@@ -110,7 +114,7 @@ def split_batch(
 
 
 def in_binary(event: Delivery) -> Delivery:
-    """Convert an event from `deliveries_in` to a binary-mode message: data as the body, attributes as properties."""
+    """Convert a parsed CloudEvent to a binary-mode message, with its data as the body and attributes as properties."""
     kind, subject = event.meaning
     attributes = {
         "specversion": "1.0",
@@ -125,7 +129,10 @@ def in_binary(event: Delivery) -> Delivery:
 
 
 def events_in(body: bytes, properties: Mapping[Any, Any], content_type: str | None) -> tuple[CloudEvent, ...] | None:
-    """Return the events in a message, or None if it has no readable one. Unreadable elements have no attributes."""
+    """Return the CloudEvents in a message, or None if none is readable.
+
+    The unreadable elements of a batch are returned as one event without attributes.
+    """
     carrier = Delivery(source="", message_id=None, body=body, properties=properties, content_type=content_type)
     deliveries = deliveries_in(carrier)
     if deliveries and not any(each.meaning for each in deliveries):

@@ -1,4 +1,4 @@
-"""The interface that transports need from a consumer."""
+"""Defines the interface through which the Service Bus and Event Hubs transports call a consumer."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -7,7 +7,7 @@ from ..idempotency import Delivery, Hook, Outcome
 
 
 class Consumes(Protocol):
-    """Implemented by `IdempotentConsumer` and `LatestStateConsumer`."""
+    """A consumer, as the transports use it. `IdempotentConsumer` and `LatestStateConsumer` implement this protocol."""
 
     @property
     def name(self) -> str:
@@ -16,14 +16,17 @@ class Consumes(Protocol):
 
     @property
     def max_body_bytes(self) -> int:
-        """Larger bodies are rejected without parsing."""
+        """The size limit for a message body. A larger body is rejected without being parsed."""
         ...
 
     @property
     def hook(self) -> Hook:
-        """Receives telemetry events."""
+        """The callback that receives telemetry events."""
         ...
 
     async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float) -> list[Outcome]:
-        """Return the outcomes in the order of the deliveries. An exception means that they must be redelivered."""
+        """Process the deliveries and return their outcomes in order. If this raises, they must all be redelivered.
+
+        `patience` is the number of seconds for which failures are retried.
+        """
         ...

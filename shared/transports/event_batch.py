@@ -45,7 +45,7 @@ def arrivals_in(
 ) -> tuple[Arrival, ...]:
     """Return the deliveries of a batch in order: one for each event, or for each CloudEvent in it.
 
-    See `arrivals_of` for how they are identified. Raises `MetadataMismatch`.
+    `arrivals_of` describes how each delivery gets its id. Raises `MetadataMismatch`.
     """
     if not events:
         return ()
@@ -64,12 +64,12 @@ def arrivals_in(
 
 
 def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_body_bytes: int | None) -> list[Arrival]:
-    """Return the deliveries in one event. Used both for live events and for events replayed from a Capture file.
+    """Return the deliveries in one Event Hubs event (`carrier`), which may be live or replayed from a Capture file.
 
     An event is identified by the source and id of its CloudEvent, or else by the hub and the producer's message id. If
     it has neither and `keyless` is set, it is identified by hub, partition and sequence number. The offset is never
-    used, because its format changes when a namespace fails over. There is no standard application property for an id,
-    so a consumer that needs one declares it as its `identity`. An event larger than `max_body_bytes` is not parsed.
+    used, because its format changes when a namespace fails over. Application properties have no standard name for an
+    id, so a consumer must name such a property in its `identity`. An event larger than `max_body_bytes` is not parsed.
     """
     if keyless and not carrier.message_id:
         place, number = f"{position.hub}/{position.partition}", str(position.sequence_number)
@@ -109,7 +109,6 @@ def _partition_in(metadata: Mapping[str, Any]) -> str:
 
 
 def _metadata_by_sequence_number(metadata: Mapping[str, Any]) -> Mapping[int, _EventMetadata]:
-    """Return each event's metadata by sequence number."""
     system, properties = metadata.get("SystemPropertiesArray"), metadata.get("PropertiesArray")
     if not isinstance(system, list) or not isinstance(properties, list) or len(system) != len(properties):
         raise MetadataMismatch("The host's SystemPropertiesArray and PropertiesArray differ in length.")

@@ -1,4 +1,4 @@
-"""Event Grid's own event schema, read as the equivalent CloudEvents: an event has the same key in both.
+"""Converts events in the Event Grid schema to CloudEvents, so that an event has the same deduplication key in both.
 
 Sources: Microsoft Learn, "Azure Event Grid event schema" and "Endpoint validation with Event Grid event schema".
 """
@@ -16,7 +16,7 @@ _REQUIRED = frozenset({"id", "eventType", "eventTime"})
 
 
 def validation_code(body: bytes) -> str:
-    """The code to echo in the handshake. Raises `Malformed`."""
+    """Return the code that a webhook must echo to validate an Event Grid subscription. Raises `Malformed`."""
     match json_of(body):
         case [{"data": {"validationCode": str(code)}}]:
             return code

@@ -1,6 +1,6 @@
-"""The Event Hubs transport: processes a batch and parks the events that are rejected.
+"""Processes a batch of Event Hubs events, and parks the rejected ones (saves them for an operator).
 
-Event Hubs cannot settle single events. The trigger moves its checkpoint past the whole batch, even if the function
+Event Hubs cannot acknowledge single events. The trigger moves its checkpoint past the whole batch, even if the function
 raised and has no retries left. So the function returns only when every event is processed or durably parked. Otherwise
 it raises, and the trigger's unlimited retry policy runs the same batch again while the partition waits.
 """
@@ -28,12 +28,17 @@ from .parking import ParkedEvent, ParkingLot
 from .resubmission import is_for
 
 PATIENCE = 30.0
-"""Seconds for which transient failures are retried within one invocation, which is enough for throttling. A longer
-outage is left to the trigger's retry policy. That waits between invocations, so the function timeout (5 minutes by
-default on a Consumption plan) does not apply."""
+"""Seconds for which transient failures are retried within one invocation, which is enough to outlast throttling.
+
+A longer outage is left to the trigger's retry policy. The policy waits between invocations, so its waits are not
+limited by the function timeout (5 minutes by default on a Consumption plan).
+"""
 _UNLIMITED_RETRIES = -1
-"""`max_retry_count` of an unlimited retry policy. The host reports the policy's value from the first run on, and 0 if
-there is no policy (WebJobs SDK, `FunctionExecutorExtensions`; Functions host, `SetRetryContext`)."""
+"""The `max_retry_count` of an unlimited retry policy.
+
+The host reports this count even on the first attempt, and reports 0 if there is no policy (WebJobs SDK,
+`FunctionExecutorExtensions`; Functions host, `SetRetryContext`).
+"""
 
 
 class EventsAreLost(Exception):
@@ -45,13 +50,18 @@ class StreamConsumer[C: Consumes]:
     """A consumer and the event hub it reads."""
 
     hub: str
-    """The hub's name as the trigger declares it. Ids are unique within the hub, so it is part of every key."""
+    """The hub's name as the trigger declares it.
+
+    It is part of the deduplication key, because ids are unique per hub.
+    """
     consumer: C
     parking: ParkingLot
-    """Stores rejected events."""
+    """Stores rejected events for an operator."""
     keyless: bool = False
-    """Whether events without a producer's id are identified by their position instead of being parked. This detects an
-    event that is read twice, but not one that was sent twice."""
+    """If true, an event without a message id is identified by its partition and sequence number, not rejected.
+
+    This detects an event that is read twice, but not one that was sent twice.
+    """
     observe: Observe = unobserved
     """Wraps each invocation, for example in a tracing span."""
 
@@ -62,8 +72,8 @@ async def consume[C: Consumes](
     """Process a batch. On return, it is safe to move the checkpoint past it.
 
     Raises `MetadataMismatch` and the exceptions of `IdempotentConsumer.consume_all` and `ParkingLot.park`. The batch
-    must then be retried, and the events that were already processed are duplicates. Nothing is parked until every
-    outcome is known.
+    must then be retried, and the events that were already processed are skipped as duplicates. Rejected events are
+    parked (saved for an operator) only after every outcome is known.
 
     Raises `EventsAreLost` for every batch if the trigger has no unlimited retry policy. The batch is processed first,
     because it will not be retried.
@@ -80,7 +90,8 @@ async def consume[C: Consumes](
 async def _consume[C: Consumes](
     subscribed: StreamConsumer[C], events: Sequence[func.EventHubEvent], context: func.Context
 ) -> None:
-    # A retried batch probably has markers already. An attempt above 1 makes the consumer read them first.
+    # A retried batch was probably processed in part. With `attempt` above 1, the consumer looks for each event's
+    # deduplication marker before it runs the handler.
     attempt = context.retry_context.retry_count + 1
     consumer = subscribed.consumer
     received = arrivals_in(
@@ -96,13 +107,13 @@ async def _consume[C: Consumes](
         outcomes = await consumer.consume_all(deliveries, patience=PATIENCE)
         for arrival, outcome in zip(arrivals, outcomes, strict=True):
             parked = parked_event(consumer.name, arrival, outcome)
-            # Report only newly parked events, so that re-reading a stream does not repeat their alerts.
+            # Report a rejected event only when it is first saved, so that re-reading a stream does not repeat alerts.
             if parked and await subscribed.parking.park(parked):
                 consumer.hook(Parked(consumer=consumer.name, delivery=parked.delivery, reason=parked.reason))
 
 
 def parked_event(consumer: str, arrival: Arrival, outcome: Outcome) -> ParkedEvent | None:
-    """Return the record to park for a rejected delivery, or None if the delivery is finished.
+    """Return the record to save for an operator (park) if the delivery was rejected, or None if it is finished.
 
     Raises `TransientFailure` if another worker is processing the delivery, so that the batch is retried.
     """

@@ -1,4 +1,4 @@
-"""The HTTP transport: converts a request to a delivery, and its outcome to a response.
+"""Passes an HTTP request to a consumer, and converts the outcome to a response.
 
 A client that got no response retries with the same `Idempotency-Key` and gets the original response (IETF draft "The
 Idempotency-Key HTTP Header Field", 07).
@@ -26,8 +26,11 @@ PATIENCE = 5.0
 LONGEST_KEY = 255
 """The maximum key length in characters. Stripe has the same limit (Stripe, "Idempotent requests")."""
 _KEY = re.compile(r'"(?P<quoted>(?:[!#-\[\]-~]|\\["\\])+)"|(?P<bare>[!#-+\--~]+)')
-"""Matches visible characters, either as a quoted structured-field string (RFC 9651, section 3.3.3) or unquoted, as most
-clients send them. An unquoted key cannot contain a comma, because proxies join repeated headers with commas."""
+"""Matches an `Idempotency-Key` value, either quoted (RFC 9651, section 3.3.3) or unquoted, as most clients send it.
+
+Only visible ASCII is allowed. An unquoted key cannot contain a comma, because proxies join repeated headers with
+commas.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,19 +45,22 @@ class HttpConsumer[M]:
     observe: Observe = unobserved
     """Wraps each request, for example in a tracing span."""
     caller: Callable[[func.HttpRequest], str | Awaitable[str | None] | None] | None = None
-    """Returns the client's name; keys are unique per client. No name gives 401. Only a digest of the name is stored.
-    The default is `caller_of`."""
+    """Returns the name of the client that sent a request. Each client has its own set of idempotency keys.
+
+    If it returns no name, the response is 401. Only a hash of the name is stored. By default, `caller_of` identifies
+    the client by its principal or function key.
+    """
     headers: Collection[str] = ()
     """The headers to pass on in `Delivery.headers`."""
     credential_parameters: Collection[str] = ()
-    """Query parameters that hold credentials, besides the well-known ones."""
+    """Additional query parameters that hold credentials. Like `code` and `sig`, they are never stored or passed on."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "headers", declared_headers(self.headers, self.consumer))
 
 
 async def consume[M](exposed: HttpConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
-    """Process a request. Every failure becomes a problem response: see `http_answers`."""
+    """Process a request. Every failure is returned as an error response in the RFC 9457 (problem details) format."""
     return await answered(_consume(exposed, request))
 
 
@@ -98,8 +104,8 @@ def delivery(
 ) -> Delivery:
     """Convert a request to a delivery. The idempotency key is unique per caller and route.
 
-    The method, path and query string count in the fingerprint. The delivery's properties are the route parameters and
-    the client's trace context.
+    The method, path and query string are included in the content hash (fingerprint) that detects a reused key. The
+    delivery's properties are the route parameters and the client's trace context.
     """
     received = Delivery(
         source=f"http/{route}/{caller or caller_of(request)}",
@@ -114,7 +120,8 @@ def delivery(
     )
     if not received.query:
         return received
-    # Release 69464a0 did not fingerprint the query string, so its markers are compared without it.
+    # Release 69464a0 left the query string out of the content hash. Keep that form in `legacy`, so that a retry still
+    # matches a marker written by that release.
     return replace(received, meaning=(*received.meaning, json.dumps(received.query)), legacy=((received,),))
 
 
@@ -137,7 +144,7 @@ def caller_of(request: func.HttpRequest) -> str:
     """
     if principal := request.headers.get("x-ms-client-principal-id"):
         return f"principal:{principal}"
-    # The host looks at both in this order (Functions host, `AuthenticationLevelHandler`).
+    # Check the header before the query parameter, as the Functions host does (`AuthenticationLevelHandler`).
     if key := request.headers.get("x-functions-key") or request.params.get("code"):
         return f"key:{_digest(key)}"
     return "anonymous"

@@ -1,7 +1,7 @@
-"""The HTTP responses, with one table of all problem types.
+"""Builds the HTTP responses for successful and failed requests. `Problem` lists every kind of error.
 
-A 4xx status guarantees that the request changed nothing. After 503, the client should retry with the same key. After
-500, the outcome is unknown. Error bodies follow RFC 9457 ("Problem Details for HTTP APIs").
+A 4xx status guarantees that the request changed nothing. After 503, the client should retry with the same idempotency
+key. After 500, the outcome is unknown. Error bodies follow RFC 9457 ("Problem Details for HTTP APIs").
 """
 
 import asyncio
@@ -18,10 +18,13 @@ import azure.functions as func
 from ..idempotency import Json, Reason, Rejection, TransientFailure
 
 ANSWER_SECONDS = 25.0
-"""The deadline for every response. Event Grid waits 30 seconds (Microsoft Learn, "Event Grid message delivery and
-retry"), as do many clients. If the request was committed before the deadline, a retry finds its marker."""
+"""The time limit for responding to a request.
+
+Event Grid waits 30 seconds (Microsoft Learn, "Event Grid message delivery and retry"), as do many clients. If a request
+commits but then times out, its retry is detected as a duplicate.
+"""
 PROBLEM_TYPE = "urn:problem-type:idempotency:"
-"""The prefix of every problem `type`. The types are identifiers, not links."""
+"""The prefix of the `type` field in error responses. A type is an identifier, not a link."""
 _logger = logging.getLogger(__name__)
 
 
@@ -57,7 +60,7 @@ class Problem(Enum):
 
 
 class ProblemError(Exception):
-    """Ends a request with a problem response before it reaches a consumer."""
+    """Raised to end a request with an error response before the request reaches a consumer."""
 
     def __init__(self, problem: Problem, detail: str | None = None) -> None:
         super().__init__(detail or problem.title)
@@ -87,19 +90,20 @@ class Answer:
     status: int
     """A status from 200 to 299."""
     body: Json
-    """Sent as JSON with sorted fields. Use strings for amounts, because the database may reformat numbers."""
+    """The body, sent as JSON with sorted fields. Use strings for amounts, because the database may reformat numbers."""
     headers: Mapping[str, str] = field(default_factory=dict)
     """Headers in addition to `Content-Type`."""
 
 
 type Respond = Callable[[Json], Answer]
-"""Builds the response from the handler's result alone, so that every retry gets the same one."""
+"""Builds the response from the handler's result alone, so that a retried request gets the same response."""
 
 
 def created(location: str) -> Respond:
-    """Respond with 201 and the result as the body.
+    """Return a function that builds a 201 response with the handler's result as its body.
 
-    `location` is relative to the request URL, with result fields in braces, such as `orders/{orderId}`.
+    `location` is the template for the `Location` header. It is relative to the request URL and has result fields in
+    braces, such as `orders/{orderId}`.
     """
 
     def respond(result: Json) -> Answer:
@@ -117,10 +121,10 @@ def granted(answer: Answer, **more: str) -> func.HttpResponse:
 
 
 def refused(problem: Problem, detail: str | None = None, *, retry_after: float | None = None) -> func.HttpResponse:
-    """Build a problem response.
+    """Build an error response in the RFC 9457 (problem details) format.
 
-    `detail` is a readable explanation. It is omitted from 5xx responses, so that internal errors are not exposed.
-    `retry_after` is in seconds, and applies if it is longer than the problem's default.
+    `detail` is a readable explanation. It is omitted from 5xx responses, so that internal errors are not exposed. If
+    the problem has a `Retry-After` header, `retry_after` (in seconds) can lengthen it.
     """
     details = {"type": problem.type, "title": problem.title, "status": problem.status}
     if detail and problem.status < 500:
@@ -134,14 +138,17 @@ def refused(problem: Problem, detail: str | None = None, *, retry_after: float |
 
 
 def rejected(reason: Reason, description: str) -> func.HttpResponse:
-    """The response to a rejected request. The description of a reused key is for operators, so it is not sent."""
+    """Build the error response for a rejected request.
+
+    If an idempotency key was reused, `description` is meant for operators, so the client gets general advice instead.
+    """
     if reason is Reason.FINGERPRINT_MISMATCH:
         description = "Use a new key for a new request. To retry, send the original request unchanged."
     return refused(OF_REASON[reason], description)
 
 
 async def answered(answering: Coroutine[Any, Any, func.HttpResponse]) -> func.HttpResponse:
-    """Await a response for up to `ANSWER_SECONDS`. A timeout or an exception becomes a problem response."""
+    """Await a response for up to `ANSWER_SECONDS`. A timeout or an exception is converted to an error response."""
     deadline = asyncio.timeout(ANSWER_SECONDS)
     try:
         async with deadline:
@@ -155,5 +162,5 @@ async def answered(answering: Coroutine[Any, Any, func.HttpResponse]) -> func.Ht
     except Exception:
         if deadline.expired():
             return refused(Problem.UNAVAILABLE)
-        _logger.exception("A request ended in a programming error.")  # with the traceback, as the host would
+        _logger.exception("A request ended in a programming error.")  # logs the traceback, as the host would
         return refused(Problem.FAILED)

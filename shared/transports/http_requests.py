@@ -1,4 +1,4 @@
-"""Reads the body, the declared headers and the query string of a request, for routes and webhooks."""
+"""Reads the body, selected headers and query string of a request to an HTTP route or webhook."""
 
 from collections.abc import Collection
 from urllib.parse import parse_qsl, urlsplit
@@ -13,12 +13,15 @@ CREDENTIAL_PARAMETERS = frozenset(
     {"code", "sig", "signature", "token", "accesstoken", "idtoken", "apikey", "subscriptionkey", "aegsaskey"}
     | {"secret", "clientsecret", "password"}
 )
-"""Query parameters that are never compared, stored or passed to a handler. Case, `-` and `_` are ignored."""
+"""Query parameters that hold credentials, and so are never compared, stored or passed to a handler.
+
+Names are matched without regard to case, `-` and `_`.
+"""
 _TRACE = ("traceparent", "tracestate")
 
 
 def body_of(request: func.HttpRequest) -> bytes:
-    """The body. Raises `ProblemError` (411) if the host may have dropped it.
+    """Return the request body. Raises `ProblemError` (411) if the Functions host may have dropped it.
 
     The host passes a body on only if Content-Length is above 0 (Functions host, `ToRpcHttp`), so a chunked one arrives
     empty. A request with neither Content-Length nor Transfer-Encoding has no body (RFC 9112, section 6.3).
@@ -30,12 +33,15 @@ def body_of(request: func.HttpRequest) -> bytes:
 
 
 def properties_of(request: func.HttpRequest) -> dict[str, Property]:
-    """The route parameters and the client's trace context."""
+    """Return the route parameters and the client's trace context headers."""
     return {**request.route_params, **{name: value for name in _TRACE if (value := request.headers.get(name))}}
 
 
 def declared_headers[M](names: Collection[str], consumer: IdempotentConsumer[M]) -> frozenset[str]:
-    """The listed headers and those of the identity and partition. Raises `ValueError` for a credential."""
+    """Return the header names in `names`, plus those from which the consumer reads its message id or partition key.
+
+    Raises `ValueError` if one of these headers carries a credential, because credentials must not be stored.
+    """
     selectors = selectors_in(getattr(consumer, "identity", None), consumer.partition)
     return frozenset(map(header_name, [*names, *(each.name for each in selectors if isinstance(each, Header))]))
 
@@ -45,7 +51,10 @@ def headers_of(request: func.HttpRequest, names: Collection[str]) -> dict[str, s
 
 
 def query_of(request: func.HttpRequest, credentials: Collection[str] = ()) -> dict[str, tuple[str, ...]]:
-    """The query string without credentials, sorted by name. `request.params` would lose repeated parameters."""
+    """Return the query parameters, sorted by name and without credentials.
+
+    They are parsed from the URL, because `request.params` keeps only one value of a repeated parameter.
+    """
     hidden = CREDENTIAL_PARAMETERS.union(map(_folded, credentials))
     pairs = parse_qsl(urlsplit(request.url).query, keep_blank_values=True, errors="surrogateescape")
     query: dict[str, list[str]] = {}

@@ -1,8 +1,8 @@
-"""GET and PUT for whole documents.
+"""Serves GET and PUT requests for whole documents.
 
-PUT is idempotent by itself, so it needs no key and no marker. To prevent lost updates, a client sends the ETag that it
-read (RFC 9110, section 13, "Conditional Requests"). A marker that a message stored in the document is preserved.
-Replacing a document publishes no messages; use an `HttpConsumer` for that.
+PUT is idempotent by itself, so it needs no idempotency key and no deduplication marker. To prevent lost updates, a
+client sends the ETag that it read (RFC 9110, section 13, "Conditional Requests"). If the document already holds a
+message's marker, PUT preserves it. Replacing a document publishes no messages; use an `HttpConsumer` for that.
 """
 
 import json
@@ -51,10 +51,13 @@ class HttpResource:
     """Parses a PUT, given the id and the body, and returns all fields that a client may write. Raises a `Rejection` for
     an invalid body. None makes the resource read-only."""
     max_body_bytes: int = 64 * 1024
-    """Larger bodies get 413 without being parsed."""
+    """The size limit for a PUT body. A larger body gets 413 without being parsed."""
     created_by: Subscribed[IdempotentConsumer[Any]] | None = None
-    """The consumer whose messages create these documents, with the document's id as their message id. A PUT then
-    creates through it, so both ways publish the same events and the message is a duplicate when it arrives."""
+    """The Service Bus consumer that also creates these documents, from messages whose id is the document's id.
+
+    A PUT for a new document runs this consumer, so it publishes the same events as a message would. If a message with
+    that id arrives later, it is a duplicate.
+    """
 
 
 async def get(resource: HttpResource, request: func.HttpRequest) -> func.HttpResponse:
@@ -93,11 +96,12 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
     members = resource.read(name, body)
     shown = resource.show(members)
     bookmark: str | None = None
-    while True:  # repeats after a write conflict or to confirm a read; the response deadline ends the loop
+    while True:  # repeats after a write conflict or a possibly stale read, until the response times out
         stored = await resource.store.read(name, name, bookmark=bookmark)
         current = existing(stored)
         if response := _response_without_write(resource, request, current, shown):
-            # No conditional write verifies this response, so read again in case the replica was out of date.
+            # This response relies on the read alone, which may have come from a stale replica. Read once more with the
+            # latest session token (bookmark).
             if bookmark is None and (bookmark := await latest_bookmark(resource.store, name)):
                 continue
             return response
@@ -115,9 +119,9 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
 async def _create(
     resource: HttpResource, creator: Subscribed[IdempotentConsumer[Any]], request: func.HttpRequest, shown: Json
 ) -> func.HttpResponse:
-    """Create the document through its consumer. The message is the body, with the id added as the partition key."""
+    """Create the document by passing the request body to `creator` as a message, with the id as its partition key."""
     name, body, field = request.route_params["id"], request.get_body(), resource.store.partition_property
-    if field not in (fields := json_of(body)):  # inserted as text, so that numbers keep their digits
+    if field not in (fields := json_of(body)):  # insert the missing field as text, so numbers keep their digits
         body = body.replace(b"{", json.dumps({field: name})[:-1].encode() + (b"," if fields else b""), 1)
     delivery = Delivery(source=creator.source, message_id=name, body=body, properties=properties_of(request))
     outcome = await creator.consumer.consume(delivery, patience=PATIENCE)
@@ -128,11 +132,11 @@ async def _create(
         return granted(Answer(201, resource.show(current.body)), ETag=_etag(current.etag))
     return _response_without_write(resource, request, current, shown) or refused(
         Problem.CHANGED
-    )  # another request was first
+    )  # another request created the document first
 
 
 def _is_name(resource: HttpResource, name: str) -> bool:
-    """The name is both the id and the partition, so it must fit the partition key too."""
+    """Return whether `name` is valid both as a document id and as a partition key value."""
     key = partition_key_of(resource.store)
     try:
         fits = key is None or key.text(name) == name
@@ -145,7 +149,8 @@ def _response_without_write(
     resource: HttpResource, request: func.HttpRequest, current: Document | None, shown: Json
 ) -> func.HttpResponse | None:
     if current and resource.show(current.body) == shown:
-        # Ignore the preconditions: this may be a retry of the request that stored it (RFC 9110, section 13.1.1).
+        # The document already has this content, so succeed without checking If-Match or If-None-Match. This may be a
+        # retry of the request that stored it (RFC 9110, section 13.1.1).
         return granted(Answer(200, shown), ETag=_etag(current.etag))
     return refused(problem) if (problem := _failed_precondition(request, current)) else None
 
@@ -155,7 +160,7 @@ def _write(name: str, stored: Document | None, members: Body) -> Operation:
         return Create(name, members)
     if existing(stored) is None:
         return recreate(stored, members)
-    # Keep the fields that the client does not own: the marker, the time to live, and those of other handlers.
+    # Keep the fields that the client does not send, such as the deduplication marker, the TTL and handlers' fields.
     return Replace(name, {**stored.whole, **members}, stored.etag)
 
 
@@ -170,11 +175,11 @@ def _failed_precondition(request: func.HttpRequest, current: Document | None) ->
 
 
 def _matches(condition: str, current: Document | None) -> bool:
-    """Whether a list of ETags, or `*`, matches the stored document."""
+    """Return whether an `If-Match` or `If-None-Match` value (a list of ETags, or `*`) matches the stored document."""
     versions = [version.strip() for version in condition.split(",")]
     return current is not None and ("*" in versions or _etag(current.etag) in versions)
 
 
 def _etag(etag: str) -> str:
-    """Put an ETag in quotes. Those of Cosmos DB already have them."""
+    """Put an ETag in quotes, unless it is already quoted, as Cosmos DB ETags are."""
     return etag if etag.startswith('"') else f'"{etag}"'

@@ -29,7 +29,7 @@ class Element:
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """The result of `taken_apart`."""
+    """A JSON text that has been split into its top-level elements."""
 
     elements: tuple[Element, ...]
     """The elements of an array, or the single top-level value of any other JSON text."""

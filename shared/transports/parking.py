@@ -1,4 +1,4 @@
-"""The interfaces for parking: storing rejected events for an operator, since Event Hubs has no dead-letter queue."""
+"""Defines the interfaces for parking (saving rejected events for an operator). Event Hubs has no dead-letter queue."""
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ class Position:
     sequence_number: int
     """Assigned by the broker within the partition, and never changed."""
     part: int = 0
-    """The index of the CloudEvent within the event, from 0. It is also 0 for an event without CloudEvents."""
+    """The index of this CloudEvent within its Event Hubs event, starting at 0. It is 0 for a plain event."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,47 +33,50 @@ class ParkedEvent:
     description: str
     """Explains the rejection to an operator."""
     discriminator: str = ""
-    """Distinguishes events with the same position, id and body. A webhook sets it from URL parameters and headers."""
+    """Extra text that keeps two different events from being stored as one when their position, id and body are equal.
+
+    A webhook builds it from the request's URL parameters and headers.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kept:
-    """The summary of a parked event, without its body and properties."""
+    """The summary of a parked event (one saved for an operator), without its body and properties."""
 
     place: tuple[str, str]
-    """The partition key and row key of its table row."""
+    """The partition key and row key of the event's row in Table storage."""
     version: str
     """The row's ETag."""
     consumer: str
     """The name of the consumer that rejected the event."""
     reason: str
-    """The value of a `Reason`."""
+    """The reason for the rejection, such as `Refused`."""
     description: str
     """Explains the rejection to an operator."""
     position: Position
     message_id: str | None
-    """The producer's id, in a form for display."""
+    """The producer's message id, formatted for display."""
     body_bytes: int
     changed_at: datetime
-    """When the event was parked, or when its state last changed."""
+    """When the event was saved, or when its `state` last changed."""
     state: str | None
     """What an operator did with the event, such as resubmitting it. None while it is unresolved."""
 
 
 class ParkingLot(Protocol):
-    """Durable storage for parked events."""
+    """Durable storage in which rejected events are saved (parked) for an operator."""
 
     async def park(self, event: ParkedEvent) -> bool:
-        """Store an event durably. Parking the same event again changes nothing.
+        """Store an event durably. Storing the same event again changes nothing.
 
-        Returns False if the event was already stored, which includes a write whose response was lost. Raises
+        Returns False if the event was already stored, even if by an earlier try whose response was lost. Raises
         `TransientFailure` if the storage is unavailable.
         """
         ...
 
 
 class KeptEvents(Protocol):
-    """Access to parked events for the operator commands."""
+    """The interface through which operator commands list, load and update rejected (parked) events."""
 
     def all(self) -> AsyncIterator[Kept]:
         """Yield every parked event, including resolved ones, ordered by consumer and position."""

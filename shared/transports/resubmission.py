@@ -1,8 +1,8 @@
-"""The application properties of a resubmitted message: its original identity, and the consumer that it is for.
+"""Reads and writes the application properties of a message that an operator resubmits.
 
-Within its duplicate detection window the broker drops a message whose id it has seen, and reports success. So a
-resubmitted message gets a new id, and its original identity is sent in properties. A topic or an event hub delivers it
-to every consumer, and all but the named one skip it.
+Within its duplicate detection window, Service Bus drops a message whose id it has seen, and reports success. So a
+resubmitted message gets a new id, and its original id and source are sent in properties. A topic or an event hub
+delivers the message to every consumer, so another property names the one consumer that should process it.
 """
 
 import json
@@ -19,18 +19,22 @@ SOURCE = "idempotency.originalSource"
 CONSUMER = "idempotency.resubmittedTo"
 """The property that names the only consumer that should process the message. Without it, all consumers do."""
 SYSTEM_PROPERTIES = "idempotency.systemProperties"
-"""The property with the system properties that IoT Hub added, as JSON. A sender cannot set those directly."""
+"""The property that holds IoT Hub's system properties as JSON, because a sender cannot set system properties itself."""
 
 LEGACY = {MESSAGE_ID: "originalMessageId", SOURCE: "originalSource", CONSUMER: "resubmittedTo"}
-"""The names that release 69464a0 reads and writes. Producers use the first two for purposes of their own, so they count
-only beside the third, which that release's tools always set, or for a consumer with `trust_original_message_id`."""
+"""The unprefixed property names that release 69464a0 reads and writes.
+
+Some producers use `originalMessageId` and `originalSource` for their own purposes. So these two identify a message only
+if `resubmittedTo` is present too, as that release's tools always set it, or if the consumer sets
+`trust_original_message_id`.
+"""
 _IOT_HUB = ("iothub-", "dt-")
 
 
 def as_first_sent(carrier: Delivery) -> Delivery:
     """Restore the original source and message id of a resubmitted message."""
     if system := _carried(carrier.properties.get(SYSTEM_PROPERTIES)):
-        # The broker's own values win, so that a device cannot pose as another.
+        # System properties set by the broker override those from the sender, so a device cannot impersonate another.
         carrier = replace(carrier, system_properties={**system, **carrier.system_properties})
     if LEGACY[CONSUMER] in carrier.properties and CONSUMER not in carrier.properties:
         return identified_by(carrier, LEGACY[MESSAGE_ID], LEGACY[SOURCE])
@@ -47,7 +51,10 @@ def identified_by(carrier: Delivery, id_property: str, source_property: str) -> 
 
 
 def with_resend_of(delivery: Delivery) -> Delivery:
-    """Set `Delivery.resend_of` if a readable message names another identity in `originalMessageId`."""
+    """Copy the `originalSource` and `originalMessageId` properties to `resend_of`, if they name a different message.
+
+    A delivery that is already rejected is returned unchanged.
+    """
     named = identified_by(delivery, LEGACY[MESSAGE_ID], LEGACY[SOURCE])
     identity = named.source, named.message_id or ""
     if delivery.rejection or identity == (delivery.source, delivery.message_id or ""):
@@ -61,15 +68,16 @@ def is_for(consumer: str, delivery: Delivery) -> bool:
 
 
 def sent_again(delivery: Delivery, entity: str, consumer: str) -> Mapping[str, str]:
-    """The properties to add when a delivery is resubmitted to an entity, for one of its consumers.
+    """Return the properties to add when a delivery is resubmitted to a queue, topic or hub (`entity`) for one consumer.
 
-    The legacy names are set too, unless the producer uses them: the tool may be newer than the deployed app.
+    The deployed app may be older than the tool that resubmits. So the property names of release 69464a0 are set too,
+    unless the producer already uses them.
     """
     added = {MESSAGE_ID: delivery.message_id} if delivery.message_id else {}
     added |= {SOURCE: delivery.source} if delivery.source != entity else {}
     added |= {CONSUMER: consumer}
     own = set(producer_properties(delivery.properties))
-    if LEGACY[SOURCE] in own:  # together with the producer's source, the id would name another message
+    if LEGACY[SOURCE] in own:  # mixing an added id with the producer's source would identify another message
         own.add(LEGACY[MESSAGE_ID])
     added |= {LEGACY[name]: value for name, value in added.items() if LEGACY[name] not in own}
     if system := {name: value for name, value in delivery.system_properties.items() if name.startswith(_IOT_HUB)}:
@@ -78,11 +86,11 @@ def sent_again(delivery: Delivery, entity: str, consumer: str) -> Mapping[str, s
 
 
 def producer_properties(properties: Mapping[str, Property]) -> dict[str, Property]:
-    """The properties without those that a resubmission added."""
+    """Return the producer's own properties, without those that a resubmission added."""
     added = {*LEGACY, SYSTEM_PROPERTIES}
     if CONSUMER in properties:
         added |= {old for new, old in LEGACY.items() if properties.get(old) == properties.get(new)}
-        if LEGACY[SOURCE] not in added:  # `sent_again` adds no legacy id beside the producer's own source
+        if LEGACY[SOURCE] not in added:  # if the producer set `originalSource`, any `originalMessageId` is its own too
             added.discard(LEGACY[MESSAGE_ID])
     elif LEGACY[CONSUMER] in properties:
         added |= set(LEGACY.values())

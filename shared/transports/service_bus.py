@@ -1,4 +1,4 @@
-"""The Service Bus transport: converts a message to deliveries, and their outcomes to one settlement."""
+"""Passes a Service Bus message to a consumer, and then completes, abandons or dead-letters (settles) the message."""
 
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
@@ -29,10 +29,15 @@ from .sessions import kept_locked
 from .settling import SettlementError, Settles
 
 LOCK_RENEWAL = 300.0
-"""Seconds for which the host keeps a message locked: `maxAutoLockRenewalDuration` in host.json, and its default."""
+"""Seconds for which the host keeps a message locked.
+
+It must equal `maxAutoLockRenewalDuration` in host.json, whose default is also 300.
+"""
 _MARGIN = 90.0
-"""Seconds of the lock time reserved for a last attempt. Opening the store takes at most 45, the commit 10 and the
-settlement 10."""
+"""Seconds reserved for a last attempt before the message lock expires.
+
+Connecting to the database takes at most 45 seconds, the commit 10, and settling the message 10.
+"""
 PATIENCE = LOCK_RENEWAL - _MARGIN
 """Seconds for which transient failures and unexpected exceptions are retried while the message stays locked."""
 _SYSTEM_PROPERTIES = {
@@ -41,10 +46,13 @@ _SYSTEM_PROPERTIES = {
     "reply-to-group-id": "reply_to_session_id",
     "x-opt-sequence-number": "sequence_number",
 }
-"""AMQP names of the message's attributes that have no field of their own in a `Delivery`."""
+"""The message attributes to copy to `Delivery.system_properties`, keyed by their AMQP names."""
 _MAX_DESCRIPTION_LENGTH = 4096
-"""The maximum length of a dead-letter description, in UTF-16 code units (.NET SDK, `MaxDeadLetterReasonLength`). It is
-applied to the UTF-8 bytes, which are never fewer."""
+"""The maximum length of a dead-letter description (.NET SDK, `MaxDeadLetterReasonLength`).
+
+The SDK counts UTF-16 code units. This module counts UTF-8 bytes, which is safe because a text never has fewer bytes
+than code units.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,12 +60,12 @@ class QueueConsumer[C: Consumes]:
     """A consumer and the queue it reads."""
 
     queue: str
-    """The queue's name as the trigger declares it. Ids are unique within the queue, so it is part of every key."""
+    """The queue's name as the trigger declares it. Ids are unique per queue, so it is part of the deduplication key."""
     consumer: C
     observe: Observe = unobserved
     """Wraps each invocation, for example in a tracing span."""
     session_lock: timedelta | None = None
-    """The entity's lock duration if it uses sessions; otherwise None."""
+    """The queue's lock duration if it uses sessions; otherwise None."""
 
     @property
     def source(self) -> str:
@@ -70,15 +78,17 @@ class SubscriptionConsumer[C: Consumes]:
     """A consumer and the subscription of a topic that it reads."""
 
     topic: str
-    """The topic's name as the trigger declares it. Ids are unique within the topic, so it is part of every key. The
-    subscription is not: two consumers of one topic are distinguished by their names."""
+    """The topic's name as the trigger declares it. Ids are unique per topic, so it is part of the deduplication key.
+
+    The subscription's name is not part of the key, because the consumer's name already separates two subscribers.
+    """
     subscription: str
     """The subscription's name as the trigger declares it."""
     consumer: C
     observe: Observe = unobserved
     """Wraps each invocation, for example in a tracing span."""
     session_lock: timedelta | None = None
-    """The entity's lock duration if it uses sessions; otherwise None."""
+    """The subscription's lock duration if it uses sessions; otherwise None."""
 
     @property
     def source(self) -> str:
@@ -94,7 +104,7 @@ class DeadLetter:
     """The decision to dead-letter a rejected message."""
 
     reason: str
-    """The value of a `Reason`."""
+    """The reason for the rejection, such as `Refused`."""
     description: str
     """Explains the rejection to an operator. Truncated to the length that Service Bus accepts."""
 
@@ -122,16 +132,16 @@ class MessageRejected(Exception):
 async def consume[C: Consumes](
     subscribed: Subscribed[C], message: func.ServiceBusMessage, settlement: Settles | None = None
 ) -> None:
-    """Process a message, and settle it if a `settlement` is given.
+    """Process a message. If a `settlement` client is given, also complete, dead-letter or abandon the message.
 
-    With a settlement, the message is completed, dead-lettered with its reason, or abandoned if another worker is
-    processing it. This works with or without `auto_complete_messages`. Without a settlement, the host must
-    auto-complete, and a warning is logged if it does not. A rejection then raises `MessageRejected`, and a message that
-    another worker is processing raises `TransientFailure`.
+    With a client, a rejected message is dead-lettered with its reason, and one that another worker is processing is
+    abandoned. This works with or without `auto_complete_messages`. Without a client, those two cases raise
+    `MessageRejected` and `TransientFailure` respectively. The host must then auto-complete messages, and a warning is
+    logged if it does not.
 
     Exceptions of `IdempotentConsumer.consume_all` propagate, and the host abandons the message. A failed completion is
-    reported to the consumer's hook but not raised: the message is redelivered when its lock expires, and is then a
-    duplicate. A failure to dead-letter or abandon is reported and raised as `SettlementError`.
+    reported to the consumer's `hook` callback but not raised: the message is redelivered when its lock expires, and is
+    then a duplicate. A failure to dead-letter or abandon is reported and raised as `SettlementError`.
     """
     received = deliveries(message, subscribed.source, subscribed.consumer.max_body_bytes)
     addressed = [delivery for delivery in received if is_for(subscribed.consumer.name, delivery)]
@@ -140,7 +150,7 @@ async def consume[C: Consumes](
         lock_renewal = kept_locked(settlement, message.session_id, subscribed.session_lock)
     with subscribed.observe(subscribed.consumer.name, subscribed.source, addressed):
         async with lock_renewal:
-            # A failing event does not stop the others in the message. They all share one retry budget.
+            # If the message holds several events, one failure does not stop the rest. They share one retry time limit.
             outcomes = await subscribed.consumer.consume_all(addressed, patience=PATIENCE)
             settled = settlement_of(outcomes)
             if settlement:
@@ -160,7 +170,7 @@ async def _settle[C: Consumes](
     settlement: Settles,
     settled: Settled,
 ) -> None:
-    lock_token = message.lock_token or ""  # the host refuses an empty token like any unknown one
+    lock_token = message.lock_token or ""  # without a token, the host refuses the call as for any unknown token
     action = "complete"
     try:
         match settled:
@@ -182,15 +192,15 @@ async def _settle[C: Consumes](
                 error=error,
             )
         )
-        if settled:  # after a normal return, a host with auto-complete would remove the message
+        if settled:  # dead-lettering or abandoning failed; raise, or the host might auto-complete the message
             raise
 
 
 def settlement_of(outcomes: Sequence[Outcome]) -> Settled:
-    """Decide how to settle a message from the outcomes of its deliveries.
+    """Choose whether to complete, abandon or dead-letter a message, given the outcomes of the events in it.
 
     If another worker is processing any event of a batch, the message is abandoned. Otherwise, if any event is rejected,
-    the whole message is dead-lettered. Nothing is lost, and after a resubmission the processed events are duplicates.
+    the whole message is dead-lettered. If an operator resubmits it, the events already processed are duplicates.
     """
     rejections: list[tuple[int, Rejected]] = []
     for position, outcome in enumerate(outcomes, 1):
@@ -225,7 +235,7 @@ def deliveries(
         source=source or queue,
         message_id=message.message_id,
         body=message.get_body(),
-        # Counted from 1 (.NET SDK, `ServiceBusReceivedMessage.DeliveryCount`): the first delivery has 1.
+        # The delivery count starts at 1 (.NET SDK, `ServiceBusReceivedMessage.DeliveryCount`).
         attempt=message.delivery_count or 1,
         properties=MappingProxyType(message.application_properties or {}),
         system_properties={

@@ -1,7 +1,8 @@
-"""Renews a session's lock while one of its messages is processed.
+"""Renews a Service Bus session's lock while one of its messages is processed.
 
 The host renews the lock for at most `maxAutoLockRenewalDuration` after it accepts the session, however many messages
-the session has. A late message of a busy session could therefore lose the lock (.NET, `SessionReceiverManager`).
+the session has (.NET SDK, `SessionReceiverManager`). Without further renewals, a busy session could lose its lock in
+the middle of a message.
 """
 
 import asyncio
@@ -12,7 +13,7 @@ from datetime import timedelta
 from .settling import SettlementError, Settles
 
 _RENEWALS = 3
-"""Renewals per lock duration. If one fails, the next is still in time."""
+"""The number of renewals per lock duration. If one fails, the next still happens before the lock expires."""
 
 
 @asynccontextmanager

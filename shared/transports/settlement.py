@@ -1,8 +1,9 @@
-"""A client for the settlement service of the Functions host, which completes, dead-letters and abandons messages.
+"""Completes, dead-letters and abandons Service Bus messages through the settlement service of the Functions host.
 
 The host tracks each message that it passes to an invocation by its lock token. It serves a gRPC service named
-`Settlement` at the address on the worker's command line. The worker injects this client into a function parameter
-annotated with `Settlement`. docs/decisions/0002-own-settlement-client.md explains why Microsoft's client is not used.
+`Settlement` at the address on the worker's command line. The worker injects this module's client into a function
+parameter annotated with `Settlement`. docs/decisions/0002-own-settlement-client.md explains why Microsoft's client is
+not used.
 """
 
 import argparse
@@ -19,15 +20,18 @@ from .settlement_messages import dead_letter_request, token_request
 from .settling import SettlementError
 
 DEADLINE = 10.0
-"""The timeout of one settlement, in seconds. Service Bus normally responds in well under a second. After a timeout the
-message is redelivered, and its marker makes it a duplicate."""
+"""The timeout in seconds for one call to the settlement service.
+
+Service Bus normally responds in well under a second. If completing a message times out, its redelivery is detected as a
+duplicate.
+"""
 
 
 class Settlement(GrpcClientType):  # type: ignore[misc]
-    """Settles messages by lock token. Its connection belongs to the event loop of the first call."""
+    """A client that settles messages by lock token. Use it only on the event loop that made its first call."""
 
     def __init__(self, address: str, *, deadline: float = DEADLINE) -> None:
-        """`address`: host:port of the Functions host. `deadline`: seconds for each call."""
+        """`address` is the host:port of the Functions host, and `deadline` is the timeout of each call in seconds."""
         super().__init__()
         self._address = address
         self._deadline = deadline
@@ -65,7 +69,8 @@ class Settlement(GrpcClientType):  # type: ignore[misc]
         if self._channel is None:
             # Requests and responses stay under 10 KB, so the host's gRPC message size limit need not be configured.
             self._channel = grpc.aio.insecure_channel(self._address)
-        call: Callable[..., Any] = self._channel.unary_unary(f"/Settlement/{name}")  # bytes in, bytes out
+        # Without serializers, gRPC uses raw bytes.
+        call: Callable[..., Any] = self._channel.unary_unary(f"/Settlement/{name}")
         return call
 
 
@@ -87,13 +92,13 @@ def _client_of_this_worker() -> Settlement:
 
 
 def address_in(arguments: list[str]) -> str:
-    """The host's address in the worker's command line. Raises `SettlementError` when it is not there."""
+    """Return the Functions host's address from the worker's command line. Raises `SettlementError` if it is missing."""
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False, exit_on_error=False)
     parser.add_argument("--functions-uri", default="")
     parser.add_argument("--host")
     parser.add_argument("--port", type=int)
     known, _ = parser.parse_known_args(arguments)
-    if address := urlsplit(str(known.functions_uri)).netloc:  # preferred: the host may drop --host and --port
+    if address := urlsplit(str(known.functions_uri)).netloc:  # preferred, as the host may omit --host and --port
         return address
     if not known.host or not known.port:
         raise SettlementError("Cannot settle: the worker was started without --functions-uri, or --host and --port.")

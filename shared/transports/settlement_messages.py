@@ -1,19 +1,19 @@
-"""The requests of the host's settlement service, in the Protocol Buffers wire format.
+"""Encodes the requests to the Functions host's settlement service in the Protocol Buffers wire format.
 
-They hold only strings, so they are encoded by hand: importing protobuf beside the worker's own copy can crash the
-process. Source: settlement.proto of the Azure WebJobs Service Bus extension.
+The protobuf package is not used, because importing it beside the worker's own copy can crash the process. The requests
+hold only strings, so they are simple to encode. Source: settlement.proto of the Azure WebJobs Service Bus extension.
 """
 
 _LENGTH_DELIMITED = 2
 
 
 def token_request(token: str) -> bytes:
-    """`CompleteRequest` and `AbandonRequest` with a lock token, or `RenewSessionLockRequest` with a session id."""
+    """Encode a `CompleteRequest` or `AbandonRequest` (lock token), or a `RenewSessionLockRequest` (session id)."""
     return _field(1, token.encode())
 
 
 def dead_letter_request(lock_token: str, reason: str, description: str) -> bytes:
-    """`DeadletterRequest`. Field 2, the properties to modify, is left out; 3 and 4 are `StringValue` wrappers."""
+    """Encode a `DeadletterRequest`. Field 2 (properties to modify) is omitted; 3 and 4 are `StringValue` wrappers."""
     return (
         token_request(lock_token) + _field(3, _field(1, reason.encode())) + _field(4, _field(1, description.encode()))
     )

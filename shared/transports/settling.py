@@ -1,4 +1,4 @@
-"""The interface for completing, abandoning and dead-lettering a Service Bus message."""
+"""Defines the interface for completing, abandoning and dead-lettering a Service Bus message."""
 
 from typing import Protocol
 

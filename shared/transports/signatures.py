@@ -1,4 +1,4 @@
-"""Signature checks for a webhook's `verify=`.
+"""Checks the signatures of GitHub and Stripe webhook requests. Pass a check as a webhook's `verify=` argument.
 
 Sources: GitHub Docs, "Validating webhook deliveries"; Stripe Docs, "Verify webhook signatures manually".
 """
@@ -16,7 +16,10 @@ import azure.functions as func
 from ..idempotency import Clock, SystemClock, TransientFailure
 
 SIGNATURE_CLOCK: ContextVar[Clock] = ContextVar("signature_clock")
-"""The test kit sets this clock. As a context variable, it also applies to a check inside an app's own `verify=`."""
+"""The clock against which signature timestamps are checked in tests, set by `Harness` and `verify`.
+
+It is a context variable so that it also reaches a signature check inside an app's own `verify=` function.
+"""
 _logger = logging.getLogger(__name__)
 
 
@@ -29,7 +32,7 @@ class Secret(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class GitHubSignature:
-    """Checks `X-Hub-Signature-256`. It covers the body only, not `X-GitHub-Delivery` or the time."""
+    """Checks the `X-Hub-Signature-256` header. GitHub signs only the body, not `X-GitHub-Delivery` or a timestamp."""
 
     secret: Secret | str = field(repr=False)
 
@@ -40,13 +43,16 @@ class GitHubSignature:
 
 @dataclass(frozen=True, slots=True)
 class StripeSignature:
-    """Checks `Stripe-Signature`: a recent timestamp and any of its `v1` signatures, so that secrets can be rolled."""
+    """Checks that the `Stripe-Signature` header has a recent timestamp and a valid `v1` signature.
+
+    One valid signature is enough, because Stripe sends several while a secret is being rotated.
+    """
 
     secret: Secret | str = field(repr=False)
     tolerance: timedelta = timedelta(minutes=5)
-    """The allowed age of a signature; the default is that of Stripe's libraries. Stripe signs each retry again."""
+    """The maximum age of a signature. The default matches Stripe's libraries. Stripe signs each retry again."""
     clock: Clock | None = None
-    """By default the system clock, or virtual time in the test kit."""
+    """The clock for checking a signature's age. It defaults to the system clock, or to virtual time in tests."""
 
     def __call__(self, request: func.HttpRequest) -> bool:
         items = [item.strip().partition("=") for item in request.headers.get("stripe-signature", "").split(",")]
@@ -72,7 +78,8 @@ class StripeSignature:
 
 def _signature(secret: Secret | str, payload: bytes) -> str:
     key = secret if isinstance(secret, str) else secret.value
-    # Azure leaves an unresolved Key Vault reference in the setting as text, which an attacker could guess.
+    # If Azure cannot resolve a Key Vault reference, the setting holds the reference text. Never use that as the secret,
+    # because an attacker could guess it.
     if not key or key.startswith("@Microsoft.KeyVault("):
         raise TransientFailure("The signing secret is empty or an unresolved Key Vault reference. Check the setting.")
     return hmac.digest(key.encode(), payload, "sha256").hex()

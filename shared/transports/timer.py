@@ -1,4 +1,4 @@
-"""The timer transport: a run becomes a message that is identified by its scheduled time (an occurrence).
+"""Converts each timer run to a message whose id is its scheduled time. Such a message is called an occurrence.
 
 The host can run a timer twice if an instance dies or loses its lock. After downtime it runs once for all missed times,
 and it never retries a failed run. Use `consume` to process one occurrence per run, or `catch_up` for a consumer that
@@ -28,11 +28,16 @@ from ..idempotency import (
 PATIENCE = 60.0
 """Seconds for which transient failures are retried within a run. The host does not retry a failed run."""
 _EARLY = timedelta(seconds=5)
-"""How early a run may start and still count for its scheduled time. The host can fire a second early, and clocks
-differ. Scheduled times are assumed to be minutes apart."""
+"""A run that starts up to this long before a scheduled time is treated as the run for that time.
+
+The host can fire a second early, and clocks differ. Scheduled times are assumed to be minutes apart.
+"""
 _MAX_OCCURRENCES = 1000
-"""The most occurrences in one run. They take a few minutes, within the default function timeout of at most 30 minutes
-(Microsoft Learn, "Azure Functions scale and hosting")."""
+"""The most scheduled times that one catch-up run processes.
+
+This many take a few minutes, which fits in the default function timeout of at most 30 minutes (Microsoft Learn, "Azure
+Functions scale and hosting").
+"""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -41,7 +46,7 @@ class NoOccurrence(Exception):
 
 
 class OccurrenceRejected(Exception):
-    """The handler rejected an occurrence. An operator must fix the cause."""
+    """The handler rejected the run for a scheduled time. An operator must fix the cause."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,10 +55,10 @@ class Every:
 
     period: timedelta
     offset: timedelta = timedelta()
-    """The offset from midnight UTC; for weekly intervals, from the start of Thursday."""
+    """Shifts the schedule. Without it, intervals start at midnight UTC, and weekly intervals start on Thursday."""
 
     def latest(self, now: datetime) -> datetime:
-        """The latest scheduled time at or before `now`."""
+        """Return the latest scheduled time at or before `now`."""
         return now - (now - _EPOCH - self.offset) % self.period
 
 
@@ -62,37 +67,41 @@ class TimerConsumer[M]:
     """A consumer and its schedule. Each scheduled time is one message."""
 
     schedule: str
-    """The schedule's name; part of every key."""
+    """The schedule's name. It is part of the deduplication key."""
     consumer: IdempotentConsumer[M]
-    """Processes each occurrence. Parse the delivery with `Occurrence.of`."""
+    """The consumer that processes each run. It should parse its deliveries with `Occurrence.of`."""
     every: Every | None = None
-    """Maps a run without a scheduled time (manual, at start-up, or without a schedule monitor) to the latest scheduled
-    time, which is processed unless it already was. If None, such a run raises `NoOccurrence`."""
+    """The timer's interval.
+
+    Manual, start-up and unmonitored runs have no scheduled time, so this is used to compute the most recent one, which
+    is processed unless it already was. If None, such a run raises `NoOccurrence`.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class CatchUpConsumer[M]:
-    """A consumer that processes all outstanding occurrences whenever its timer fires."""
+    """A consumer that processes every scheduled time that is still outstanding whenever its timer fires."""
 
     consumer: IdempotentConsumer[M]
     due: Callable[[datetime], AsyncGenerator[Occurrence]]
-    """Yields the unprocessed occurrences up to the given time, oldest first, starting after the last processed one."""
+    """Yields the scheduled times (occurrences) after the last processed one and up to the given time, oldest first."""
 
 
 async def consume[M](subscribed: TimerConsumer[M], timer: func.TimerRequest) -> None:
-    """Process the run's occurrence. Raises `NoOccurrence`, `OccurrenceRejected` and the consumer's exceptions."""
+    """Process one timer run. Raises `NoOccurrence`, `OccurrenceRejected` and the consumer's exceptions."""
     consumer = subscribed.consumer
     due = due_in(timer, consumer.clock.now(), subscribed.every)
-    # A run is also past due after a crash, so it may have a marker already. Attempt 2 reads the marker first.
+    # A past-due run may be repeating one that committed and then crashed. With `attempt=2`, the consumer looks for the
+    # deduplication marker before it runs the handler.
     occurrence = Occurrence(subscribed.schedule, due).delivery(attempt=2 if timer.past_due else 1)
     _raise_unless_finished(await consumer.consume(occurrence, patience=PATIENCE))
 
 
 async def catch_up[M](subscribed: CatchUpConsumer[M]) -> int:
-    """Process the outstanding occurrences in order, one commit each, and return their number.
+    """Process the outstanding scheduled times in order, with one commit each, and return how many were processed.
 
-    The first failure ends the run and raises the same exceptions as `consume`. The next run starts with that
-    occurrence.
+    The first failure ends the run and raises the same exceptions as `consume`. The next run starts with the scheduled
+    time that failed.
     """
     consumer, done = subscribed.consumer, 0
     async with aclosing(subscribed.due(consumer.clock.now())) as occurrences:
@@ -107,8 +116,9 @@ async def catch_up[M](subscribed: CatchUpConsumer[M]) -> int:
 def due_in(timer: func.TimerRequest, now: datetime, every: Every | None) -> datetime:
     """Return the scheduled time of a run. Raises `NoOccurrence` if it has none and `every` is None.
 
-    The host passes the status that it stored before the run, so `Next` is the time that is due now (WebJobs extensions,
-    `TimerListener.cs`). For an unscheduled run, `Next` is in the future. Without a schedule monitor there is no status.
+    The host passes the `schedule_status` that it stored before the run, so its `Next` field is the time that is due now
+    (WebJobs extensions, `TimerListener.cs`). For a manual or start-up run, `Next` is in the future. Without a schedule
+    monitor there is no status.
     """
     match getattr(timer, "schedule_status", None):  # `func.TimerRequest` does not declare this attribute
         case {"Next": str(text)} if (due := _in_utc(text)) <= now + _EARLY:
@@ -119,13 +129,12 @@ def due_in(timer: func.TimerRequest, now: datetime, every: Every | None) -> date
 
 
 def _in_utc(text: str) -> datetime:
-    """Parse a time. A host in another time zone includes its offset; a time without an offset is UTC."""
+    """Parse an ISO 8601 time from the host and convert it to UTC. A time without an offset is already UTC."""
     moment = datetime.fromisoformat(text)
     return moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 
 def _raise_unless_finished(outcome: Outcome) -> None:
-    """Raise an exception unless the occurrence is finished."""
     match outcome:
         case Processed() | Duplicate() | Stale():
             return

@@ -1,8 +1,8 @@
-"""Events pushed over HTTP: CloudEvents, Event Grid's own schema, or any body with a declared identity.
+"""Receives events over HTTP: CloudEvents, Event Grid events, or any body if the consumer declares how to find its id.
 
-Event Grid drops an event after a 400, 401, 403 or 413 instead of retrying it. So a rejected event is parked and
-acknowledged, and a transient failure gets 503. The sender retries the whole batch, and the events that were already
-processed are then duplicates.
+Event Grid drops an event after a 400, 401, 403 or 413 instead of retrying it. So a rejected event is parked (saved for
+an operator) and acknowledged, and a transient failure gets 503. After a 503 the sender retries the whole batch, and the
+events that were already processed are skipped as duplicates.
 
 Sources: CloudEvents 1.0.2, "HTTP Protocol Binding" (binary, structured, batched) and "HTTP 1.1 Web Hooks" (the
 handshake); Microsoft Learn, "Event Grid message delivery and retry".
@@ -48,9 +48,9 @@ PATIENCE = 10.0
 _ATTRIBUTE = "ce-"
 """The prefix of the headers that carry the attributes of a binary-mode event."""
 MAX_REQUEST_BYTES = 2 * 1024 * 1024
-"""Twice the size of Event Grid's largest batch. The consumer's `max_body_bytes` applies instead if it is larger."""
+"""The request size limit, which is twice Event Grid's largest batch. A larger `max_body_bytes` overrides it."""
 _PARKED_AT_ONCE = 32
-"""Concurrent writes, so that a full batch of rejected events is parked before the sender times out."""
+"""How many rejected events are saved concurrently, so that a full batch is saved before the sender times out."""
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
 _logger = logging.getLogger(__name__)
 
@@ -65,31 +65,37 @@ class WebhookConsumer[M]:
     """The route template of the trigger, which must allow `POST` and `OPTIONS`."""
     consumer: IdempotentConsumer[M]
     parking: ParkingLot
-    """Stores rejected events."""
+    """Stores rejected events for an operator."""
     allowed_origins: Collection[str]
-    """The origins that are accepted in the handshake. Event Grid's is `eventgrid.azure.net`."""
+    """The senders that may subscribe this webhook in the validation handshake. Event Grid is `eventgrid.azure.net`."""
     observe: Observe = unobserved
     """Wraps each request, for example in a tracing span."""
     verify: Verify | None = None
     """Checks the signature. Unless it returns True, the response is 401 and nothing is stored."""
     headers: Collection[str] = ()
-    """The headers to pass on in `Delivery.headers`. They are stored with a parked event."""
+    """The headers to pass on in `Delivery.headers`. If an event is rejected, they are stored with it."""
     credential_parameters: Collection[str] = ()
-    """Query parameters that hold credentials, besides the well-known ones."""
+    """Additional query parameters that hold credentials. Like `code` and `sig`, they are never stored or passed on."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "headers", declared_headers(self.headers, self.consumer))
 
 
 async def consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
-    """Respond to a handshake, or process the events: 204 when every event is done or durably parked."""
+    """Respond to a validation handshake, or process the request's events.
+
+    The response is 204 once every event is either finished or durably saved for an operator (parked).
+    """
     if request.method == "OPTIONS":
         return _handshake(exposed.allowed_origins, request.headers)
     return await answered(_consume(exposed, request))
 
 
 def _handshake(allowed_origins: Collection[str], headers: Mapping[str, str]) -> func.HttpResponse:
-    """Respond to the CloudEvents handshake. Omitting `WebHook-Allowed-Origin` denies it. No rate limit is set."""
+    """Respond to the CloudEvents validation handshake, without setting a rate limit.
+
+    An origin that is not allowed gets a response without `WebHook-Allowed-Origin`, which denies the subscription.
+    """
     origin = headers.get("webhook-request-origin")
     if origin is None or origin.casefold() not in {allowed.casefold() for allowed in allowed_origins}:
         return func.HttpResponse(status_code=200, headers={"Allow": "POST"})
@@ -98,7 +104,10 @@ def _handshake(allowed_origins: Collection[str], headers: Mapping[str, str]) -> 
 
 
 def parked_deliveries[M](exposed: WebhookConsumer[M], parked: Delivery) -> tuple[Delivery, ...]:
-    """Return the deliveries with which to process a parked event again. Its signature was checked before parking."""
+    """Return the deliveries with which to retry an event that was saved for an operator (parked).
+
+    The request's signature is not checked again, because it was checked before the event was saved.
+    """
     return (parked,) if parked.meaning else _events(exposed, parked)  # `meaning` is set only on a parsed event
 
 
@@ -111,11 +120,12 @@ async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) ->
         received = (
             await asyncio.to_thread(_read, exposed, request) if len(body) > INLINE_BYTES else _read(exposed, request)
         )
-    except (ProblemError, TransientFailure) as error:  # logged here, because they never reach the consumer's hook
+    except (ProblemError, TransientFailure) as error:  # the consumer never sees these requests, so log them here
         _logger.warning("Webhook %s refused a request: %s", consumer.name, error)
         raise
     context = [dict(request.route_params), received[0].query, received[0].headers] if received else []
-    if received and received[0].message_id is None:  # binary events without a usable id differ only in their attributes
+    # Without an id, only the `ce-` headers may tell two events apart.
+    if received and received[0].message_id is None:
         context.append(_attributes(request))
     discriminator = json.dumps(context, sort_keys=True) if any(context) else ""
     with exposed.observe(consumer.name, exposed.route, received):
@@ -136,14 +146,20 @@ async def _verified_body[M](exposed: WebhookConsumer[M], request: func.HttpReque
 
 
 def _validation(allowed_origins: Collection[str], body: bytes) -> func.HttpResponse:
-    """Respond to Event Grid's validation event. It names no origin, so any allowed `eventgrid.*` origin permits it."""
+    """Respond to Event Grid's subscription validation event.
+
+    The event names no origin, so it is accepted if any of `allowed_origins` starts with `eventgrid.`.
+    """
     if not any(origin.casefold().startswith("eventgrid.") for origin in allowed_origins):
         raise ProblemError(Problem.ORIGIN_NOT_ALLOWED)
     return granted(Answer(200, {"validationResponse": event_grid.validation_code(body)}))
 
 
 def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[Delivery, ...]:
-    """Return the request's events. A request without events has no id, so its consumer must declare `identity`."""
+    """Return one delivery for each event in the request.
+
+    A body in no known event format becomes one delivery without an id, so its consumer must declare `identity`.
+    """
     attributes = _attributes(request)
     undecoded = Delivery(
         source=f"http/{exposed.route}",
@@ -162,7 +178,8 @@ def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[De
     received = _events(exposed, carrier)
     if received and isinstance(received[0].rejection, TooLarge):
         raise ProblemError(Problem.TOO_LARGE, received[0].rejection.description)
-    # Release 69464a0 decoded the attributes differently: it kept quotes and replaced invalid UTF-8.
+    # Release 69464a0 kept the quotes in `ce-` headers and replaced invalid UTF-8. Keep that form in `legacy`, so that
+    # the markers written by that release are still found.
     if len(received) == 1 and carrier.properties != legacy.properties:
         return (replace(received[0], legacy=(deliveries_in(legacy),)),)
     return received
@@ -173,7 +190,10 @@ def _attributes(request: func.HttpRequest) -> dict[str, str]:
 
 
 def _decoded(header: str) -> Property:
-    """Decode an attribute header (HTTP Protocol Binding, 3.1.3.2). Invalid UTF-8 stays bytes and is unusable."""
+    """Decode a `ce-` header (CloudEvents HTTP Protocol Binding, 3.1.3.2).
+
+    Invalid UTF-8 is returned as bytes, and the attribute is then treated as having no value.
+    """
     if quoted := _QUOTED.fullmatch(header):
         header = re.sub(r"\\(.)", r"\1", quoted[1])
     try:
@@ -185,7 +205,8 @@ def _decoded(header: str) -> Property:
 def _events[M](exposed: WebhookConsumer[M], carrier: Delivery) -> tuple[Delivery, ...]:
     received = deliveries_in(carrier)
     is_plain = received == (carrier,) and not received[0].rejection
-    # A consumer with its own identity gets the body as it is.
+    # Split a body in the Event Grid schema only if the consumer uses the default id. A consumer that declares its own
+    # `identity` gets the body unchanged.
     if is_plain and b'"eventTime"' in carrier.body and getattr(exposed.consumer, "identity", None) is message_id:
         return event_grid.deliveries_in(carrier)
     return received
@@ -205,7 +226,7 @@ async def _park[M](exposed: WebhookConsumer[M], events: Sequence[ParkedEvent]) -
 def _parked[M](
     exposed: WebhookConsumer[M], delivery: Delivery, outcome: Outcome, discriminator: str
 ) -> ParkedEvent | None:
-    """Return the record to park for a rejected event, or None if the event is finished.
+    """Return the record to save for an operator (park) if the event was rejected, or None if it is finished.
 
     Raises `TransientFailure` if another worker is processing the event.
     """
@@ -215,7 +236,7 @@ def _parked[M](
         case Busy(description=description):
             raise TransientFailure(description)
         case Rejected(reason=reason, description=description):
-            # A webhook has no stream position. With a fixed one, all copies of an event are parked in the same row.
+            # A webhook event has no stream position. Use a constant one, so that all copies are stored in the same row.
             position = Position(hub=f"http/{exposed.route}", partition="webhook", sequence_number=0)
             return ParkedEvent(
                 consumer=exposed.consumer.name,
