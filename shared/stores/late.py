@@ -27,7 +27,7 @@ _log = logging.getLogger("idempotency.store")
 
 
 class SearchedStore(OutboxStore, ClaimStore, IndexedStore, Protocol):
-    """A store that supports all the cross-partition queries."""
+    """A store that can query across partitions for unsent messages, unfinished external calls and indexed fields."""
 
 
 class LateStore:

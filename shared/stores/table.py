@@ -35,10 +35,10 @@ from .table_writes import Write, conflict, fold
 from .unindexed import Unindexed
 
 _ATTEMPTS = 5
-"""The most transactions to try for one commit.
+"""The maximum number of transactions to try for one commit.
 
-A commit takes two if a create finds an expired row that it must overwrite. It takes more only if that row is changed or
-deleted in the meantime.
+A second transaction is needed if a create finds an expired row that it must overwrite. More are needed only if that row
+is changed or deleted in the meantime.
 """
 _MAX_REMEMBERED = 1_000
 
@@ -63,10 +63,11 @@ class TableStore(Unindexed):
     max_scanned: int = 10_000
     """The most documents that one `find` may scan."""
     _expired: dict[Place, str] = field(init=False, repr=False, compare=False, default_factory=dict)
-    """The ETags of expired rows that reads have found, so that a later create can overwrite one in its first request.
+    """The ETags of expired rows seen by reads. With the ETag, a later create can overwrite the row at the first try.
 
-    Such rows are common. To check at commit that a document is still missing (`get(..., for_update=True)`), the store
-    writes an already expired row. Consumers of Service Bus sessions can do this for every message.
+    Expired rows are common because the store also writes them on purpose: to check at commit that a document is still
+    missing (`get(..., for_update=True)`), it inserts a row that has already expired. A consumer of a session-enabled
+    queue can need this check for every message.
     """
 
     @property
@@ -140,7 +141,8 @@ class TableStore(Unindexed):
         """
         writes, contradiction = fold(operations, Intake(self.partition_property, LIMITS).bodies(partition, operations))
         if contradiction:
-            await self._check(partition, writes)  # a conflict in an earlier operation takes precedence
+            # If an earlier operation conflicts with a stored row, raise that conflict instead.
+            await self._check(partition, writes)
             raise contradiction
         expired = {each.id: etag for each in operations if (etag := self._expired.pop((partition, each.id), None))}
         for _ in range(_ATTEMPTS):

@@ -11,7 +11,10 @@ from .table_rows import EXPIRES_AT, SCHEMA, VERSION
 
 _logger = logging.getLogger("idempotency.store")
 _CHECKPOINT = {"PartitionKey": "~purge", "RowKey": "checkpoint.v1"}
-"""The keys of the row that stores the scan position. No document's encoded partition key can start with `~p`."""
+"""The keys of the row that records where the last purge stopped.
+
+They cannot collide with a document's keys, because no encoded partition key starts with `~p`.
+"""
 _CLOCK_SKEW = timedelta(minutes=5)
 _SECONDS = 180.0
 """The time limit for one run, well below the shortest function timeout of five minutes."""

@@ -93,7 +93,8 @@ def properties_of(partition_key: str, id: str, body: Mapping[str, Any] | None, n
 def document_etag(etag: str, properties: Mapping[str, Any]) -> str:
     """Build a document's ETag from its row's ETag and expiry time. The result is a valid HTTP ETag value.
 
-    Table storage does not check expiry, so the time is included to let `row_etag` reject a write to an expired row.
+    Table storage would accept a write to an expired row. Including the expiry time lets `row_etag` detect that case and
+    make the write's ETag condition fail.
     """
     expiry = int(properties[EXPIRES_AT].timestamp()) if EXPIRES_AT in properties else ""
     return f"{urlsafe_b64encode(etag.encode()).decode()}.{expiry}"

@@ -11,7 +11,10 @@ from ..idempotency import CommitConflict, Conflict, Create, Delete, Operation, P
 from .table_rows import Row, properties_of, row_etag
 
 _BOOKMARK = "current"
-"""A placeholder for the session token (bookmark) of a conflict. Table storage needs none: reads are never stale."""
+"""The dummy value for a conflict error's `bookmark`, which in Cosmos DB holds the session token for the next read.
+
+Table storage needs no such token, because its reads are strongly consistent.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +34,7 @@ class Write:
         `expired` is the ETag of an expired row that a create must overwrite, if there is one.
         """
         row = properties_of(partition_key, self.first.id, self.body, now)
-        whole = {"mode": "replace"}  # the default mode, merge, would keep old Body properties and an old expiry
+        whole = {"mode": "replace"}  # The default mode, merge, would keep parts of the old JSON and the old expiry.
         match self.first:
             case Create():
                 return ("update", row, whole | _if_match(expired)) if expired else ("create", row, {})

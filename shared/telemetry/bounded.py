@@ -12,12 +12,12 @@ type Fields = Mapping[str, str | int | float | None]
 _MAX_ID_LENGTH = 256
 """The longest id in telemetry, in characters. It is twice the Service Bus limit for a message id."""
 _MAX_TEXT_LENGTH = 1024
-"""The longest description or error message, in characters. A description lists at most ten validation errors."""
+"""The maximum characters logged from an error message or a rejection's description (up to ten validation errors)."""
 _ELLIPSIS = "…"
 _MAX_NAMES = 50
 """The limit on distinct values of one metric attribute.
 
-Each value is a billed time series, and real apps need fewer.
+Azure Monitor bills each value as a separate time series. A typical app stays below this limit.
 """
 _OTHERS = "others"
 

@@ -23,7 +23,7 @@ _NEXT_STEP = {
 
 
 def level(event: EffectEvent) -> int:
-    """Return the log level. An expired claim (an unfinished message) is an error only if it needs an operator."""
+    """Return the log level. A message that was left unfinished is logged as an error only if an operator must act."""
     match event:
         case EffectDone():
             return logging.INFO
@@ -32,7 +32,7 @@ def level(event: EffectEvent) -> int:
 
 
 def sentence(event: EffectEvent) -> str:
-    """Return the log message. For an expired claim (an unfinished message), it includes the operator's next step."""
+    """Return the log text. If a message was left unfinished, the text tells the operator what to do next."""
     match event:
         case EffectDone():
             return f"{event.consumer}: effect {event.effect} {event.how} in {event.seconds:.2f} s (key {event.key})"
@@ -43,7 +43,6 @@ def sentence(event: EffectEvent) -> str:
 
 
 def fields(event: EffectEvent) -> Fields:
-    """Return the structured log fields of the event."""
     match event:
         case EffectDone():
             return {

@@ -55,19 +55,26 @@ def reason_in(event: DeliveryEnded) -> Reason | None:
 
 
 def cause_of(event: Retrying | RelayRetrying) -> str:
-    """Return the `cause` attribute of a retry: a transient failure's class, `SendingRefused` or `ProgrammingError`."""
+    """Return the `cause` attribute of a retry.
+
+    It is `SendingRefused` if the broker refused an outgoing message, the exception's class name for any other transient
+    failure, and `ProgrammingError` otherwise.
+    """
     if isinstance(event, RelayRetrying) and event.refusal:
         return "SendingRefused"
     return type(event.cause).__name__ if isinstance(event.cause, TransientFailure) else "ProgrammingError"
 
 
 def fault_in(event: Held) -> str:
-    """Return why a message probably keeps failing: `message` if others have succeeded meanwhile, otherwise `code`."""
+    """Guess what is at fault when a message keeps failing.
+
+    Return `message` if other messages have succeeded in the meantime, and otherwise `code` (the handler's code).
+    """
     return "message" if event.others_got_through else "code"
 
 
 def waits_for(event: ClaimLeft) -> str:
-    """Return what an unfinished message is waiting for: `person` (an operator) or `message` (its own redelivery)."""
+    """Return `person` if an operator must resolve an unfinished message, or `message` if a redelivery can finish it."""
     return "person" if event.needs_a_person else "message"
 
 

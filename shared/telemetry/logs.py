@@ -100,7 +100,6 @@ def _message(event: Event, fields: Fields) -> str:
 
 
 def _fields(event: Event, invocation: Underway | None) -> Fields:
-    """Return the structured log fields of the event."""
     match event:
         case DeliveryEnded():
             return {

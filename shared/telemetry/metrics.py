@@ -104,9 +104,9 @@ class Metrics:
                 self._outbox_retries.add(1, {**where, "cause": cause_of(event)})
 
     def record_deliveries(self, events: Sequence[DeliveryEnded]) -> None:
-        """Record the metrics for the deliveries of one invocation.
+        """Record the metrics for all the messages that one function invocation handled.
 
-        Deliveries with the same outcome are recorded together, as their count, longest duration and greatest lag.
+        Messages with the same outcome are recorded together, as their count, longest duration and greatest lag.
         """
         groups: dict[tuple[str, End, Reason | None], list[DeliveryEnded]] = {}
         for event in events:
@@ -121,5 +121,6 @@ class Metrics:
             if enqueued := [event.delivery.enqueued_at for event in group if event.delivery.enqueued_at]:
                 self._lag.record(max(0.0, (now - min(enqueued)).total_seconds()), who)
             for event in group:
-                if isinstance(event.outcome, Duplicate):  # the workbook counts these samples, so record every duplicate
+                # Record each duplicate separately, because the Application Insights workbook counts the samples.
+                if isinstance(event.outcome, Duplicate):
                     self._duplicate_age.record(max(0.0, (now - event.outcome.processed_at).total_seconds()), who)

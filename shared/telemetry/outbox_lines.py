@@ -38,7 +38,7 @@ def level(event: OutboxEvent) -> int:
     """Return the log level. ERROR is used for failures that a retry cannot fix."""
     match event:
         case OutboxStaged() | OutboxSent():
-            return logging.DEBUG  # the consumer that receives the message also logs it
+            return logging.DEBUG  # DEBUG is enough, because the receiving consumer logs the message too.
         case OutboxParked():
             return logging.ERROR
         case OutboxWaiting():
@@ -72,7 +72,6 @@ def sentence(event: OutboxEvent) -> str:
 
 
 def fields(event: OutboxEvent) -> Fields:
-    """Return the structured log fields of the event."""
     match event:
         case OutboxStaged():
             return {
@@ -128,7 +127,8 @@ def _advice(event: RelayRetrying) -> str:
 def _error(event: RelayRetrying) -> str:
     """Describe the cause of a retry.
 
-    The exception's text is included only for a refused send or a transient failure.
+    The exception's text may quote the message body, so it is included only if the broker refused the message or the
+    failure is transient.
     """
     return bounded_text(str(event.cause) if event.refusal else text_of(event.cause))
 

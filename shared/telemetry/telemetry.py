@@ -44,14 +44,14 @@ class Telemetry:
                 harmless(tell, event)
             return
         if (invocation := underway()) and not invocation.finished:
-            invocation.ended.append(event)  # the metrics of all deliveries are recorded when the invocation ends
+            invocation.ended.append(event)  # Its metrics are recorded with the others when the invocation ends.
         else:
             harmless(self._metrics.tell, event)
         if self._log_every_event or not isinstance(event.outcome, Processed) or event.delivery.attempt > 1:
             harmless(logs.tell, event)
 
     def message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
-        """Return a context manager that traces one Service Bus message, which may contain several deliveries."""
+        """Return a context manager that traces one Service Bus message, whose body may be a batch of events."""
         return self._traces.message(consumer, queue, deliveries)
 
     def batch(self, consumer: str, hub: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
@@ -59,7 +59,7 @@ class Telemetry:
         return self._traces.batch(consumer, hub, deliveries)
 
     def request(self, consumer: str, route: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
-        """Return a context manager that traces one HTTP request, which may contain several deliveries."""
+        """Return a context manager that traces one HTTP request, whose body may be a batch of events."""
         return self._traces.request(consumer, route, deliveries)
 
     def page(self, container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:

@@ -27,7 +27,7 @@ class Traces:
     """Creates a span for each invocation, with a child span for each database request and external call (effect)."""
 
     def __init__(self, tracer: trace.Tracer, on_end: Callable[[Sequence[DeliveryEnded]], None] | None = None) -> None:
-        """When an invocation returns or raises, `on_end` is called with the results of its deliveries."""
+        """When an invocation returns or raises, `on_end` is called with the result of each message that it handled."""
         self._tracer = tracer
         self._on_end = on_end
 
@@ -140,7 +140,7 @@ def _linked(span: Span, messages: Iterable[Mapping[str, Property]]) -> Span:
 
 
 def _is_unsampled() -> bool:
-    """Return whether sampling dropped the span of this invocation or change feed page. Its children are dropped too."""
+    """Return whether sampling dropped the current invocation's span, in which case no child spans are needed."""
     span = trace.get_current_span()
     if span.is_recording():
         return False

@@ -1,4 +1,4 @@
-"""Tracks the current function invocation: its deliveries, and their outcomes so far."""
+"""Tracks the current function invocation: the messages that it received, and their outcomes so far."""
 
 from collections.abc import Sequence
 from contextvars import ContextVar
@@ -14,9 +14,9 @@ class Underway:
     consumer: str
     deliveries: Sequence[Delivery]
     ended: list[DeliveryEnded] = field(default_factory=list)
-    """One event for each delivery that has ended so far."""
+    """One telemetry event, with the outcome, for each message that has finished processing so far."""
     finished: bool = False
-    """Whether the trigger has returned. A task that it started may still be running."""
+    """Whether the function has returned. A background task that it started may still be running."""
 
     @property
     def only(self) -> Delivery | None:
@@ -24,7 +24,7 @@ class Underway:
         return self.deliveries[0] if len(self.deliveries) == 1 else None
 
     def end_of(self, delivery: Delivery) -> DeliveryEnded | None:
-        """Return the event that ended a delivery, or None if it is still being processed."""
+        """Return the telemetry event with this message's outcome, or None if the message is still being processed."""
         return next((end for end in self.ended if end.delivery is delivery), None)
 
 

@@ -54,7 +54,10 @@ class Invocation:
     skipped_steps: set[str] = field(default_factory=set)
     """The external calls (effects) that an earlier run of the handler had made, as found by `work.completed_effect`."""
     compensating_steps: set[str] = field(default_factory=set)
-    """The external calls, such as a refund, that the handler requested after finding a call from an earlier run."""
+    """The external calls that the handler made after `work.completed_effect` found a call from an earlier attempt.
+
+    They are treated as compensation for that call, such as a refund for an earlier charge.
+    """
     partitions: set[Partition] = field(default_factory=set)
 
 

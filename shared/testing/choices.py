@@ -4,11 +4,14 @@ from collections.abc import Sequence
 from random import Random
 
 FAULT_RATE = 0.12
-"""The probability that a random schedule injects a fault at a step where one is possible."""
+"""The probability that a randomized run of `verify` injects a fault, at each step where one is possible."""
 
 
 class Choices:
-    """Picks options by index: first the `given` ones, then random ones, or always option 0 if `random` is None."""
+    """Decides what happens next in a simulated run, by picking the index of one of the available options.
+
+    It first replays the indexes in `given`. After that it picks at random, or always picks 0 if `random` is None.
+    """
 
     def __init__(self, given: Sequence[int] = (), random: Random | None = None) -> None:
         self._given = given

@@ -19,7 +19,7 @@ class Fact:
     """A document or published message in comparable form, without the fields that the test ignores."""
 
     place: str
-    """The container or destination."""
+    """The container that holds the document, or the destination to which the message was published."""
     canonical: str
     value: Any = field(compare=False)
     subject: str = field(compare=False)
@@ -40,7 +40,10 @@ def document_fact(container: str, partition: str, document: Mapping[str, Any], i
 
 
 def message_fact(message: PublishedMessage, ignore: Collection[str]) -> Fact:
-    """Return the comparable form of a message, without the id, causation id and due time, which the library sets."""
+    """Convert a published message to the form in which test runs are compared.
+
+    The values that the library sets are left out: its id, the id of the message that caused it, and its scheduled time.
+    """
     try:
         body = message.json()
     except ValueError:

@@ -21,8 +21,8 @@ class FakeEffects:
         """`fakes` maps the names of effects (external calls) to their fake responses.
 
         * `real`: if true, an effect without a fake runs the handler's own callable.
-        * `repeatable`: if true, an idempotency key gets the same response in every run. A call whose outcome is unknown
-          can then always be looked up, which simulates an operator who resolves it correctly.
+        * `repeatable`: if true, an idempotency key gets the same response in every run. The library can then also ask
+          the fake whether any call succeeded, which replaces the operator who would check that in production.
         """
         self.fakes = fakes
         self.calls: list[EffectCall] = []

@@ -69,9 +69,9 @@ class Job:
     label: str
     envelope: Envelope
     ancestors: tuple["Job", ...] = ()
-    """The job that published this message, followed by that job's own ancestors."""
+    """The chain of messages that led to this one, starting with the message whose handler published it."""
     index: int = 0
-    """The position of this message among those that its parent job published."""
+    """The position of this message among all those that were published while handling `ancestors[0]`."""
     delayed: bool = False
     """Whether this message, or one of its ancestors, was published with a delay."""
     deliveries: list["Attempt"] = field(default_factory=list)
@@ -81,9 +81,10 @@ class Job:
 
     @property
     def decided_at(self) -> int:
-        """The step number of the job's last commit, or of its last read if it never committed.
+        """The simulation step at which this message's handler last committed, or last read if it never committed.
 
-        Sorting jobs by this number gives the one-at-a-time order that is most likely to produce the same result.
+        `verify` compares a concurrent run with sequential runs. Processing the messages in the order of this number is
+        the most likely way to get the same result.
         """
         return self.last_commit or self.last_read
 
@@ -98,7 +99,7 @@ class Job:
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class Attempt(Invocation):
-    """One delivery of a job."""
+    """One attempt to deliver a message to a consumer."""
 
     job: Job
     label: str
@@ -112,9 +113,9 @@ class Attempt(Invocation):
 
 
 class Execution:
-    """Delivers messages (jobs) to the in-memory app.
+    """Delivers messages to the in-memory app, with the order of calls and the faults that `choices` selects.
 
-    Messages that it publishes are delivered too if `route` is true.
+    If `route` is true, messages that the app publishes are also delivered to its own consumers.
     """
 
     def __init__(self, sandbox: Sandbox, choices: Choices, *, route: bool = True) -> None:
@@ -126,14 +127,14 @@ class Execution:
         self._route = route
         self._phase_start = 0
         self._queued: list[tuple[Job, int]] = []
-        """Jobs that wait for delivery, each with its delivery count."""
+        """The messages that are waiting to be delivered, each with its delivery count."""
         self._running: list[Attempt] = []
         """The deliveries in progress, starting with the one that ran most recently."""
         self._violation: Violation | None = None
         sandbox.gate = self._gate
 
     def run(self, jobs: Sequence[Job]) -> None:
-        """Deliver the jobs until all have ended. Raises `Violation` if a handler fails or never finishes."""
+        """Deliver the messages until all are settled. Raises `Violation` if a handler fails or never finishes."""
         self._phase_start = len(self.jobs)
         for job in jobs:
             self._sandbox.clock.advance_to(job.envelope.sent_at)

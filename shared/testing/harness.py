@@ -13,11 +13,14 @@ from .routing import Envelope, known
 from .sandbox import START, Sandbox
 
 _MAX_CHAIN = 1_000
-"""The limit on published messages that are routed at one virtual time. Exceeding it suggests a publishing cycle."""
+"""The maximum number of published messages to deliver while the simulated clock stands still.
+
+Exceeding it suggests that handlers are publishing to each other in a loop.
+"""
 _MAX_WAIT = timedelta(days=1)
 """The limit on virtual time for one invocation, far longer than any function timeout."""
 _STUCK_SECONDS = 5.0
-"""How long, in real time, a handler may wait for the test, for example on an `asyncio.Event`."""
+"""How many real seconds a handler may stay blocked on something that the test controls, such as an `asyncio.Event`."""
 _POLL_SECONDS = 0.001
 __tracebackhide__ = True  # hides this module's frames in pytest tracebacks
 
@@ -72,7 +75,7 @@ class Harness:
 
     @property
     def now(self) -> datetime:
-        """The virtual time."""
+        """The current time on the simulated clock."""
         return self._sandbox.clock.now()
 
     async def send(self, source: str, body: object, **fields: Unpack[_MessageFields]) -> Outcome:
@@ -108,9 +111,9 @@ class Harness:
         return invocation.response
 
     async def run_timer(self, name: str, due: datetime | None = None) -> list[Outcome]:
-        """Run the timer `name` for the scheduled time `due`, and return one outcome for each scheduled time processed.
+        """Run the timer function `name` as if it fired at `due`, and return an outcome for each occurrence it handles.
 
-        `due` defaults to the latest scheduled time according to the timer's `every=`, or to now if it has none.
+        `due` defaults to the most recent occurrence of the timer's `every=` interval, or to now if it has no interval.
         """
         tick = Tick(name, due)
         if due and due > self.now:
@@ -141,13 +144,13 @@ class Harness:
         return next((each for each in await self.documents(container, partition) if each["id"] == id), None)
 
     async def documents(self, container: str, partition: object = None) -> list[dict[str, Any]]:
-        """Return the documents of a container or of one partition, without the library's own, such as markers."""
+        """Return the documents of a container or of one partition. Markers and other internal ones are left out."""
         store = self._sandbox.store(container)
         partitions = store.partitions if partition is None else [partition]
         return [document for each in partitions for document in store.documents(each)]
 
     def published(self, destination: str | None = None) -> list[PublishedMessage]:
-        """Return the messages that handlers committed, in order, including delayed ones that are not due yet."""
+        """Return the messages that handlers published and committed, in order, including any scheduled for later."""
         if destination is not None:
             known("destination", destination, self._sandbox.destinations)
         return [each for each in self._published if destination in (None, each.destination)]

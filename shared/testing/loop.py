@@ -108,7 +108,7 @@ class Loop(asyncio.AbstractEventLoop):
         try:
             with _running(None):
                 result = func(*args)
-        except Exception as error:  # noqa: BLE001 - raised where the future is awaited
+        except Exception as error:  # noqa: BLE001 - the code that awaits the future receives the exception
             future.set_exception(error)
         else:
             future.set_result(result)

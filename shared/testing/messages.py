@@ -59,9 +59,9 @@ class Tick:
     name: str
     """The `name` given to `on_timer`."""
     due: datetime | None = None
-    """The scheduled time, to which the clock moves forward.
+    """The time at which the timer fires. The simulated clock is moved forward to it.
 
-    It defaults to the latest scheduled time according to the timer's `every=`, or to now if it has none.
+    It defaults to the most recent occurrence of the timer's `every=` interval, or to now if it has no interval.
     """
 
     def __post_init__(self) -> None:
@@ -130,10 +130,10 @@ class EffectCall:
     """The `key` that the handler passed to `work.effect`."""
     idempotency_key: str
     message: Any
-    """The handler's first argument."""
+    """The parsed message that the handler was processing when it made the call."""
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
-    """`args` and `kwargs` hold the arguments bound by `functools.partial`. Both are empty for other callables."""
+    """If the handler passed a `functools.partial` to `work.effect`, `args` and `kwargs` hold its bound arguments."""
 
     @property
     def step(self) -> str:

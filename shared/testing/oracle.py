@@ -18,7 +18,10 @@ from .report import Violation
 from .sandbox import Sandbox
 
 _MAX_ORDERS = 720
-"""The limit on one-at-a-time orders to try for a group of messages. Six messages have 720 possible orders."""
+"""The maximum number of message orderings to replay when looking for one that gives the same result as a test run.
+
+The limit applies to each group of messages that share a partition. It covers every ordering of six messages.
+"""
 
 _IGNORE = 'If a field is a generated id or a timestamp, pass ignore=["field"].'
 _NOT_REPEATABLE = (
@@ -55,11 +58,17 @@ class _Group:
 class _Result:
     facts: Facts
     steps: Mapping[str, set[str]]
-    """The external calls of each job, by job label. They can vary, because a race can add a call and its reversal."""
+    """The external calls made for each message, by the message's label.
+
+    They may differ between correct runs: after a race, a handler may make an extra call and then reverse it.
+    """
 
 
 class Oracle:
-    """Compares a run with the results of processing its messages one at a time, and caches the result of each order."""
+    """Checks a concurrent run by replaying its messages sequentially, in different orders, until the results match.
+
+    The result of each order is cached.
+    """
 
     def __init__(self, sandbox: Sandbox, ignore: Collection[str]) -> None:
         self.runs = 0
@@ -96,7 +105,9 @@ class Oracle:
                 raise Violation("An effect is unaccounted for.", [detail], advice)
 
     def _mismatch(self, group: _Group, actual: _Result) -> list[str] | None:
-        """Describe how the result differs from that of the closest one-at-a-time order, or return None if one matches.
+        """Return None if processing the messages sequentially, in some order, gives the `actual` result.
+
+        Otherwise, return the differences between `actual` and the most similar sequential result.
 
         Raises `Violation` if the documents and messages match, but the run made an extra external call and did not
         reverse it.
@@ -122,7 +133,7 @@ class Oracle:
         ]
 
     def _serial(self, order: Sequence[Job], partitions: set[Partition]) -> _Result | None:
-        """Return the result of processing the jobs in this order, or None if that fails."""
+        """Return the result of processing the messages sequentially in this order, or None if that fails."""
         jobs = tuple((job.label, None if _parent(job, order) else job.envelope.identity) for job in order)
         key = (jobs, frozenset(partitions))
         if key not in self._results:
@@ -136,8 +147,8 @@ class Oracle:
         replayed: dict[Job, Job] = {}
         for job in order:
             envelope = job.envelope
-            # The job that published this message may have generated different ids in this replay, so use the message
-            # from the replay instead of the original.
+            # If another handler published this message, use the copy that it published during this replay, which may
+            # contain different generated ids than the original.
             if (parent := _parent(job, order)) and job.index < len(published := replayed[parent].published):
                 envelope = replace(envelope, input=published[job.index].as_input())
             replayed[job] = Job(job.label, envelope)
@@ -174,7 +185,7 @@ def _unreversed(jobs: Sequence[Job], actual: _Result, serial: _Result) -> Iterat
 
 
 def _is_blocked(job: Job) -> bool:
-    """Return whether the job never reached its handler because a rejected message blocked its session."""
+    """Return whether the message was never handled because an earlier, rejected message blocked its session."""
     return not any(each.reached_handler for each in job.deliveries) and any(
         isinstance(each, Rejected) and each.reason is Reason.BLOCKED for each in job.outcomes
     )
@@ -185,9 +196,9 @@ def _parent(job: Job, among: Collection[Job]) -> Job | None:
 
 
 def _orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
-    """Yield the orders in which the jobs could run one at a time, starting with the likeliest to match the actual run.
+    """Yield the possible orderings of the messages, starting with those most likely to reproduce the actual result.
 
-    The order of the actual commits comes first, then that order with one job moved, and then all the others.
+    The order of the actual commits comes first, then that order with one message moved, and then all the others.
     """
     likely = sorted(jobs, key=lambda job: job.decided_at)
     rests = ((job, [each for each in likely if each is not job]) for job in likely)
@@ -201,7 +212,7 @@ def _orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
 
 
 def _causal_orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
-    """Yield every order in which each job comes after the job that published it, starting closest to `jobs`."""
+    """Yield every ordering in which each message follows the one that caused it. Those closest to `jobs` come first."""
     if not jobs:
         yield ()
     for first in jobs:
@@ -211,7 +222,7 @@ def _causal_orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
 
 
 def _groups(jobs: Sequence[Job]) -> list[_Group]:
-    """Group the jobs that share a partition.
+    """Group the messages whose handlers access the same partition.
 
     If a chain of published messages leaves a partition and returns to it, the partitions in between join the group.
     """

@@ -69,7 +69,7 @@ class Step:
 
 
 def report(violation: Violation, inputs: Mapping[str, Input], steps: Sequence[Step], seed: int) -> str:
-    """Format a failure: what went wrong, the messages and schedule that reproduce it, and the likely fix."""
+    """Format a failure: what went wrong, the messages and sequence of steps that reproduce it, and the likely fix."""
     schedule = [f"{number:2}. {step}" for number, step in enumerate(steps, 1)]
     sections = [
         _section(violation.headline, _shortened(violation.details, _MAX_DETAILS)),

@@ -21,7 +21,7 @@ class Target:
     name: str
     source: str
     trigger: Trigger | None = None
-    """None if the target is not a consumer."""
+    """The consumer's trigger type, or None for an HTTP function that the app generates, such as a resource's GET."""
     methods: Collection[str] = ()
     group: str = ""
     subjects: Collection[str] = ()
@@ -48,7 +48,7 @@ class Envelope:
 
     @property
     def identity(self) -> Hashable:
-        """A key that is equal for envelopes that look identical to a handler."""
+        """A cache key made of the target function, the input, the send time and the sequence number."""
         return self.target.name, repr(self.input), self.sent_at, self.sequence_number
 
 

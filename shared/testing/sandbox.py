@@ -53,7 +53,10 @@ class Sandbox:
         documents: Sequence[tuple[str, object, object]] = (),
         expire: bool = True,
     ) -> None:
-        """Each reset stores `documents` again. If `expire` is false, documents and webhook signatures never expire."""
+        """`documents` are the containers' initial contents, which `reset` restores.
+
+        If `expire` is false, documents and webhook signatures never expire.
+        """
         if now.utcoffset() is None:
             raise ValueError("now= needs a time zone. Pass tzinfo=UTC.")
         if not all(isinstance(each, tuple | list) and len(each) == 3 for each in documents):
@@ -78,7 +81,7 @@ class Sandbox:
         }
         self._documents = documents
         self._signature_clock = store_clock
-        self._jitter = Random()  # noqa: S311 - seeded in reset
+        self._jitter = Random()  # noqa: S311 - retry jitter must be repeatable, so `reset` seeds it
         adapters = Adapters(
             store=lambda container: self.stores[container.name],
             sender=lambda _: _Sink(),
@@ -115,7 +118,10 @@ class Sandbox:
         return taken
 
     async def invoke(self, envelope: Envelope, count: int, invocation: Invocation) -> None:
-        """Run the envelope's function and record its result in `invocation`. Call this from a task on `self.loop`."""
+        """Run the function that `envelope` is addressed to, and record its result in `invocation`.
+
+        Call this from a task on `self.loop`.
+        """
         INVOCATION.set(invocation)
         SIGNATURE_CLOCK.set(self._signature_clock)
         try:
@@ -125,7 +131,7 @@ class Sandbox:
                 response = await trigger(replace(declared, consumer=replace(declared.consumer)), envelope, count)
             else:
                 response = await self._functions[envelope.target.name](http_request(envelope))
-        except Exception as error:  # noqa: BLE001 - raised or reported by the caller
+        except Exception as error:  # noqa: BLE001 - the caller reads `invocation.error` and raises or reports it
             invocation.error = invocation.error or error
             return
         if response:
@@ -189,7 +195,7 @@ class Sandbox:
 
 
 class _Sink:
-    """A fake sender and store for rejected events.
+    """Replaces both the sender of outgoing messages and the store for rejected events.
 
     It discards everything, because the sandbox keeps its own records.
     """

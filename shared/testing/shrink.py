@@ -1,19 +1,23 @@
-"""Shrinks a failing sequence of choices to a shorter and simpler one that still fails."""
+"""Simplifies a failing test run, which is encoded as lists of integers, to a smaller one that still fails."""
 
 from collections.abc import Callable, Iterator
 
 type Numbers = tuple[int, ...]
 type Fails = Callable[[Numbers, Numbers], bool]
-"""Runs a test case, given as a list of inputs (plan) and a list of scheduling choices, and returns whether it fails."""
+"""A function that runs a test case and returns whether it fails.
+
+Its two lists of integers select the test's inputs, and the order of calls and faults.
+"""
 
 _MAX_TRIES = 3_000
 """The limit on candidates that one call of `shortest` tries."""
 
 
 def shortest(plan: Numbers, schedule: Numbers, fails: Fails) -> tuple[Numbers, Numbers]:
-    """Return the simplest inputs (plan) and scheduling choices found for which `fails` is still true.
+    """Return the simplest version of a failing test case for which `fails` is still true.
 
-    Removing numbers is tried before lowering them.
+    `plan` encodes the inputs and `schedule` encodes the order of calls and faults, both as lists of integers. The
+    search first tries to remove entries from a list, and then to make entries smaller.
     """
     tries, better = 0, True
     while better:

@@ -61,7 +61,7 @@ class GatedStore:
         _run_sync(self._commit(text, [Upsert(id, body)]))
 
     def documents(self, partition: object) -> list[dict[str, Any]]:
-        """Return the documents of a partition in id order, without the library's own, such as markers."""
+        """Return the documents of a partition in id order. Markers and other internal documents are left out."""
         text = self._key.text(partition)
         stored = (_run_sync(self._memory.read(text, id)) for id in sorted(self._ids.get(text, ())))
         return [body for document in stored if document and (body := business_fields(document))]

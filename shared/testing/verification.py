@@ -20,14 +20,14 @@ from .sandbox import START, Sandbox
 from .shrink import Numbers, shortest
 
 _LABELS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
-"""The labels of the messages in a report.
+"""The letters that identify the input messages in a failure report.
 
-Their number limits `verify` to 26 messages; a race rarely needs over three.
+`verify` therefore accepts at most 26 messages. Reproducing a race rarely takes more than three.
 """
 _MAX_SYSTEMATIC = 2_000
-"""The limit on runs that each try a single race or fault.
+"""The maximum number of runs in which `verify` tries the possible races and faults one by one.
 
-It is enough to try them all for about ten messages. With more messages, a random sample is tried.
+This covers every possibility for about ten messages. With more messages, it tries a random sample.
 """
 _SHRINK_RUNS = 1_000
 """The limit on runs for each stage of simplifying a failure: removing messages, and removing races and faults."""
@@ -35,7 +35,10 @@ _UNUSABLE = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
 _REUSED_ID = (Reason.FINGERPRINT_MISMATCH, Reason.IDENTITY_MISMATCH)
 
 type _Plan = Mapping[str, Mapping[str, Envelope]]
-"""The messages of a run, keyed by message label and then by job label. A message has one job for each receiver."""
+"""The input messages of a run, keyed by their labels in the report, such as `A`.
+
+Each value holds one copy of the message for each function that receives it, under a label such as `A (billing)`.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +50,7 @@ class Verification:
     faults: Mapping[str, int]
     """How often each kind of fault was injected."""
     outcomes: Mapping[str, int]
-    """Delivery counts over all schedules, by outcome (such as `Processed`) or rejection reason (such as `Refused`)."""
+    """Delivery counts across all runs, by outcome (such as `Processed`) or rejection reason (such as `Refused`)."""
 
 
 async def verify(
@@ -113,9 +116,9 @@ def _input(given: object) -> Input:
 
 
 def _address(sandbox: Sandbox, label: str, sent: Input, now: datetime) -> Iterator[tuple[str, Envelope]]:
-    """Yield a report label and an envelope for each function that receives the input.
+    """Yield a copy of the input for each function that receives it, with the label that identifies it in a report.
 
-    The events of a CloudEvents batch commit separately, so each gets its own envelope. They are delivered in order.
+    A CloudEvents batch is split into its events, because each commits separately. They are delivered in order.
     """
     parts = unbatched(sent)
     for index, part in enumerate(parts):
@@ -159,7 +162,10 @@ class _Search:
         self._seed = seed
 
     def explore(self, plan: _Plan, schedules: int) -> Iterator[_Failure | None]:
-        """Run the schedule without races or faults, then each schedule with exactly one, and then random schedules."""
+        """Run the messages with no races or faults, then once for each single race or fault, then with random ones.
+
+        Yields each run's failure, or None if it passed.
+        """
         plain = Choices()
         yield (failure := self._run(plan, plain))
         if failure:
@@ -223,7 +229,7 @@ class _Search:
 
 
 def _phases(plan: _Plan) -> Iterator[list[Job]]:
-    """Yield groups of jobs that may run concurrently.
+    """Split the input messages into consecutive groups. The messages within a group may run concurrently.
 
     A timer that catches up on missed runs makes many commits, so it runs alone, after the messages listed before it.
     """
@@ -259,7 +265,10 @@ def _check_published(jobs: Sequence[Job]) -> None:
 
 
 def _check_usable(jobs: Sequence[Job]) -> None:
-    """Fail if an input was too invalid to reach its handler. Otherwise a typo in a test would make it pass."""
+    """Fail if an input was rejected as invalid before it reached its handler.
+
+    Without this check, a test with a typo in its message would pass without ever running the handler.
+    """
     for job in jobs:
         if any(each.reached_handler for each in job.deliveries):
             continue

@@ -10,9 +10,15 @@ import azure.functions as func
 from ..idempotency.warn_once import warn_once
 
 _SUCCESSES = 3
-"""The warning is logged after this many successful invocations for one message. Two can be due to a lost lock."""
+"""The warning is logged when the function has succeeded this many times for the same message.
+
+Two successes are not enough evidence, because a lost lock also causes a redelivery.
+"""
 _MAX_TRACKED = 1000
-"""The number of messages that a process tracks. The first ones are enough, because a wrong setting affects them all."""
+"""The maximum number of messages that a process watches for redelivery.
+
+Later messages can be ignored: if auto-completion is off, every message is redelivered, including the first ones.
+"""
 _returned: dict[tuple[str, str, int], set[tuple[int | None, str | None]]] = {}
 """The delivery count and lock token of each successful invocation, by consumer, source and sequence number."""
 

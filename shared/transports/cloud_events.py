@@ -1,4 +1,4 @@
-"""Splits a message into deliveries: the message itself, or its CloudEvents in structured, batched or binary mode.
+"""Extracts the CloudEvents from a message in structured, batched or binary mode. Other messages pass through whole.
 
 A message is treated as a CloudEvent if its content type says so, or if it has `specversion` as a property or top-level
 field. Such a message is rejected if it cannot be read. Falling back to the broker's message id would be unsafe, because
@@ -26,7 +26,7 @@ It is twice Event Grid's maximum (Microsoft Learn, "Event Grid message delivery 
 
 
 def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple[Delivery, ...]:
-    """Return one delivery for each CloudEvent in a message (`carrier`), in order, or the message itself if it is plain.
+    """Return a `Delivery` for each CloudEvent in the message `carrier`, in order. Any other message is returned whole.
 
     An empty batch gives no deliveries. An event is identified by its source and id, whichever message carries it. An
     event that cannot be read is returned with a `rejection`. A message that an operator resubmitted gets its original
@@ -78,7 +78,7 @@ def elements_in(body: bytes) -> Sequence[Element]:
 def split_batch(
     carrier: Delivery, elements: Sequence[Element], read: Callable[[Element], CloudEvent], batch_type: str | None
 ) -> Iterator[tuple[Delivery, Sequence[int]]]:
-    """Yield each delivery of a batch, with the positions of the array elements that it came from.
+    """Convert the elements of a JSON array of events to `Delivery` objects, and yield each with its array indexes.
 
     Unreadable elements do not stop the others. They are combined into one rejected delivery, so that they are logged
     and saved for an operator only once. That delivery has the content type `batch_type` and takes the place of the

@@ -1,4 +1,4 @@
-"""Converts an Event Hubs batch from the Functions host to deliveries.
+"""Converts an Event Hubs batch from the Functions host to the `Delivery` objects that a consumer processes.
 
 The host passes the bodies as a list, and all other values in arrays that the events of an invocation share. It omits
 empty entries from string arrays (Functions host, `ToRpcStringArray`), so `PartitionKeyArray` is shorter than the batch
@@ -24,7 +24,7 @@ class MetadataMismatch(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """A delivery and its position in the event hub."""
+    """A received event and its position (partition and sequence number) in the event hub."""
 
     position: Position
     delivery: Delivery
@@ -43,7 +43,7 @@ class _EventMetadata:
 def arrivals_in(
     events: Sequence[func.EventHubEvent], *, hub: str, attempt: int, keyless: bool, max_body_bytes: int | None = None
 ) -> tuple[Arrival, ...]:
-    """Return the deliveries of a batch in order: one for each event, or for each CloudEvent in it.
+    """Convert a batch of events to `Arrival` objects, in order. An event that contains CloudEvents gives one for each.
 
     `arrivals_of` describes how each delivery gets its id. Raises `MetadataMismatch`.
     """
@@ -64,12 +64,13 @@ def arrivals_in(
 
 
 def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_body_bytes: int | None) -> list[Arrival]:
-    """Return the deliveries in one Event Hubs event (`carrier`), which may be live or replayed from a Capture file.
+    """Convert one Event Hubs event (`carrier`), live or replayed from a Capture file, to a list of `Arrival` objects.
 
     An event is identified by the source and id of its CloudEvent, or else by the hub and the producer's message id. If
     it has neither and `keyless` is set, it is identified by hub, partition and sequence number. The offset is never
-    used, because its format changes when a namespace fails over. Application properties have no standard name for an
-    id, so a consumer must name such a property in its `identity`. An event larger than `max_body_bytes` is not parsed.
+    used, because its format changes when a namespace fails over. If the id is in an application property, the consumer
+    must name that property in its `identity`, because there is no standard name for it. An event larger than
+    `max_body_bytes` is not parsed.
     """
     if keyless and not carrier.message_id:
         place, number = f"{position.hub}/{position.partition}", str(position.sequence_number)

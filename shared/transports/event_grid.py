@@ -1,4 +1,4 @@
-"""Converts events in the Event Grid schema to CloudEvents, so that an event has the same deduplication key in both.
+"""Converts events in the Event Grid schema to CloudEvents, so that the deduplication key is the same in either schema.
 
 Sources: Microsoft Learn, "Azure Event Grid event schema" and "Endpoint validation with Event Grid event schema".
 """

@@ -36,8 +36,8 @@ limited by the function timeout (5 minutes by default on a Consumption plan).
 _UNLIMITED_RETRIES = -1
 """The `max_retry_count` of an unlimited retry policy.
 
-The host reports this count even on the first attempt, and reports 0 if there is no policy (WebJobs SDK,
-`FunctionExecutorExtensions`; Functions host, `SetRetryContext`).
+A missing policy can be detected on the first attempt: the host always reports `max_retry_count`, as 0 if there is no
+policy (WebJobs SDK, `FunctionExecutorExtensions`; Functions host, `SetRetryContext`).
 """
 
 
@@ -113,9 +113,9 @@ async def _consume[C: Consumes](
 
 
 def parked_event(consumer: str, arrival: Arrival, outcome: Outcome) -> ParkedEvent | None:
-    """Return the record to save for an operator (park) if the delivery was rejected, or None if it is finished.
+    """If the event was rejected, return the record to save for an operator. Return None if it needs no further action.
 
-    Raises `TransientFailure` if another worker is processing the delivery, so that the batch is retried.
+    Raises `TransientFailure` if another worker is processing the event, so that the batch is retried.
     """
     match outcome:
         case Processed() | Duplicate() | Stale():

@@ -22,9 +22,9 @@ from .http_requests import body_of, declared_headers, headers_of, properties_of,
 from .observation import Observe, unobserved
 
 PATIENCE = 5.0
-"""Seconds for which transient failures are retried: long enough for throttling, and shorter than a client's timeout."""
+"""How many seconds to retry transient failures: long enough to outlast throttling, but less than a client's timeout."""
 LONGEST_KEY = 255
-"""The maximum key length in characters. Stripe has the same limit (Stripe, "Idempotent requests")."""
+"""The maximum length of an `Idempotency-Key` in characters, the same as Stripe's (Stripe, "Idempotent requests")."""
 _KEY = re.compile(r'"(?P<quoted>(?:[!#-\[\]-~]|\\["\\])+)"|(?P<bare>[!#-+\--~]+)')
 """Matches an `Idempotency-Key` value, either quoted (RFC 9651, section 3.3.3) or unquoted, as most clients send it.
 
@@ -51,7 +51,7 @@ class HttpConsumer[M]:
     the client by its principal or function key.
     """
     headers: Collection[str] = ()
-    """The headers to pass on in `Delivery.headers`."""
+    """The names of the request headers that the handler can read from `Delivery.headers`."""
     credential_parameters: Collection[str] = ()
     """Additional query parameters that hold credentials. Like `code` and `sig`, they are never stored or passed on."""
 

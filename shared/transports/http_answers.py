@@ -20,11 +20,11 @@ from ..idempotency import Json, Reason, Rejection, TransientFailure
 ANSWER_SECONDS = 25.0
 """The time limit for responding to a request.
 
-Event Grid waits 30 seconds (Microsoft Learn, "Event Grid message delivery and retry"), as do many clients. If a request
-commits but then times out, its retry is detected as a duplicate.
+It is below the 30 seconds after which Event Grid and many clients give up (Microsoft Learn, "Event Grid message
+delivery and retry"). If a request commits but then times out, its retry is detected as a duplicate.
 """
 PROBLEM_TYPE = "urn:problem-type:idempotency:"
-"""The prefix of the `type` field in error responses. A type is an identifier, not a link."""
+"""The prefix of the `type` field in error responses. The URI only names the error; it is not a link."""
 _logger = logging.getLogger(__name__)
 
 
@@ -140,7 +140,8 @@ def refused(problem: Problem, detail: str | None = None, *, retry_after: float |
 def rejected(reason: Reason, description: str) -> func.HttpResponse:
     """Build the error response for a rejected request.
 
-    If an idempotency key was reused, `description` is meant for operators, so the client gets general advice instead.
+    `description` is normally sent to the client. For a reused idempotency key, that text is written for operators, so
+    it is replaced with advice for the client.
     """
     if reason is Reason.FINGERPRINT_MISMATCH:
         description = "Use a new key for a new request. To retry, send the original request unchanged."
@@ -162,5 +163,6 @@ async def answered(answering: Coroutine[Any, Any, func.HttpResponse]) -> func.Ht
     except Exception:
         if deadline.expired():
             return refused(Problem.UNAVAILABLE)
-        _logger.exception("A request ended in a programming error.")  # logs the traceback, as the host would
+        # The Functions host never sees this exception, so log its traceback here.
+        _logger.exception("A request ended in a programming error.")
         return refused(Problem.FAILED)

@@ -96,7 +96,8 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
     members = resource.read(name, body)
     shown = resource.show(members)
     bookmark: str | None = None
-    while True:  # repeats after a write conflict or a possibly stale read, until the response times out
+    # Try again after a write conflict or a possibly stale read. The request's time limit ends the loop.
+    while True:
         stored = await resource.store.read(name, name, bookmark=bookmark)
         current = existing(stored)
         if response := _response_without_write(resource, request, current, shown):
@@ -121,7 +122,8 @@ async def _create(
 ) -> func.HttpResponse:
     """Create the document by passing the request body to `creator` as a message, with the id as its partition key."""
     name, body, field = request.route_params["id"], request.get_body(), resource.store.partition_property
-    if field not in (fields := json_of(body)):  # insert the missing field as text, so numbers keep their digits
+    # Add the partition key field by editing the JSON text, because parsing and serializing it could change its numbers.
+    if field not in (fields := json_of(body)):
         body = body.replace(b"{", json.dumps({field: name})[:-1].encode() + (b"," if fields else b""), 1)
     delivery = Delivery(source=creator.source, message_id=name, body=body, properties=properties_of(request))
     outcome = await creator.consumer.consume(delivery, patience=PATIENCE)
@@ -130,9 +132,8 @@ async def _create(
         return response_to(outcome, lambda _: Answer(200, shown))
     if isinstance(outcome, Processed):
         return granted(Answer(201, resource.show(current.body)), ETag=_etag(current.etag))
-    return _response_without_write(resource, request, current, shown) or refused(
-        Problem.CHANGED
-    )  # another request created the document first
+    # Another request created the document first.
+    return _response_without_write(resource, request, current, shown) or refused(Problem.CHANGED)
 
 
 def _is_name(resource: HttpResource, name: str) -> bool:
