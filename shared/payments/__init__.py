@@ -1,1 +1,1 @@
-"""Alias of a released import path."""
+"""Keeps imports from `shared.payments` working for code that was written against an earlier release."""

@@ -1,4 +1,4 @@
-"""Alias of a released import path."""
+"""Re-exports `HttpPayments` from its former location, so that code written for an earlier release still runs."""
 
 from ..retail.payment_client import HttpPayments
 

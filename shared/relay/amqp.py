@@ -32,7 +32,7 @@ _REFUSALS = {
     "internal-error": SendRefusal.REFUSED,
     "unknown-error": SendRefusal.REFUSED,
 }
-"""The refusal reason for each AMQP error condition, without its vendor prefix.
+"""Maps an AMQP error condition, without its prefix (such as `com.microsoft:`), to the reason why a send was refused.
 
 Any other condition is treated as transient. Sources: OASIS AMQP 1.0, part 2, 2.8, and Microsoft Learn, "AMQP errors in
 Azure Service Bus".
@@ -44,7 +44,7 @@ _BUSY = frozenset({"server-busy", "resource-limit-exceeded", "entity-disabled"})
 def together[M](
     messages: Sequence[Outgoing], key: Callable[[Outgoing], object], form: Callable[[Outgoing], M]
 ) -> list[tuple[Outgoing, M]]:
-    """Select the messages that have the same key as the first, in order, and convert each to the SDK's type.
+    """Select, in order, the messages with the same `key(message)` as the first, and convert each to the SDK's type.
 
     `form` does the conversion and raises `ValueError` for a message that the SDK cannot represent. The selection stops
     before such a message. If it is the first message, this function raises `SendingRefused`.
@@ -57,7 +57,7 @@ def together[M](
             converted.append((message, form(message)))
         except ValueError as error:
             if converted:
-                break  # a later call refuses this message, once it is the first
+                break  # Return the earlier messages. A later call starts with this one and raises the error.
             raise SendingRefused(SendRefusal.UNSENDABLE, str(error)) from error
     return converted
 

@@ -11,7 +11,7 @@ _PAGE = 100
 
 
 class Backlog:
-    """Pages once through the unsent messages that were committed up to a given time."""
+    """Reads the unsent outbox messages that were committed up to a given time, page by page, in a single pass."""
 
     def __init__(self, store: OutboxStore, until: datetime) -> None:
         self._store = store

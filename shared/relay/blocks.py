@@ -17,7 +17,7 @@ from .partitions import side_by_side
 _PREFIX = "outbox-waits-"
 _WAITS_FOR = "waitsFor"
 _SCHEMA = 2
-"""The format version of block documents.
+"""The format version of the documents that hold back a partition's messages after a broker has refused one.
 
 Version 1 has no `outboxSchema` field, and has `destination` in place of `outboxDestination`.
 """
@@ -36,8 +36,9 @@ async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) 
     Messages are left out if their partition is waiting for a refused message. If that message has since been sent or
     discarded, the messages that waited for it are added at the front. Raises `TransientFailure`.
 
-    If `lift` is true, block documents that no longer hold back any message are deleted. Pass True only for messages
-    from the change feed, because other callers cannot know whether newer messages are still waiting.
+    A document in the partition records which message was refused. If `lift` is true, that document is deleted once no
+    message is waiting any more. Pass True only for messages from the change feed, because other callers cannot know
+    whether newer messages are still waiting.
     """
     firsts = {entry.partition: entry for entry in reversed(entries)}
     waiting: set[str] = set()
@@ -55,7 +56,7 @@ async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) 
             released[partition] = block
 
     async def remove(partition: str, block: Document) -> None:
-        with suppress(CommitConflict):  # the block is already deleted, or now names another refused message
+        with suppress(CommitConflict):  # The document is already deleted, or now refers to another refused message.
             await store.commit(partition, [Delete(block.id, block.etag)])
 
     await side_by_side(firsts, check_block)

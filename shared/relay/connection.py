@@ -9,7 +9,7 @@ from ..idempotency import TransientFailure
 from .sender import SendingRefused
 
 _REQUEST_SECONDS = 15.0
-"""The timeout for one attempt, including the time to connect.
+"""The timeout for one request to the broker, including the time to connect.
 
 Within an Azure region, connecting takes a second or two and a send takes milliseconds. A change feed invocation retries
 for 30 s, so this value leaves time for a second attempt.
@@ -63,7 +63,8 @@ class Connection[C: Closeable]:
         try:
             async with asyncio.timeout(_REQUEST_SECONDS):
                 return await ask(client)
-        except BaseException as error:  # a cancelled request also leaves the connection in an unknown state
+        # Catch cancellation too: like a failed request, it leaves the connection in an unknown state.
+        except BaseException as error:
             await self._disconnect()
             if isinstance(error, Exception) and (failure := self._failure_of(error)):
                 raise failure from error

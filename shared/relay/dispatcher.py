@@ -12,11 +12,11 @@ from ..idempotency import Unsent
 from .rounds import Rounds
 
 _MAX_QUEUED = 200
-"""The most messages to queue for a destination during a send. Any more are left for the change feed trigger."""
+"""The most messages that can wait in memory for one destination. The change feed trigger sends any that do not fit."""
 
 
 class Dispatcher:
-    """Runs at most one background task, with one bounded queue, for each destination."""
+    """Sends outbox messages in the background, using at most one task and one bounded queue for each destination."""
 
     def __init__(self, rounds: Rounds) -> None:
         self._rounds = rounds

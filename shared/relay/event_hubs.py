@@ -16,7 +16,7 @@ from .namespace import Identity, KeyedNamespace, Namespace
 
 
 class EventHubs:
-    """Creates senders for one namespace. They share a credential, but the SDK cannot share a connection."""
+    """Creates senders for one namespace. They share a credential, but the SDK needs a separate connection for each."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
         """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed."""
@@ -39,7 +39,8 @@ class EventHubs:
         """
         async with self._producer(hub) as producer:
             ids = await producer.get_partition_ids()
-            partitions = await asyncio.gather(*map(producer.get_partition_properties, ids))  # each takes 0.5 s
+            # Request the partitions' properties concurrently, because each request takes 0.5 s.
+            partitions = await asyncio.gather(*map(producer.get_partition_properties, ids))
         return {each["id"]: _span(each) for each in partitions}
 
     async def close(self) -> None:

@@ -22,7 +22,7 @@ _UNLIMITED_RETRIES = -1
 
 
 class PagesAreLost(Exception):
-    """The change feed trigger has no unlimited retry policy, so it would skip a page that fails.
+    """The change feed trigger has no unlimited retry policy, so it would skip a page of changes if the function failed.
 
     That page's messages would be delayed until the periodic query for unsent messages (the sweep) finds them.
     """
@@ -60,7 +60,7 @@ def entries_in(documents: Sequence[func.Document], partition_property: str) -> l
 def _partition_of(body: Mapping[str, object], partition_property: str) -> str:
     try:
         return PartitionKey.parse(partition_property).of(body)
-    # A document without a valid partition key is not an error here. Other applications' documents are skipped anyway,
-    # and an outbox document keeps a second copy of its partition key value.
+    # A document without a valid partition key is not an error here. If it is not an outbox document, the caller skips
+    # it. If it is one, `Unsent.read` can take the partition key value from a copy in another field.
     except ValueError:
         return ""

@@ -1,6 +1,6 @@
-"""Records in each outbox document whether its message was sent or permanently refused. This update is a "mark".
+"""Records in each outbox document whether its message was sent or was permanently refused by the broker.
 
-The sent messages of one partition are marked in a single commit.
+The documents of the sent messages in one partition are updated in a single commit.
 """
 
 from collections import defaultdict
@@ -33,13 +33,13 @@ _MAX_OPERATIONS = 100
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """The send result to record for one message."""
+    """The result of sending one message (sent or permanently refused), to be recorded in its outbox document."""
 
     entry: Unsent
     refusal: SendingRefused | None = None
     """Why the message was permanently refused, or None if it was sent."""
     key_waits: bool = False
-    """Whether later messages of the same partition must wait for this one."""
+    """Whether later messages of the same partition must wait until this refused message is sent or discarded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Marks:
     kept: RetentionWindow
     """How long the record of a sent message is kept."""
     memory: Memory
-    """What this process remembers about recent sends. It is updated after each result is written."""
+    """The in-memory state of recent sends, used to avoid repeating them. It is updated after each result is written."""
     hook: Hook
     clock: Clock
 
@@ -68,7 +68,7 @@ class Marks:
             for part in _commits(partition_marks):
                 try:
                     await self._commit(partition, part, by)
-                except Exception as failure:  # noqa: BLE001 - returned after the other messages are marked
+                except Exception as failure:  # noqa: BLE001 - the caller gets the error after the other writes
                     unwritten.extend(mark.entry for mark in part)
                     failures.append(failure)
 
@@ -153,5 +153,6 @@ def _commits(marks: Sequence[Mark]) -> Iterator[list[Mark]]:
     for part in batched([mark for mark in marks if not mark.refusal], _MAX_OPERATIONS):
         yield list(part)
     for mark in marks:
-        if mark.refusal and not (mark.key_waits and mark.entry.refused):  # a blocking message is marked only once
+        # A refused message that holds back later messages is retried periodically. Record only its first refusal.
+        if mark.refusal and not (mark.key_waits and mark.entry.refused):
             yield [mark]

@@ -1,6 +1,4 @@
-"""Remembers, between send attempts, which outbox messages a broker has accepted and since when it has refused others.
-
-"Marking" a message means recording the send result in its outbox document.
+"""Remembers, between send attempts, which outbox messages a broker has accepted and how long it has refused others.
 
 This state is lost when the process ends. A message may then be sent again, or be retried for longer before it is parked
 (saved for an operator).
@@ -47,7 +45,7 @@ class Memory:
         return _version(entry) in self._doubted
 
     def is_final(self, entry: Unsent, refusal: SendingRefused) -> bool:
-        """Record a refusal, and return whether refusals have lasted long enough to count as permanent."""
+        """Record that the broker refused the message. Return whether this has gone on long enough to be permanent."""
         now = self._clock.monotonic()
         refused = entry.destination if refusal.is_of_destination else _version(entry)
         since = self._refused_since.get(refused, now)

@@ -1,6 +1,6 @@
-"""Defines how tracing wraps the processing of a change feed page.
+"""Defines the callback that keeps a tracing span open while a change feed page is processed.
 
-A telemetry hook cannot do this, because it is called only after something has happened.
+The telemetry hook cannot be used for this, because it only receives events about work that has already finished.
 """
 
 from collections.abc import Callable, Sequence
@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager, nullcontext
 from ..idempotency import Unsent
 
 type Observe = Callable[[str, Sequence[Unsent]], AbstractContextManager[None]]
-"""Takes the container name and the page's messages, and returns a context manager.
+"""A tracing callback that takes a container name and a change feed page's messages, and returns a context manager.
 
 The context stays open until the messages are sent and their outbox documents are updated. It must not change the
 messages or raise exceptions of its own.

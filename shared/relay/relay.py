@@ -43,13 +43,13 @@ Longer outages are left to the trigger's retry policy, whose delays do not count
 _OVERDUE = timedelta(minutes=5)
 """The age at which an unsent message is assumed to have been missed by the change feed.
 
-It is longer than a change feed invocation takes. The periodic query (the sweep) sends only messages of this age.
+It is longer than a change feed invocation takes. The periodic `sweep` sends only messages that are at least this old.
 """
 _STALLED = timedelta(seconds=10)
-"""The age at which an unsent message counts as stalled.
+"""How long messages wait in a blocked change feed before they are sent without it.
 
-If one failing destination stalls the change feed, messages of this age for other destinations are queried from the
-store and sent. A healthy change feed sends sooner, so this rarely duplicates a send by another instance.
+If one failing destination blocks the change feed, the other destinations' messages that are at least this old are
+queried from the store and sent. A healthy change feed sends sooner, so this rarely duplicates another instance's send.
 """
 _HEAD_START = 0.25
 """Seconds after a commit that the change feed trigger waits before it handles a `send_immediately` message.
@@ -72,7 +72,6 @@ class OutboxRelay:
     partition_property: str
     """The container's partition key path, such as `orderId`. `PartitionKey.parse` lists the accepted forms."""
     store: OutboxStore
-    """The store that holds the outbox documents."""
     outlets: Mapping[str, Outlet]
     """Each destination and its sender, by destination name."""
     kept: RetentionWindow = _DEFAULT_RETENTION
@@ -101,7 +100,7 @@ class OutboxRelay:
         register_relay(self.outlets)
 
     def dispatch(self, entries: Sequence[Unsent]) -> None:
-        """Start sending those messages of a commit whose destination has `send_immediately`. Returns at once."""
+        """Send newly committed messages in the background if their destination has `send_immediately`. Do not wait."""
         self._dispatcher.dispatch(entries)
 
     async def relay(
@@ -109,8 +108,9 @@ class OutboxRelay:
     ) -> None:
         """Send messages in order. After a normal return, the change feed can checkpoint past them.
 
-        `repeated` means that the trigger is retrying this page. In that case, and for overdue or `send_immediately`
-        messages, some may already have been sent, so the store is read first to leave those out.
+        `repeated` means that the trigger is retrying this change feed page, so some messages may already have been
+        sent. That is also possible if they are over five minutes old or their destination has `send_immediately`. In
+        these cases, the outbox documents are read again first, and messages that were already sent are skipped.
 
         `patience` is the retry budget in seconds. When it runs out, the last error is raised, and the caller must pass
         the same messages again.
@@ -137,7 +137,8 @@ class OutboxRelay:
         stalled = any(entry.staged_at <= self.clock.now() - _STALLED for entry in stuck)
         if stalled and self.outlets.keys() - failing and self._bypass.rested and not self._bypassing.locked():
             async with self._bypassing:
-                with suppress(TransientFailure):  # this method is called again after the next failed attempt
+                # A transient error can be ignored, because the caller calls this method again after each failed send.
+                with suppress(TransientFailure):
                     await self._bypass.run(skip=failing)
 
     async def sweep(self) -> None:

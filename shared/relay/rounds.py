@@ -26,13 +26,13 @@ from .sender import SendingRefused
 from .sending import send_all
 
 _FIRST_PAUSE = 0.5
-"""The upper limit, in seconds, of the random delay before the first retry. It doubles after each round."""
+"""The upper limit, in seconds, of the random delay before the first retry. It doubles after each attempt."""
 _LONGEST_PAUSE = 10.0
 """The backoff stops growing at this many seconds."""
 _UNDECLARED_RETRY_SECONDS = 600.0
-"""Seconds to retry a message whose destination the app does not declare.
+"""Seconds to retry a message for a queue, topic or event hub that this app does not declare as a destination.
 
-During a deployment, another version of the app may declare it.
+Retrying can help during a deployment, when another running version of the app may declare it and send the message.
 """
 
 
@@ -102,8 +102,8 @@ class Rounds:
         if result.failure:
             self._report_retry(name, len(result.left), result.failure)
         left = {id(entry) for entry in (*result.left, *unmarked)}
-        # If a refusal could not be recorded, nothing in the store holds back the later messages of that partition.
-        # Retry them together with the refused message, so that they cannot overtake it.
+        # When the broker refuses a message, a document is written that makes the partition's later messages wait. If
+        # that write failed, retry those messages together with the refused one, so that they cannot overtake it.
         unblocked = {entry.partition for entry, _ in result.refused if key_waits and id(entry) in left}
         return [
             each for each in entries if id(each) in left or each.partition in unblocked
@@ -122,7 +122,7 @@ class Rounds:
 
 
 class _UndeclaredSender:
-    """The sender for an undeclared destination. It refuses every message."""
+    """Used in place of a real sender when the app does not declare a message's destination. Every send fails."""
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:  # noqa: ARG002 - required by `Sender`
         raise SendingRefused(

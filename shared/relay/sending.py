@@ -53,7 +53,7 @@ async def send_all(outlet: Outlet, entries: Sequence[Unsent], memory: Memory) ->
             waiting = [entry for entry in waiting if entry not in accepted]
     except TransientFailure as failure:
         results.failure = failure
-    except Exception as error:  # noqa: BLE001 - the caller raises it after marking the sent messages
+    except Exception as error:  # noqa: BLE001 - raised later, once the successful sends are recorded
         results.failure = error
     results.left += waiting
     return results
@@ -62,7 +62,8 @@ async def send_all(outlet: Outlet, entries: Sequence[Unsent], memory: Memory) ->
 async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *, alone: bool) -> list[Unsent]:
     """Send the first message and possibly later ones in one request. Return those that the broker acknowledged."""
     candidates: list[tuple[Unsent, Outgoing]] = []
-    # A handler can publish the same id twice. Acknowledgements are matched by id, so end the request at a repeat.
+    # A handler can publish two messages with the same id. Acknowledgements are matched to messages by id, so the second
+    # message must go in a later request.
     ids: set[str] = set()
     for entry in waiting[:1] if alone else waiting:
         if entry.message is None or memory.is_acknowledged(entry) or entry.message.message_id in ids:

@@ -25,7 +25,7 @@ responds to oversized properties by closing the link with an error that looks te
 
 
 class ServiceBus:
-    """Creates senders for one namespace. They share a credential, but the SDK cannot share a connection."""
+    """Creates senders for one namespace. They share a credential, but the SDK needs a separate connection for each."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
         """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed."""
@@ -66,8 +66,7 @@ class ServiceBus:
         return client.get_queue_sender(destination.name)
 
     def _connect(self, namespace: Namespace) -> ServiceBusClient:
-        # The SDK's retries are off because they would use up our timeout without being reported. The relay retries
-        # instead.
+        # The SDK's retries are off because they would silently use up the request timeout. The caller retries instead.
         if isinstance(namespace, KeyedNamespace):
             return ServiceBusClient.from_connection_string(namespace.connection_string, retry_total=0)
         self._identity = self._identity or namespace.identity()
@@ -81,9 +80,10 @@ class ServiceBusSender:
         self._connection = Connection(connect, lambda error: _failure(name, error))
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """Send the first message, batched with others of its session id and partition key. Return those that were sent.
+        """Send the first message in a batch with any others that can join it. Return the messages that were sent.
 
-        Partitioned and session-enabled entities reject mixed batches.
+        All messages in the batch have the same session id and partition key, as partitioned and session-enabled
+        entities require.
         """
         ready = together(messages, _key, message_of)
         return await self._connection.request(lambda link: _send(link, ready))

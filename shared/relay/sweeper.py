@@ -18,13 +18,13 @@ _SWEEP_SECONDS = 30.0
 _SETTLED = timedelta(minutes=1)
 """How long a commit may take to appear in queries, allowing for clock skew.
 
-The saved query position stays at least this far in the past, so that a slow commit is not skipped.
+The commit time from which the next run resumes is kept at least this far in the past, so that no slow commit is missed.
 """
 
 
 @dataclass(slots=True)
 class Sweep:
-    """The result of one sweep."""
+    """The result of one run that queries for unsent outbox messages and sends them."""
 
     oldest: float = 0.0
     """The age in seconds of the oldest unsent message that the sweep found."""
@@ -42,7 +42,7 @@ class Sweeper:
         self._started = -inf
         self._position = EPOCH
         self._behind: dict[str, datetime] = {}
-        """For each destination that has failed, the commit time from which to resume."""
+        """For each destination where a send failed, the commit time from which to query for its messages again."""
 
     @property
     def rested(self) -> bool:

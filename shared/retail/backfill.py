@@ -21,7 +21,7 @@ from .shop import shop
 async def backfill(movements: IndexedStore, clock: Clock) -> int:
     """Add `warehouseDay` to the movements that lack it, and return how many were changed.
 
-    The close-of-day timer later corrects the affected summaries.
+    The `close_of_day` timer function later recomputes the daily stock summaries that these movements belong to.
     """
     updated = 0
     async for movement in movements.having("type", "movement"):

@@ -20,15 +20,21 @@ SCHEDULE = "end-of-day"
 """The name of the schedule for daily summaries. One is due at midnight UTC for each warehouse that had movements on the
 day before."""
 CORRECTION = "correction"
-"""The indexed field that marks a movement as too late for its day's summary. Its value, `<hour>/<day>/<warehouse>`,
-says when to recompute which summary. The document that records this correction gets the same value."""
+"""The indexed field that is set on a stock movement that was recorded too late to be included in its daily summary.
+
+Its value is `<hour>/<day>/<warehouse>`: at that hour, the summary of that day and warehouse is recomputed. The document
+that records the recomputation gets the same value.
+"""
 _CORRECTION_SCHEDULE = "end-of-day-correction"
 _HOUR_FORMAT = "%Y-%m-%dT%H"
 _VISIBLE_WITHIN = timedelta(minutes=10)
 """The longest expected time from a handler's start until every reader sees its commit, including clock skew."""
 _DAY = timedelta(days=1)
 _GRACE_PERIOD = timedelta(hours=1)
-"""How long after midnight the summary waits for movements still in transit. Later movements cause a correction."""
+"""How long after midnight the daily summary is computed, so that it includes stock movements that arrive a little late.
+
+If a movement arrives even later, the summary is recomputed.
+"""
 
 blueprint = IdempotentBlueprint()
 
@@ -41,7 +47,7 @@ class WarehouseDay:
     """The date in UTC."""
     warehouse: str
     corrected_at: datetime | None = None
-    """The full hour at which the correction is due, or None for the first summary."""
+    """The time, on the hour, at which the summary is to be recomputed, or None if it is computed for the first time."""
 
     def __str__(self) -> str:
         """Return the value of the `warehouseDay` field.
@@ -58,19 +64,25 @@ class WarehouseDay:
 
     @property
     def correction(self) -> str | None:
-        """The value of the `correction` field, or None for the first summary. Values sort by the hour they are due."""
+        """The value of the `correction` field, or None if the summary is computed for the first time.
+
+        The value starts with the hour at which the summary is to be recomputed, so that values sort by that time.
+        """
         return f"{self.corrected_at:{_HOUR_FORMAT}}/{self}" if self.corrected_at else None
 
     @property
     def proof_id(self) -> str:
-        """The id of the document whose existence prevents a second run: the summary, or the correction's record."""
+        """The id of the document that serves as the deduplication marker.
+
+        This is the summary itself or, when the summary is recomputed, the document that records the recomputation.
+        """
         return f"correction-{self.day}-at-{self.corrected_at:{_HOUR_FORMAT}}" if self.corrected_at else self.summary_id
 
     def fields(self, recorded_at: datetime | None) -> dict[str, str]:
         """Return the indexed fields for a movement of this warehouse and day.
 
         If the movement is recorded so late that the summary may miss it, it also gets a `correction` field. That field
-        names the first full hour at which the movement is sure to be visible.
+        schedules a recomputation of the summary for the first full hour at which queries are sure to find the movement.
         """
         fields = {WAREHOUSE_DAY: str(self)}
         if recorded_at and (recorded_at + _VISIBLE_WITHIN - _GRACE_PERIOD).date() > self.day:
@@ -95,7 +107,7 @@ class WarehouseDay:
 
     @property
     def over(self) -> Occurrence:
-        """The timer occurrence that closes this day for this warehouse. It is due at the following midnight."""
+        """The scheduled run that writes the summary for this warehouse and day. It is due at the following midnight."""
         return Occurrence(SCHEDULE, datetime.combine(self.day, time(), UTC) + _DAY, self.warehouse)
 
 
@@ -105,7 +117,7 @@ def warehouse_of(delivery: Delivery) -> str:
 
 
 def summary_id(delivery: Delivery) -> str:
-    """Return the document id of the summary, or of the correction's record.
+    """Return the id of the daily summary or, if the summary is being recomputed, of the document that records this.
 
     That document also serves as the deduplication marker, and it never expires.
     """
@@ -163,7 +175,7 @@ def _days() -> Days:
     return Days(movements=stock.store, summaries=warehouses.store)
 
 
-# The timer fires every hour, so that corrections and the retry of a failed run do not wait for the next day.
+# The timer fires every hour, so that a failed run is retried, and an outdated summary recomputed, within the same day.
 @blueprint.on_timer(
     "0 0 * * * *",
     name="close_of_day",
@@ -174,5 +186,5 @@ def _days() -> Days:
     parse=WarehouseDay.from_delivery,
 )
 async def close_of_day(closed: WarehouseDay, work: UnitOfWork) -> dict[str, Any]:
-    """Summarise one warehouse's day."""
+    """Write the summary of one warehouse's stock movements on one day."""
     return await _days().close_of_day(closed, work)

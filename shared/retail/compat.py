@@ -1,4 +1,7 @@
-"""Implements the sample's version 0.1 API on top of `Runtime`. The alias modules in shared/ re-export it."""
+"""Implements the sample's version 0.1 API on top of `Runtime`.
+
+Modules such as shared/resources.py re-export these names, so that imports written for that version keep working.
+"""
 
 import functools
 import json
@@ -57,7 +60,7 @@ def _user_editable_function(module: str, function: str) -> Any:
 
 @functools.cache
 def declarations() -> Declarations:
-    """Return the sample's declarations or, if the user has edited shared/consumers.py, those of that file."""
+    """Return the sample's consumer and container declarations, or those of shared/consumers.py if a user edited it."""
     users_declared = _user_editable_function("consumers", "declared")
     if users_declared is declared:
         return replace(shop.declarations, configured=TOPOLOGY, topology_file=TOPOLOGY_FILE)
@@ -150,7 +153,7 @@ def declared(
     provider: payments.PaymentProvider,
     telemetry: Telemetry,
 ) -> Iterator[Declared]:
-    """Build the sample's consumers on the given services. `parking` stores failed events for an operator."""
+    """Build the sample's consumers with the given dependencies. `parking` saves failed events for an operator."""
     adapters = Adapters(
         store=lambda container: cast(SearchedStore, stores[container.name]),
         parking=parking,

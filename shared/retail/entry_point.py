@@ -1,4 +1,4 @@
-"""Keeps function_app.py compatible with programs and forks of earlier releases."""
+"""Supports code that imports names which function_app.py had in version 0.1, and warns if a fork's edits are unused."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -9,8 +9,10 @@ from .other_consumers import DECLARED_IN_FUNCTION_APP
 from .shop import shop
 
 _HAND_WIRED = {"consumers.py": b"def declared(", "resources.py": b"def resources(", "wiring.py": b"def _consumers("}
-"""The modules in shared/ that version 0.1 told users to edit. Each value is text that only the old version of that file
-contains."""
+"""The files in shared/ that users of version 0.1 edited to declare their consumers and resources.
+
+Each name maps to text that only the old version of that file contains, which shows that a fork has kept that version.
+"""
 
 
 def released_attributes(app: IdempotentApp) -> Callable[[str], object]:

@@ -122,6 +122,9 @@ def _serialize(event: Message) -> bytes:
 
 
 def publish(work: UnitOfWork, event: OutboxMessage) -> None:
-    """Publish the event, unless the consumer declares no destinations, as was the case in the first release."""
+    """Publish the event, unless the consumer declares no topic, queue or event hub to publish to.
+
+    Consumers that were written for the first release use the same handlers but declare none.
+    """
     if work.destinations:
         work.publish(event)

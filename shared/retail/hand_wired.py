@@ -1,7 +1,7 @@
 """Supports apps from version 0.1, which build their consumer objects by hand instead of using decorators.
 
-This module derives declarations from those objects, so that the runtime and the CLI can treat them like decorated
-consumers. It imports nothing from the sample, whose files the user may have replaced.
+This module builds from those objects the `Declarations` that the decorators would record, so that the runtime and the
+CLI can treat both kinds of app alike. It imports nothing from the sample, whose files the user may have replaced.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -26,7 +26,7 @@ TOPOLOGY = Topology.read(TOPOLOGY_FILE)
 
 
 def declarations_behind(wiring: ModuleType) -> Declarations:
-    """Return the declarations of an app whose triggers get their consumers from `shared.wiring`."""
+    """Describe the consumers and containers of an older app, which builds them by hand in `shared.wiring`."""
     if not hasattr(wiring, "_stream_consumers"):
         from .compat import declarations
 
@@ -41,7 +41,7 @@ def declarations_behind(wiring: ModuleType) -> Declarations:
 
 
 def describe(build: Callable[[Scope, ParkingLot, Telemetry], Iterable[Declared]]) -> Declarations:
-    """Return declarations for the consumers that `build` creates.
+    """Describe the consumers that `build` creates, as if they had been declared with decorators.
 
     `build` is called once with placeholder stores, only to find each consumer's source, container and destinations.
     """

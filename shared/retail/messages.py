@@ -29,7 +29,8 @@ def _parse_timestamp(value: object) -> object:
         return value
     try:
         moment = datetime.fromisoformat(value)
-        moment.astimezone(UTC)  # can overflow at the start of year 1 and the end of year 9999
+        # Reject a time that cannot be converted to UTC. This can happen at the start of year 1 and the end of 9999.
+        moment.astimezone(UTC)
         return moment
     except (ValueError, OverflowError):
         raise PydanticCustomError("moment", "Input should be an ISO 8601 date and time") from None
@@ -39,7 +40,7 @@ type Moment = Annotated[AwareDatetime, BeforeValidator(_parse_timestamp)]
 
 
 def _list_to_tuple(value: object) -> object:
-    """Convert a JSON array to a tuple, so that the model is immutable. Strict validation does not convert it."""
+    """Convert a JSON array to a tuple, so that the model is immutable. In strict mode, pydantic does not do this."""
     return tuple(value) if isinstance(value, list) else value
 
 
@@ -53,7 +54,10 @@ _NUMBER = re.compile(rf"-?[0-9]{{1,{_MAX_DIGITS}}}(\.[0-9]{{1,{_MAX_DIGITS}}})?\
 
 
 def _parse_decimal(value: object) -> object:
-    """Accept a JSON number or a numeric string. A string keeps its digits in tools that parse numbers as floats."""
+    """Convert a JSON number or a numeric string to a `Decimal`.
+
+    Strings are accepted because many tools parse JSON numbers as floats, which can lose digits.
+    """
     match value:
         case Decimal():
             number = value

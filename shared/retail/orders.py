@@ -16,7 +16,7 @@ from .events import order_placed, publish
 from .messages import ID, Exact, Id, Items, Message, Moment
 
 _MESSAGE_ID_SUFFIX = "/placed"
-"""The end of a message id such as `1001/placed`. The order id alone is not unique: an order has several messages."""
+"""Follows the order id in a message id, as in `1001/placed`, to tell this message from others about the same order."""
 _HTTP_ORDER_PREFIX = "web-"
 """The prefix of the order ids that the shop generates for HTTP requests."""
 _MAX_LINES = 90

@@ -1,7 +1,8 @@
 """Calls the shop's payment provider over HTTP.
 
 A failure to connect or status 429 means that nothing was charged. After any other transient failure the customer may
-have been charged, so the library calls `find` before it uses the same idempotency key again.
+have been charged, so the library looks up the charge with `HttpPayments.find` before it repeats the request with the
+same idempotency key.
 """
 
 import asyncio
@@ -58,7 +59,7 @@ class _ChargeResponse(BaseModel):
 
 
 class HttpPayments:
-    """Implements `PaymentProvider` over HTTP. The first call opens the session; use it on one event loop only."""
+    """Implements `PaymentProvider` over HTTP. Use it on one event loop only: it keeps an aiohttp session open."""
 
     def __init__(self, url: Callable[[], str]) -> None:
         """`url` returns the provider's base URL, or raises `TransientFailure` if the URL is not configured."""

@@ -14,9 +14,9 @@ from .payment_client import Receipt as Receipt
 CHARGE = "charge"
 """The name of the effect (the external call). It is part of the idempotency key that is sent to the provider."""
 _CLAIMS = Claims(lease=timedelta(seconds=10), skew=timedelta(seconds=5))
-"""The lease (claim) that stops two workers from charging for one message at the same time.
+"""Settings for the lease that stops two workers from charging for the same message at the same time.
 
-It is short so that, after a crash, it expires before the one-minute Service Bus lock does and the message is
+The lease is short so that, after a crash, it has expired when the one-minute Service Bus lock ends and the message is
 redelivered. `skew` allows for differences between the workers' clocks, which are far below five seconds.
 """
 
@@ -39,7 +39,7 @@ class PaymentProvider(Protocol):
         ...
 
     async def find(self, key: str) -> Receipt | None:
-        """Return the receipt for an idempotency key, or None if no charge with that key exists or is in progress.
+        """Return the receipt for an idempotency key, or None if no charge with that key was ever started.
 
         Raises `CannotSay` if the provider offers no look-up, and `TransientFailure` if the look-up failed.
         """

@@ -1,4 +1,4 @@
-"""Keeps the current price of each article from an event hub. The event with the highest revision wins."""
+"""Reads price changes from an event hub and stores, for each article, the price with the highest revision number."""
 
 from typing import Annotated, Self
 
@@ -22,8 +22,10 @@ class PriceChanged(Message):
     currency: Annotated[str, Field(pattern=r"\A[A-Z]{3}\Z")]
     """An ISO 4217 currency code."""
     revision: Annotated[int, Field(gt=0, lt=2**53)]
-    """A counter that the one system that sets prices increases with each change to this article. Timestamps cannot
-    order the changes, because they can be equal and clocks differ."""
+    """The version number of this article's price. A single system sets all prices and increases it with each change.
+
+    Timestamps cannot order the changes, because they can be equal and clocks differ.
+    """
     changed_at: Moment
 
     @classmethod

@@ -1,7 +1,7 @@
 """Keeps the `Settings` class of version 0.1 available. `shared.settings` exports it.
 
-`payments.py` is imported only inside functions, because users may have replaced it: the first README told them to write
-their own module with that name.
+`payments.py` is imported only inside functions, because users may have replaced it: the README of the first release
+told them to write their own module with that name.
 """
 
 from collections.abc import Callable, Mapping

@@ -28,8 +28,9 @@ class ParcelShipped(Message):
 
 
 def shipped_order(delivery: Delivery) -> str:
-    """Return the order id from the event id, so that every copy is checked against the same deduplication marker.
+    """Return the order id, which selects the partition that holds the deduplication marker.
 
+    It comes from the event id, not from the body, so that every copy of the event is checked against the same marker.
     Raises `NoStableKey` if the event has no id, and `IdentityMismatch` if the id does not start with a valid order id.
     """
     if not delivery.message_id:

@@ -1,4 +1,4 @@
-"""Combines the sample into one blueprint that another app can register. function_app.py declares the same consumers."""
+"""Combines the sample's modules into one blueprint, so that another app can run the consumers of function_app.py."""
 
 from ..app import IdempotentBlueprint
 from . import closing, customers, entities, notifications, orders, payments, prices, shipping, steps, stock

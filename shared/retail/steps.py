@@ -40,8 +40,8 @@ class AdvanceOrder(Message):
 def order_in_session(delivery: Delivery) -> str:
     """Return the order id, which producers send as the session id.
 
-    Every copy has a session id, because a session-enabled queue accepts no message without one. Raises `NoStableKey` if
-    it is missing, and `IdentityMismatch` if it is not a valid order id.
+    A session-enabled queue accepts no message without a session id, so duplicates of a message have one too. Raises
+    `NoStableKey` if it is missing all the same, and `IdentityMismatch` if it is not a valid order id.
     """
     if not delivery.session_id:
         raise NoStableKey("The message has no session id. Set it to the order id.")

@@ -42,8 +42,8 @@ class StockMovement(Message):
     """The producer also sends this as the partition key of every copy of the event."""
     warehouse: Id
     quantity: Annotated[Exact, Field(max_digits=15, decimal_places=4), AfterValidator(_not_zero)]
-    """Positive for incoming stock and negative for outgoing stock. With 15 digits, the sum of 10^13 movements still
-    fits in the 28 digits that `Decimal` computes exactly."""
+    """Positive for incoming stock and negative for outgoing stock. A quantity is limited to 15 digits, so that the sum
+    of 10^13 movements still fits in the 28 digits that `Decimal` computes exactly."""
     occurred_at: Moment
 
     @classmethod
@@ -64,8 +64,8 @@ def sku_of(delivery: Delivery) -> str:
     """Return the article's SKU, which producers send as the event's partition key.
 
     Producers set the key on every copy, because it keeps an article's events in order in one Event Hubs partition.
-    Every copy is therefore checked against the same deduplication marker, even if the bodies differ. Movement ids need
-    to be unique only within an article.
+    The SKU also selects the Cosmos DB partition, so every copy is checked against the same deduplication marker, even
+    if the bodies differ. Movement ids need to be unique only within an article.
 
     Raises `NoStableKey` if the event has no partition key, and `IdentityMismatch` if the key is not a valid SKU.
     """

@@ -55,7 +55,7 @@ _ALWAYS_CURRENT = frozenset({"Strong", "BoundedStaleness"})
 _BARRIER = Delete("marker-barrier", '"never"')
 """A write that always fails, because no document has this id. It is sent only to get a current session token."""
 _MIN_DOCUMENTS_FOR_QUERY = 8
-"""The number of documents per physical partition at which `read_across` switches from point reads to a query.
+"""`read_across` uses a query instead of point reads if it needs at least this many documents per physical partition.
 
 A point read of a small document costs 1 RU. A query costs at least 2.3 RU in every physical partition, but little for
 each document: 25 documents were reported to cost 7 to 9 RU (azure-cosmos-dotnet-v3, discussion 3610).
@@ -71,8 +71,9 @@ class CosmosStore:
     """Reads and writes documents in one Cosmos DB container. Implements the `Store` protocol.
 
     A document is treated as expired once its TTL has passed by either `clock` or the database's clock. If `clock` is
-    ahead, reads hide an old marker that still makes a create fail with a conflict. The consumer then retries until the
-    database expires the marker too, which takes only as long as the clock skew, normally seconds.
+    ahead, a read can report a marker as missing while the database still has it, so creating that marker again fails
+    with a conflict. The consumer then retries until the database expires the marker too, which takes only as long as
+    the clock skew, normally seconds.
     """
 
     container: ContainerProxy
@@ -197,7 +198,7 @@ class CosmosStore:
         return await self._oldest_in_range("outbox", "unsent", since, until)
 
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """Return the first 100 markers whose claim (a worker's lease on a message) ends in this time range."""
+        """Return the first 100 markers on which a worker holds a lease that expires in this time range."""
         return await self._oldest_in_range("marker", "claimedUntil", since, until)
 
     async def lowest(self, member: str, *, above: str, below: str) -> str | None:
@@ -241,7 +242,10 @@ class CosmosStore:
         retry_first_page: bool = False,
         **options: Any,
     ) -> AsyncGenerator[Document]:
-        """Yield the unexpired results of a query. `retry_first_page` also retries a throttled first page."""
+        """Yield the unexpired results of a query.
+
+        A throttled request for the first page is retried only if `retry_first_page` is true. Later pages always are.
+        """
         query = Query(
             self.container,
             *sql,

@@ -20,13 +20,19 @@ from .errors import ContainerUnusable as ContainerUnusable
 _CONNECT_SECONDS = 3
 """The connect timeout. It is short because connecting within an Azure region takes milliseconds."""
 _SOCKET_READ_SECONDS = 8.0
-"""The socket read timeout. It lies between the service's 5 s limit for a batch and the store's 10 s commit timeout."""
+"""The socket read timeout. It is above Cosmos DB's 5 s limit for a batch and below our 10 s timeout for a commit."""
 _START_SECONDS = 15.0
-"""The timeout for each start-up step. It is long because the SDK requests the account several times before it fails."""
+"""The timeout for opening the client, and for each check of a container at start-up.
+
+It is long because the SDK tries several times to read the account's properties before it reports a failure.
+"""
 _PER_ITEM_TTL = -1
 """The `defaultTtl` that enables per-item TTL, while items without a TTL never expire."""
 _SAMPLE = 20
-"""How many documents to read at start-up to detect the partition key's type, which the container does not record."""
+"""How many documents to read at start-up to find out whether partition key values are strings or numbers.
+
+The container's settings do not record this.
+"""
 _NO_THROTTLE_RETRIES = -1
 """Turns off the SDK's retries on 429.
 
@@ -36,8 +42,8 @@ the message lock could expire.
 _NON_MONOTONIC_LEVELS = frozenset({"ConsistentPrefix", "Eventual"})
 """Consistency levels at which a read can return older data than the read before it.
 
-The consumer could then miss an existing marker and reject a duplicate as invalid. See Microsoft Learn, "Consistency
-levels in Azure Cosmos DB".
+The consumer could then see the documents that a message wrote but miss its deduplication marker, and reject a duplicate
+of that message as invalid instead of skipping it. See Microsoft Learn, "Consistency levels in Azure Cosmos DB".
 """
 _TURN_TTL_ON = "Run `az cosmosdb sql container update --ttl -1`."
 
@@ -55,7 +61,7 @@ class Account:
 
     @classmethod
     def from_connection_string(cls, text: str) -> "Account":
-        """Parse `AccountEndpoint=…;AccountKey=…;`. Anything else raises a `ValueError` that quotes no values."""
+        """Parse `AccountEndpoint=…;AccountKey=…;`. Other input raises a `ValueError` that does not reveal the key."""
         pairs = [part.partition("=") for part in text.removesuffix(";").split(";")]
         parts = {name: value for name, _, value in pairs}
         for name in ("AccountEndpoint", "AccountKey"):
@@ -129,7 +135,8 @@ async def check_contents(container: ContainerProxy, partition_key_path: str, *, 
 
     Raises `TransientFailure` if there is no response.
 
-    `library_documents` says whether markers, outbox or version documents are stored beside the business documents.
+    `library_documents` says whether the library stores documents of its own, such as deduplication markers and outbox
+    messages, in this container. They lack the business documents' fields, so they could violate a unique key.
     """
     async with _startup_step(container.container_link):
         properties = await container.read()

@@ -52,7 +52,7 @@ def read_failure(error: Exception) -> TransientFailure | None:
 def commit_failure(error: Exception, *, sent: bool) -> CommitConflict | TooLarge | TransientFailure | None:
     """Return the exception to raise for a failed commit, or None if the error indicates a bug and should propagate.
 
-    `sent` says whether the request was handed to the network.
+    `sent` says whether the SDK started to send the request. If it did not, nothing can have been written.
     """
     if isinstance(error, CosmosBatchOperationError):
         return _operation_failure(error)

@@ -38,7 +38,7 @@ class RoundTrips:
 
     @property
     def sent(self) -> bool:
-        """Whether a request was handed to the network."""
+        """Whether the SDK started to send at least one HTTP request, which may therefore have reached Cosmos DB."""
         return self._open or bool(self._ended)
 
     @property
@@ -47,7 +47,10 @@ class RoundTrips:
 
     @property
     def fanned_out(self) -> bool:
-        """Whether the SDK ran the query on each physical partition itself, as it does after the gateway returns 400."""
+        """Whether the SDK queried each physical partition separately and merged the results.
+
+        It does so when the Cosmos DB gateway cannot run a cross-partition query and returns status 400.
+        """
         return self.met(HTTPStatus.BAD_REQUEST)
 
     def met(self, status: int) -> bool:

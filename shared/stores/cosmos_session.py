@@ -1,4 +1,7 @@
-"""Tracks session tokens so that a process reads its own commits. The SDK drops the token of a transactional batch."""
+"""Tracks Cosmos DB session tokens, so that a process's reads see its own commits.
+
+The SDK's own tracking is not enough, because it ignores the token in the response to a transactional batch.
+"""
 
 from collections.abc import Mapping
 
@@ -8,7 +11,7 @@ _MAX_RANGES = 200
 """The most partition key ranges to keep session tokens for. That many tokens make a header of about 4 KB."""
 
 type _Tokens = dict[str, tuple[list[int], str]]
-"""For each partition key range id: ([version, log sequence number], session token)."""
+"""Maps a partition key range id to ([version, log sequence number], session token). The numbers order the tokens."""
 
 
 class Session:
@@ -20,7 +23,8 @@ class Session:
     def observe(self, status: int, headers: Mapping[str, str]) -> None:
         """Update the tokens from a response."""
         if (status, headers.get("x-ms-substatus")) == _READ_SESSION_NOT_AVAILABLE:
-            # No replica has reached these tokens, for example after a restore. Keeping them would make every read fail.
+            # The saved tokens are ahead of every replica, for example after the database was restored from a backup.
+            # Keeping them would make every read fail.
             self._tokens.clear()
         else:
             _merge(self._tokens, headers.get(SESSION_TOKEN))

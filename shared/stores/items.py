@@ -34,9 +34,9 @@ _LONGEST_CHARACTER = 6
 _LONGEST_NUMBER = 32
 """The most characters that a number, boolean or null takes in JSON, including its separator."""
 _PUNCTUATION = 6
-"""The characters to allow for a field's quotes, colon and comma, or for the brackets of an array or object."""
+"""The characters that a JSON size estimate adds for a field's quotes, colon and comma, or for a pair of brackets."""
 _ENVELOPE_BYTES = 512
-"""A generous estimate of an operation's size apart from its id and document: its type, ETag and punctuation."""
+"""A generous estimate of the bytes that a batch operation needs for its operation type, ETag and JSON punctuation."""
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 _NEVER_EXPIRES = -1
@@ -62,7 +62,7 @@ class Intake:
     """Validates a commit's operations for one container, and prepares the documents to write."""
 
     partition_property: str
-    """The container's partition key. The store sets it in each document, so that it always matches the partition."""
+    """The container's partition key path. The store sets that field in each document to the commit's partition key."""
     limits: Limits
 
     def bodies(self, partition: str, operations: Sequence[Operation]) -> list[dict[str, Any] | None]:
@@ -81,7 +81,8 @@ class Intake:
             _MAX_ID_BYTES + _ENVELOPE_BYTES
         )
         if upper_bound > min(self.limits.item_bytes, self.limits.request_bytes):
-            self._measure(operations, bodies)  # the exact check is slower and rarely needed
+            # Measuring the exact size is slower, so do it only in the rare case that the estimate exceeds a limit.
+            self._measure(operations, bodies)
         return bodies
 
     def _body(self, partition: str, operation: Operation) -> dict[str, Any] | None:
@@ -175,8 +176,8 @@ def check_places(places: Sequence[Place]) -> None:
 def _estimate_length(value: object, place: str = "") -> int:
     """Estimate a value's JSON length, erring on the high side. This is faster than serializing it.
 
-    Raises an error for a value that would not be read back unchanged. The error names the field's path, never its
-    value.
+    Raises an error for a value that Cosmos DB cannot store unchanged, such as an integer above 2^53. The error names
+    the field's path, never its value.
     """
     match value:
         case dict():
@@ -184,7 +185,8 @@ def _estimate_length(value: object, place: str = "") -> int:
             for name, member in value.items():
                 if not isinstance(name, str):
                     raise TypeError(f"A field name at {place or 'the top'} is not a string.")
-                if isinstance(member, str) and member.isascii() and name.isascii():  # the common case
+                # Most fields are ASCII strings, so count those directly, without the slower recursive call.
+                if isinstance(member, str) and member.isascii() and name.isascii():
                     count += len(name) + len(member) + _PUNCTUATION
                 else:
                     count += _estimate_length(name, place) + _estimate_length(
