@@ -47,7 +47,7 @@ async def main(invoked: str | None, message_id: str | None) -> dict[str, Any]:
 
 
 def message(message_id: str | None, function: wire.Function) -> wire.Invoke:
-    """Build the invocation for an order. Without a message id, it is dead-lettered with no need for a database."""
+    """Build the invocation for an order message. One without an id is dead-lettered before any database call."""
     named = {"MessageId": wire.TypedData(string=message_id)} if message_id else {}
     return wire.Invoke(
         invocation_id="1",
@@ -66,7 +66,7 @@ def message(message_id: str | None, function: wire.Function) -> wire.Invoke:
 
 
 def keyless_event(function: wire.Function) -> wire.Invoke:
-    """Build the invocation for one event without a message id, which the app must save for an operator (park)."""
+    """Build the invocation for an event without a message id, which the app rejects and stores for later review."""
     sent = [event_batches.Sent(body=event_batches.movement_body(), key="sku-1")]
     return wire.Invoke(
         invocation_id="1",

@@ -29,7 +29,7 @@ class SettlementService:
     """The session id of each lock renewal."""
     hangs: bool = False
     hangs_on_renewal: int = 0
-    """The number of lock renewals, counted from the first, that get no response."""
+    """If set to N, the first N lock renewal requests never get a response."""
 
     async def complete(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         fields = _fields(request)

@@ -32,7 +32,7 @@ from .event_batches import Sent
 APP = Path(__file__).parents[1]
 """The folder of the sample app."""
 PRODUCERS = [f"00-{n:032x}-{n:016x}-01" for n in (1, 2, 3)]
-"""The `traceparent` values of three producers."""
+"""The W3C `traceparent` values that three simulated senders attach to their messages."""
 HOST_TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 """The trace context that the host gives every invocation."""
 
@@ -90,7 +90,7 @@ INVOCATIONS = [
     batch(movement("m-4", "sku-1"), Sent(body=b"not JSON", message_id="m-5", key="sku-1")),
 ]
 """The invocations to run, in order: a new message, a duplicate that cannot be completed, a message without an id, a
-valid batch, and a batch with a malformed event that cannot be saved for an operator (parked).
+valid batch, and a batch with a malformed event, which the app rejects and then fails to store for later review.
 """
 
 

@@ -4,7 +4,7 @@ from idempotent_consumers.app import IdempotentApp
 
 
 def bank(**options):
-    """Return an app without consumers, and the `container=` and `partition=` options for declaring one."""
+    """Return an app with no handlers, and the `container=` and `partition=` arguments needed to register a handler."""
     app = IdempotentApp(database="bank", **options)
     return app, {"container": app.container("accounts", partition_key="/account"), "partition": "account"}
 

@@ -18,7 +18,10 @@ CHARGE = [Effect(name="charge", look_up=real_call)]
 
 
 async def failure(app, messages=TWO, **options):
-    """Return the failure report of `verify`. Random interleavings are off by default, so it never depends on luck."""
+    """Run `verify`, expect it to fail, and return its error message.
+
+    The runs that interleave deliveries at random are off by default, so the result does not depend on chance.
+    """
     with pytest.raises(AssertionError) as raised:
         await verify(app, messages, **{"schedules": 0} | options)
     return str(raised.value)

@@ -7,11 +7,11 @@ from tests.counter import Bench, entity_bench
 
 @pytest.fixture(params=[Bench, entity_bench], ids=["inbox marker", "entity as marker"])
 def bench(request) -> Bench:
-    """Run a test twice: with a separate marker document, and with the business document as the marker."""
+    """Run a test twice: duplicates are detected first by a marker document, then by the business document's id."""
     return request.param()
 
 
 @pytest.fixture
 def inbox() -> Bench:
-    """Use only a separate marker document, for tests in which several messages add to one total."""
+    """Return a test consumer with one deduplication marker per message, so several messages can update one total."""
     return Bench()

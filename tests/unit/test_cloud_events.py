@@ -16,7 +16,6 @@ BINARY = {"specversion": "1.0", "id": "1001/placed", "source": "/shop", "type": 
 
 
 MAX_BODY_BYTES = 10_000
-"""The consumer's `max_body_bytes`."""
 
 
 def only(body: bytes, properties: dict[Any, Any] | None = None, content_type: str = "application/json") -> Any:
@@ -123,7 +122,10 @@ def test_an_event_has_the_same_key_and_fingerprint_in_every_mode() -> None:
 
 
 def test_type_and_subject_become_the_meaning_in_every_mode() -> None:
-    """Type and subject are part of the content hash, so "placed" and "cancelled" with one id are not duplicates."""
+    """The hash that compares two messages with the same id includes the CloudEvent's type and subject.
+
+    A "cancelled" event that reuses the id of a "placed" event is therefore not mistaken for a duplicate.
+    """
     structured = json.dumps(BINARY | {"subject": "s-1", "data": 1}).encode()
     binary = {f"ce-{name}": value for name, value in (BINARY | {"subject": "s-1"}).items()}
     for message in (

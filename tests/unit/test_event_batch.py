@@ -15,7 +15,6 @@ from tests import examples
 from tests.event_batches import FIRST, HUB, PARTITION, Sent, batch, movement
 
 MAX_BODY_BYTES = 100_000
-"""The consumer's `max_body_bytes`."""
 
 
 def read(events: Sequence[EventHubEvent], *, hub: str, attempt: int, keyless: bool) -> tuple[Arrival, ...]:
@@ -69,7 +68,7 @@ def test_keyless_events_are_identified_by_their_position(missing: str | None) ->
 
 @pytest.mark.parametrize("placeholder", ["None", "null", "00000000-0000-0000-0000-000000000000"])
 def test_a_placeholder_id_is_not_replaced_by_the_position(placeholder: str) -> None:
-    """The id is passed on for the consumer to reject, so that a producer that fails to set its ids is noticed."""
+    """An id such as "null" is passed on and later rejected, so that the bug in the producer gets noticed."""
     assert identity(Sent(message_id=placeholder), keyless=True) == (HUB, placeholder)
 
 
@@ -93,7 +92,7 @@ def test_application_properties_are_not_used_as_the_id(name: str) -> None:
 
 
 def test_metadata_is_matched_when_only_some_events_have_keys_or_ids() -> None:
-    """The host omits empty entries from its string arrays."""
+    """The Functions host omits empty values from metadata arrays, so array indexes may not match the events."""
     sent = [Sent(key="a"), Sent(), Sent(key="c", message_id="3"), Sent(properties={"n": 4})]
     found = [arrival.delivery for arrival in arrivals(*sent)]
     assert [delivery.partition_key for delivery in found] == ["a", None, "c", None]
@@ -167,7 +166,10 @@ def test_a_binary_cloud_event_is_identified_by_source_and_id(prefix: str) -> Non
 
 
 def test_cloud_events_in_one_array_get_different_part_numbers() -> None:
-    """The CloudEvents share one sequence number. If they are rejected, the part number gives each its own table row."""
+    """CloudEvents sent in one Event Hubs event share its sequence number, so each also gets an index (`part`).
+
+    The index ensures that each gets its own row in the table of rejected events.
+    """
     text = "[" + ", ".join(examples.cloud_event_text(id=f"e-{n}") for n in range(3)) + "]"
     found = arrivals(Sent(body=text.encode()), movement())
     assert [arrival.delivery.message_id for arrival in found] == ["e-0", "e-1", "e-2", "m-1"]

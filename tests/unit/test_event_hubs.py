@@ -1,4 +1,4 @@
-"""Tests that each event of an Event Hubs batch is processed or saved for an operator (parked), or the batch fails."""
+"""Tests that an Event Hubs batch succeeds only if every event was either processed or stored as rejected (parked)."""
 
 from asyncio import CancelledError
 from collections.abc import Callable
@@ -54,7 +54,7 @@ class Lot:
 
 @dataclass
 class Warehouse:
-    """A stock movement consumer whose store, clock and parking lot the test controls."""
+    """A stock movement consumer whose document store, clock and storage for rejected events the test controls."""
 
     lot: Lot = field(default_factory=Lot)
     clock: ManualClock = field(default_factory=ManualClock)
@@ -112,7 +112,7 @@ async def test_a_batch_is_processed(warehouse: Warehouse) -> None:
 
 
 async def test_one_malformed_event_is_parked_and_the_others_are_processed(warehouse: Warehouse) -> None:
-    """The parked record has the reason, the position and the complete delivery."""
+    """The rejected event is stored with the reason, its position in the event hub, and its body and metadata."""
     sent = movements(10)
     sent[3] = Sent(body=b"\xff", message_id="m-3", key="sku-1", properties={"tenant": "a"})
     await warehouse.receive(*sent)
@@ -200,7 +200,7 @@ async def test_an_id_repeated_within_a_batch_is_processed_once(warehouse: Wareho
 
 
 async def test_a_batch_that_is_read_again_gives_only_duplicates(warehouse: Warehouse) -> None:
-    """After a restart from an old checkpoint the retry count is 0, so only the markers identify the duplicates."""
+    """Events that are read again from an old checkpoint have a retry count of 0, but must still be deduplicated."""
     for _ in range(2):
         await warehouse.receive(*movements(5))
     assert warehouse.outcomes == ["Processed"] * 5 + ["Duplicate"] * 5
@@ -208,7 +208,7 @@ async def test_a_batch_that_is_read_again_gives_only_duplicates(warehouse: Wareh
 
 
 async def test_a_retried_batch_reads_markers_before_committing(warehouse: Warehouse) -> None:
-    """The events of a retried batch may already be committed, so reading their markers first avoids a failed commit."""
+    """Retried events may already be committed. Reading their deduplication markers first avoids a 409 on commit."""
     await warehouse.receive(*movements(3))
     warehouse.store.calls.clear()
     await warehouse.receive(*movements(3), retry=1)
@@ -294,7 +294,7 @@ async def test_only_the_invalid_element_of_a_cloud_event_batch_is_parked(warehou
 
 
 def with_effect(perform: Any) -> dict[str, Any]:
-    """Return consumer options for an external call to a provider that supports no look-ups or idempotency keys."""
+    """Return consumer options whose handler calls an external API that has no idempotency keys or status queries."""
 
     async def bill(_: StockMovement, work: UnitOfWork) -> Any:
         return await work.effect("bill", perform)

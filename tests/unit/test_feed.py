@@ -1,4 +1,4 @@
-"""Tests the change feed handler that sends outbox messages, using pages as the Functions worker delivers them."""
+"""Tests the change feed handler that sends outbox messages, with document batches (pages) as the worker sends them."""
 
 import json
 from collections.abc import Sequence
@@ -38,7 +38,7 @@ async def documents(bench: RelayBench, entries: Sequence[Unsent], *, lsn: int = 
 
 
 async def relay(relay: OutboxRelay, *delivered: Any, tries: int = 0, policy: int = -1) -> None:
-    """Deliver a page. `tries` is the number of earlier attempts, and `policy` is the trigger's `max_retry_count`."""
+    """Invoke the change feed handler. `tries` is the retry count, and `policy` is the trigger's `max_retry_count`."""
     retries = SimpleNamespace(retry_count=tries, max_retry_count=policy)
     await feed.relay(relay, page(*delivered), SimpleNamespace(retry_context=retries))  # type: ignore[arg-type]
 
@@ -53,7 +53,7 @@ async def test_a_shuffled_page_is_sent_in_order(bench: RelayBench) -> None:
 
 
 async def test_other_documents_are_skipped_without_any_request(bench: RelayBench) -> None:
-    """The page has a business document, a marker, a null, and documents that only resemble outbox messages."""
+    """The input has a business document, a deduplication marker, a null, and documents resembling outbox messages."""
     (message,) = await documents(bench, await bench.publish("a"))
     sent = {name: value for name, value in message.items() if name not in ("unsent", "message")}
     others = [
@@ -89,7 +89,7 @@ async def test_a_partition_key_that_looks_like_a_date_is_still_marked(bench: Rel
 
 
 async def test_a_retried_page_skips_messages_that_are_already_marked(bench: RelayBench) -> None:
-    """A retry gets the host's original copy of the page, in which messages that were since sent still look unsent."""
+    """On a retry, the host passes the same change feed documents again, so messages already sent still look unsent."""
     delivered = await documents(bench, await bench.publish("a", "b"))
     await relay(bench.relay(), delivered[0])
     await relay(bench.relay(), *delivered, tries=1)
@@ -105,7 +105,10 @@ async def test_a_page_that_cannot_be_sent_raises(bench: RelayBench) -> None:
 
 
 async def test_a_limited_retry_policy_raises_after_the_page_is_sent(bench: RelayBench) -> None:
-    """A limited retry policy can lose pages, so it is reported on the first page, before any is lost."""
+    """Once a finite retry count is used up, the trigger skips the changes, and their messages are not sent.
+
+    The function therefore raises a configuration error on its first invocation, before anything is skipped.
+    """
     delivered = await documents(bench, await bench.publish("a"))
     with pytest.raises(feed.PagesAreLost, match="max_retry_count"):
         await relay(bench.relay(), *delivered, policy=5)

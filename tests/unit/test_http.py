@@ -32,7 +32,10 @@ from tests.http_shop import Shop
 
 
 async def test_a_retry_gets_the_first_response() -> None:
-    """The retry may reorder the fields and quote the key. Its response differs only in `Idempotent-Replayed`."""
+    """A retry may reorder the JSON fields or put the idempotency key in quotes.
+
+    It gets the same response, except for the `Idempotent-Replayed` header.
+    """
     shop = Shop()
     first = await shop.post(request())
     reordered = json.dumps(dict(reversed(json.loads(form()).items()))).encode()

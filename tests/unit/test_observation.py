@@ -107,7 +107,8 @@ async def test_relay_events_are_reported_inside_the_observation() -> None:
         observe=observe,
     )
     message = unsent_members()
-    with pytest.raises(SendingRefused):  # an unknown destination is retried, because a deployment may add it
+    # The message's destination is unknown. The function raises to get a retry, because a deployment may add it.
+    with pytest.raises(SendingRefused):
         await feed.relay(relay, [func.Document.from_dict(message)], context())
     began, *reported, over = recorder.seen
     assert (began, over) == (f"the relay of orders: ['{message['id']}']", "over")
@@ -147,7 +148,7 @@ async def test_parking_is_reported_after_the_write_and_inside_the_observation() 
 
 
 async def test_an_event_that_is_already_parked_is_not_reported_again() -> None:
-    """Re-reading a stream must not repeat old alerts."""
+    """Reading an event hub again must not raise new alerts for events that were already rejected and stored."""
     recorder = Recorder()
     subscribed = stream(recorder, Lot(recorder))
     known, new = (Sent(body=body, message_id="m-2", key="sku-1") for body in (b"not JSON", b"nor this"))

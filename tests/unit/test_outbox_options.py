@@ -1,4 +1,4 @@
-"""Tests that the options of outgoing messages and their destinations get from the handler to the sender."""
+"""Tests that options set on an outgoing message, or on its destination, reach the client that sends it."""
 
 import asyncio
 from dataclasses import replace

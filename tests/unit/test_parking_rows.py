@@ -107,12 +107,16 @@ def _identity(event: ParkedEvent) -> tuple[object, ...]:
     ],
 )
 def test_changing_any_part_of_an_events_identity_changes_its_keys(change: dict[str, Any]) -> None:
-    """A reused id, a second CloudEvent in one event, or a recreated hub must not collide with an existing row."""
+    """Each rejected event needs its own table row.
+
+    This holds even if it reuses a message id, shares an Event Hubs event with another CloudEvent, or has the sequence
+    number of an earlier event because the hub was recreated.
+    """
     assert keys(parked.event(**change)) != keys(parked.event())
 
 
 def test_names_that_sanitize_to_the_same_text_get_different_keys() -> None:
-    """The keys include a hash of the names as they were before sanitizing."""
+    """Characters that Table storage forbids in keys are replaced, so the keys also hold a hash of the originals."""
     assert keys(parked.event(consumer="a/b")) != keys(parked.event(consumer="a#b"))
 
 

@@ -102,7 +102,7 @@ async def test_an_unexpected_error_while_marking_is_retried_without_resending(be
 
 
 async def test_a_mark_whose_response_was_lost_is_not_reported_as_a_duplicate_send(bench: RelayBench) -> None:
-    """The retry finds the messages already marked, and assumes that its own first attempt marked them."""
+    """The retried write finds the messages already marked as sent, so the relay assumes its first write succeeded."""
     entries = await bench.publish("a", "b")
     bench.store.on_commit = ["lose the answer"]
     await bench.relay().relay(entries)
@@ -117,7 +117,7 @@ async def test_a_mark_whose_request_was_lost_is_retried_without_resending(bench:
 
 
 async def test_two_relays_on_one_page_lose_nothing(bench: RelayBench) -> None:
-    """Both relays send the same ids. One marks the messages as sent, and the other detects that with a single read."""
+    """Two instances send the same outbox messages. One marks them as sent; the other detects that with one read."""
     entries = await bench.publish(*(str(number) for number in range(40)))
     late = FaultyStore(bench.memory)
 

@@ -33,7 +33,8 @@ async def test_a_new_message_does_not_overtake_those_that_waited_behind_a_refusa
         bench.store.calls.clear()
         await publish(text, after=1)
     assert sender.texts == list("12345")
-    # The document that held back later messages is gone, so a send is back to one read and one commit.
+    # Once the backlog is sent, the document that blocked later messages is deleted. Sending a new message then takes
+    # only the usual read and commit.
     assert bench.store.calls == ["read", "commit"]
 
 

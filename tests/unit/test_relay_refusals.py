@@ -32,7 +32,7 @@ async def test_a_refused_message_is_parked_and_the_others_are_sent(bench: RelayB
     sender.refuses["bad"] = TOO_LARGE
     await bench.relay().relay(entries)
     assert sender.texts == ["a", "c", "d"]
-    bench.clock.advance(3650 * 86_400)  # a parked message never expires
+    bench.clock.advance(3650 * 86_400)  # a refused message is kept without a TTL
     kept = await bench.stored(entries[1])
     assert kept is not None
     assert (kept["parked"]["reason"], "message" in kept, "unsent" in kept) == ("TooLarge", True, False)
@@ -52,7 +52,7 @@ async def test_a_parked_message_can_be_sent_again(bench: RelayBench) -> None:
 
 
 async def test_oversized_messages_that_exceed_one_commit_together_are_all_parked(bench: RelayBench) -> None:
-    """A single commit that saved all three would always be too large, and would block the change feed."""
+    """Storing all three refused messages in one commit would exceed its size limit and block the change feed."""
     entries = [(await bench.publish("x" * 900_000))[0] for _ in range(3)]
     bench.senders["events"].refuses["x" * 900_000] = TOO_LARGE
     await bench.relay().relay(entries)
@@ -69,7 +69,7 @@ async def test_the_largest_message_that_fits_a_commit_can_be_parked(bench: Relay
 
 
 async def test_key_waits_blocks_later_messages_of_the_same_partition_and_destination(bench: RelayBench) -> None:
-    """Later messages wait whether they are in the same change feed page as the refused message or in a later one."""
+    """Messages after a refused one are held back, whether they arrive in the same change feed batch or a later one."""
     entries = [*await bench.publish("bad", "b", to="in-line"), *await bench.publish("other", account="2", to="in-line")]
     bench.senders["in-line"].refuses["bad"] = TOO_LARGE
     relay = bench.relay()
@@ -82,7 +82,7 @@ async def test_key_waits_blocks_later_messages_of_the_same_partition_and_destina
 
 
 async def test_the_change_feed_does_not_retry_a_blocking_message(bench: RelayBench) -> None:
-    """Recording the refusal puts the document on the change feed again, so a retry there could loop."""
+    """Recording a refusal updates the document and triggers the change feed again, so resending then could loop."""
     entries = await bench.publish("bad", to="in-line")
     sender = bench.senders["in-line"]
     sender.refuses["bad"] = TOO_LARGE

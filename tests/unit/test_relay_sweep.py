@@ -14,7 +14,7 @@ def bench() -> RelayBench:
 
 
 async def test_only_overdue_messages_are_swept(bench: RelayBench) -> None:
-    """Younger messages are left to the change feed. The age of the oldest message is reported."""
+    """The periodic job leaves recent messages to the change feed trigger, and reports the oldest message's age."""
     await bench.publish("old")
     bench.clock.advance(200)
     await bench.publish("young")
@@ -26,7 +26,7 @@ async def test_only_overdue_messages_are_swept(bench: RelayBench) -> None:
 
 
 async def test_an_age_of_zero_is_reported_when_nothing_is_overdue(bench: RelayBench) -> None:
-    """Without a report, monitoring could not distinguish an idle sweep from one that has stopped."""
+    """Without this metric, monitoring could not tell whether the periodic job had nothing to send or had stopped."""
     await bench.publish("young")
     await bench.relay().sweep()
     assert [event.oldest for event in bench.events_of(OutboxWaiting)] == [0]
@@ -70,7 +70,7 @@ async def test_a_sweep_skips_the_backlog_of_a_failing_destination(bench: RelayBe
 
 
 async def test_a_failed_message_waits_for_the_next_sweep(bench: RelayBench) -> None:
-    """Each sweep tries the message only once, so that it does not delay other destinations."""
+    """Each run of the periodic job tries a failing message only once, so that other destinations are not delayed."""
     await bench.publish("a")
     await bench.publish("b", to="in-line")
     bench.clock.advance(600)
@@ -109,7 +109,7 @@ async def test_feed_and_sweep_in_one_process_do_not_send_the_same_message(bench:
 
 
 async def test_a_destination_that_recovers_during_a_sweep_waits_for_the_next_one(bench: RelayBench) -> None:
-    """If the same sweep used the destination again, newer messages would overtake the ones that just failed."""
+    """If a run kept sending to a destination after a failure, newer messages would overtake the failed ones."""
     for number in range(3):
         await bench.publish(*(f"{number}-{each}" for each in range(99)))
         bench.clock.advance(1)
@@ -123,7 +123,7 @@ async def test_a_destination_that_recovers_during_a_sweep_waits_for_the_next_one
 
 
 async def test_a_bug_in_one_sender_does_not_stop_the_others(bench: RelayBench) -> None:
-    """The sweep first sends to the other destinations and reports the oldest message's age, and only then raises."""
+    """The job raises the sender's error only after it has sent to other destinations and reported the backlog age."""
     await bench.publish("a")
     await bench.publish("b", to="in-line")
     bench.clock.advance(600)

@@ -64,7 +64,7 @@ class Shop:
         await consume(subscribed, message or examples.service_bus_message(), self.settlement if settles else None)
 
     def lock_again(self) -> None:
-        """Make the host accept the same lock token for the next delivery."""
+        """Lock the message again in the fake host, so that the next delivery can use the same lock token."""
         self.service.locked.add(examples.LOCK_TOKEN)
 
     @property
@@ -128,7 +128,7 @@ async def test_a_reused_id_is_dead_lettered_with_both_hashes(shop: Shop) -> None
 
 @pytest.mark.parametrize("id", [None, "", "None", "null", "00000000-0000-0000-0000-000000000000"])
 async def test_messages_without_a_usable_id_are_each_dead_lettered(shop: Shop, id: Any) -> None:
-    """Placeholders such as "None" or the zero GUID must not make different messages duplicates."""
+    """Placeholders such as "None" or the zero GUID must not cause different messages to be treated as duplicates."""
     for order_id in ("1001", "1002"):
         await shop.receive(examples.service_bus_message(examples.place_order_body(order_id), message_id=id))
         shop.lock_again()
@@ -168,7 +168,7 @@ async def test_an_outage_is_retried_for_the_retry_budget_and_then_raised(shop: S
 
 
 async def test_a_failed_completion_is_reported_but_not_raised(shop: Shop) -> None:
-    """The work is committed, and the marker makes the redelivery a duplicate."""
+    """The handler's writes are already committed, so the redelivered message will be recognized as a duplicate."""
     shop.service.locked.clear()
     await shop.receive()
     [failure] = shop.failed_settlements
@@ -284,7 +284,7 @@ async def test_an_invalid_batch_element_is_rejected_and_the_others_are_processed
 
 
 async def test_an_event_with_a_known_id_and_another_type_is_dead_lettered(shop: Shop) -> None:
-    """The data is equal, so without comparing the type the cancellation would be lost as a duplicate."""
+    """The two events differ only in type. If types were not compared, the second would be dropped as a duplicate."""
     await shop.receive(examples.service_bus_message(order_event("1001").encode()))
     shop.lock_again()
     await shop.receive(examples.service_bus_message(order_event("1001", "order.cancelled").encode()))
@@ -299,7 +299,7 @@ async def test_an_oversized_batch_is_rejected_without_being_split(shop: Shop) ->
 
 
 def with_effect(perform: Any) -> dict[str, Any]:
-    """Return consumer options for an external call to a provider that supports no look-ups or idempotency keys."""
+    """Return consumer options whose handler calls an external API that has no idempotency keys or status queries."""
 
     async def pay(order: PlaceOrder, work: Any) -> Any:
         return await work.effect("charge", perform)
@@ -308,7 +308,10 @@ def with_effect(perform: Any) -> dict[str, Any]:
 
 
 async def test_a_message_claimed_by_another_worker_is_abandoned(shop: Shop) -> None:
-    """If there is no settlement client, the function raises instead, and the host abandons the message."""
+    """The function abandons a message that another worker has started to process.
+
+    If it has no client for settling messages, it raises instead, and the host abandons the message.
+    """
 
     async def die(_: str) -> str:
         raise CancelledError

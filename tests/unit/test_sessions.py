@@ -16,7 +16,7 @@ LOCK = timedelta(seconds=0.03)
 
 
 async def until_renewed(service: SettlementService, times: int) -> None:
-    """Wait until the host has received this many renewals."""
+    """Wait until the fake host has received `times` requests to renew the session lock."""
     while len(service.renewed) < times:  # noqa: ASYNC110 - the gRPC service has no event to await
         await asyncio.sleep(0.001)
 

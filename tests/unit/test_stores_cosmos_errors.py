@@ -54,7 +54,7 @@ def test_a_commit_without_a_response_is_doubtful_only_if_it_was_sent(error: Exce
 
 @pytest.mark.parametrize("status", [400, 401])
 def test_a_failure_to_get_a_token_is_transient(status: int) -> None:
-    """Whatever status the identity provider returns, an operator can fix the cause while the messages wait."""
+    """Any Entra ID error is treated as transient, so that messages are retried while an operator fixes the cause."""
     assert type(commit_failure(authentication_error(status), sent=False)) is TransientFailure
     assert type(read_failure(authentication_error(status))) is TransientFailure
     assert not is_absence(authentication_error(404))

@@ -16,7 +16,7 @@ from shared.stores.memory import MemoryStore
     ],
 )
 async def test_custom_limits_are_enforced(limits: Limits, message: str) -> None:
-    """Users of a stricter database can test against its limits."""
+    """`MemoryStore` accepts custom limits, so that tests can simulate a database with lower limits than Cosmos DB."""
     store = MemoryStore("orderId", limits=limits)
     with pytest.raises(TooLarge, match=message):
         await store.commit("1", [Create("a", {}), Create("b", {"text": "x" * 50})])

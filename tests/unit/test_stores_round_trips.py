@@ -33,7 +33,7 @@ def test_a_request_that_is_resent_without_a_response_has_status_zero() -> None:
 
 
 def test_each_request_reports_its_own_start_time() -> None:
-    """Requests are reported together at the end, so a trace needs the start times to place them correctly."""
+    """A store call reports all its HTTP requests when it ends, so each needs a start time for its trace span."""
     clock = ManualClock()
     began = clock.now()
     trips = RoundTrips("read", "orders", clock)

@@ -40,9 +40,9 @@ def enormous() -> Delivery:
 
 
 def enlarged(event: Event) -> Event:
-    """Return the event with a very long value in every field that holds external text."""
+    """Return the telemetry event with a very long value in each field whose text comes from outside the app."""
     match event:
-        case StoreCall() | EffectDone() | OutboxStaged() | OutboxWaiting():  # these have no external text
+        case StoreCall() | EffectDone() | OutboxStaged() | OutboxWaiting():  # no field comes from outside the app
             return event
         case OutboxSent():
             return replace(event, key=LONG, destination=LONG, message_id=LONG)
@@ -85,7 +85,7 @@ def test_span_attributes_are_truncated() -> None:
 
 
 def test_destinations_after_the_first_fifty_are_counted_as_others() -> None:
-    """Other programs can write any destination name into the outbox, so a metric keeps only the first 50 names."""
+    """Other programs can put any destination name in the outbox. To limit cardinality, metrics keep the first 50."""
     listener = Listener()
     listener.telemetry.hook(sent())
     for number in range(200):

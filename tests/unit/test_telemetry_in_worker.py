@@ -80,7 +80,7 @@ def counts(report: dict[str, Any], metric: str) -> dict[tuple[Any, ...], Any]:
 
 
 def test_only_the_batch_with_an_event_that_cannot_be_parked_fails(report: dict[str, Any]) -> None:
-    """In particular, a failed settlement does not fail its invocation."""
+    """An invocation still succeeds if its Service Bus message cannot be completed."""
     assert [error is None for error in report["errors"]] == [True, True, True, True, False]
 
 

@@ -129,7 +129,7 @@ def test_a_parked_event_in_a_batch_is_logged_with_its_own_id_and_key(caplog: pyt
 
 
 def test_store_calls_are_logged_at_debug_level_with_their_message_id(caplog: pytest.LogCaptureFixture) -> None:
-    """Every message makes at least one store call, which is too many for the default level."""
+    """Every message makes at least one store call, so logging them at INFO would produce too many records."""
     listener = Listener()
     with (
         caplog.at_level(logging.DEBUG, logger="idempotency"),
@@ -214,7 +214,7 @@ def test_a_refused_message_is_an_error_that_says_what_to_do(
 def test_a_refused_message_that_blocks_later_ones_is_logged_as_retried_automatically(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """An operator has to fix the cause, but does not have to resend the message."""
+    """The log must say that the refused message is retried automatically, so an operator need only fix the cause."""
     *_, text = line(refused(key_waits=True), caplog)
     assert text.endswith(
         "It is retried every minute. Later messages from its partition to this destination wait for it."
@@ -292,7 +292,7 @@ _SDK_RECORDS = ("azure.cosmos._cosmos_http_logging_policy", "azure.monitor.opent
 
 def test_sdks_do_not_log_each_request(monkeypatch: pytest.MonkeyPatch) -> None:
     """At INFO, the SDKs write two records with all headers for every request. Their warnings must still be logged."""
-    monkeypatch.setattr(logging.getLogger(), "level", logging.INFO)  # as in the worker
+    monkeypatch.setattr(logging.getLogger(), "level", logging.INFO)  # the Functions worker sets this level
     telemetry.quiet_sdks()
     for name in _SDK_RECORDS:
         sdk = logging.getLogger(name)

@@ -81,7 +81,7 @@ def test_lag_is_recorded_for_failed_deliveries_too(listener: Listener) -> None:
 
 
 def test_session_rejections_are_counted_by_whether_the_session_is_blocked(listener: Listener) -> None:
-    """A blocked session needs an operator at once. A session that continues has skipped a message."""
+    """A rejected message either halts its Service Bus session, which needs an operator at once, or is skipped."""
     for stopped in (True, False, True):
         listener.telemetry.hook(line_broken(stopped=stopped))
     counts = {point.attributes["thoseBehind"]: point.sum for point in listener.metrics()["idempotency.lines.broken"]}
@@ -117,7 +117,7 @@ def test_retries_failed_settlements_and_parked_events_are_counted_by_cause(liste
 
 
 def test_effect_duration_distinguishes_performed_from_found(listener: Listener) -> None:
-    """`found` means that a look-up confirmed an earlier call whose result was never recorded."""
+    """`found` means that the external call was not repeated: its provider confirmed an earlier, unrecorded call."""
     for event in (effect_done(), effect_done(), effect_done("found")):
         listener.telemetry.hook(event)
     what = {"consumer": "place_order", "effect": "charge"}
@@ -137,7 +137,10 @@ def test_claim_age_distinguishes_waiting_for_a_redelivery_from_waiting_for_an_op
 
 
 def test_an_outbox_message_counts_as_sent_once_and_repeats_are_counted_separately(listener: Listener) -> None:
-    """The outbox backlog is the number committed (staged), minus those sent, minus those set aside (parked)."""
+    """Counting a message as sent twice would make the outbox backlog look too small.
+
+    The backlog is the number of messages committed (`staged`), minus those sent, minus those given up on (`parked`).
+    """
     for event in (staged(), staged(), staged(), sent(), sent(by="sweep"), sent(again=True), refused()):
         listener.telemetry.hook(event)
     metrics = listener.metrics()
@@ -152,7 +155,7 @@ def test_an_outbox_message_counts_as_sent_once_and_repeats_are_counted_separatel
 
 
 def test_a_sweep_records_zero_if_no_message_is_overdue(listener: Listener) -> None:
-    """Because every run records a value, a gap in the metric means that the outbox check (sweep) has stopped."""
+    """The periodic check for overdue outbox messages always records a value, so a gap means that it has stopped."""
     for oldest in (0.0, 400.0):
         listener.telemetry.hook(waiting(oldest))
     assert listener.metrics()["idempotency.outbox.oldest"] == [Point({"container": "orders"}, 400.0, 2)]

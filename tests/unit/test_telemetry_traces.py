@@ -65,7 +65,7 @@ def receive(listener: Listener, *deliveries: Delivery) -> ReadableSpan:
     ids=["W3C", "Azure", "bytes", "one of two"],
 )
 def test_a_message_continues_its_producers_trace(listener: Listener, properties: dict[str, Property]) -> None:
-    """Both the W3C property name and the Azure SDKs' property name are recognized."""
+    """The trace context is read from `traceparent` (W3C) or from `Diagnostic-Id` (set by the Azure SDKs)."""
     span = consume(listener, sent(**properties))
     assert span.parent is not None
     assert (f"{span.parent.trace_id:032x}", f"{span.parent.span_id:016x}") == (_TRACE, _SPAN)
@@ -266,7 +266,7 @@ def test_an_exception_in_the_relay_fails_its_span_with_the_class_name(listener: 
 
 
 def test_a_change_feed_page_without_outbox_messages_gets_no_span(listener: Listener) -> None:
-    """Such pages are common, because the feed includes every change, even marking an outbox message as sent."""
+    """Change feed batches often have nothing to send: every write appears in them, even marking a message as sent."""
     with listener.telemetry.page("orders", []):
         pass
     assert listener.spans() == []

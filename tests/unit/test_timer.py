@@ -136,7 +136,7 @@ async def test_an_unscheduled_run_raises_unless_every_maps_it_to_the_latest_time
 
 
 async def test_a_rejected_occurrence_is_raised(runs: Runs) -> None:
-    """A timer has no dead-letter queue, so the failed run is the only signal."""
+    """A timer has no dead-letter queue, so the function must fail for an operator to notice the rejection."""
     runs.failures = [Refused("closed on Saturdays")]
     with pytest.raises(OccurrenceRejected, match="Refused: closed on Saturdays"):
         await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON))
@@ -163,7 +163,7 @@ async def test_catch_up_stops_at_a_failure_and_resumes_there(runs: Runs) -> None
 
 
 async def _no_fault() -> None:
-    """Let one store call succeed."""
+    """Do nothing. In a list of faults to inject, this entry lets one store call succeed."""
 
 
 async def test_catch_up_processes_a_limited_number_of_the_oldest_occurrences(

@@ -1,5 +1,7 @@
-"""Tests how webhooks handle oversized, invalid, unauthenticated and empty requests: which are refused, which are saved
-for an operator (parked), and that credentials are never stored.
+"""Tests how webhooks handle oversized, invalid, unauthenticated and empty requests.
+
+The tests check which requests get an error response, which are stored for an operator to review (parked), and that
+credentials are never stored.
 """
 
 import hmac

@@ -1,4 +1,4 @@
-"""Tests that webhooks process each event once, and acknowledge it only if it is processed or saved for an operator."""
+"""Tests that webhooks process each event once, and return success only if it was processed or stored for review."""
 
 import base64
 import json
@@ -42,7 +42,7 @@ async def test_an_event_is_a_duplicate_in_every_mode() -> None:
 
 
 async def test_rejected_events_are_parked_and_acknowledged() -> None:
-    """Rejected events are saved for an operator and acknowledged, because a 400 makes Event Grid drop the batch."""
+    """The webhook stores rejected events and returns success, because a 400 makes Event Grid drop the whole batch."""
     shop = Shop()
     await shop.tell(sent(event(), STRUCTURED))
     batch = [event("p-2"), event(shippedAt="2026-02-01T12:00:00Z"), event("p-3", shippedAt="soon"), {"no": "event"}]

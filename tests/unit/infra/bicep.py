@@ -21,7 +21,6 @@ class Expression:
     """An expression that is only evaluated during deployment."""
 
     text: str
-    """The source text."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +76,7 @@ class BicepFile:
     modules: tuple[Module, ...]
     outputs: Mapping[str, Value]
     loaded: tuple[Path, ...]
-    """Files that are read at compile time."""
+    """The files that this one embeds at compile time, with functions such as `loadTextContent`."""
 
     def made(self, type: str) -> list[Resource]:
         """Return the resources of this type that the file creates, excluding `existing` references."""

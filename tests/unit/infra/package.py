@@ -86,11 +86,11 @@ def link_libraries(into: Path, names: set[str]) -> None:
             if file.parts[0] in ("..", "__pycache__") or source.suffix == ".pyc" or not source.exists():
                 continue
             target = into / file
-            target.parent.mkdir(parents=True, exist_ok=True)  # namespaces such as azure are shared by distributions
+            target.parent.mkdir(parents=True, exist_ok=True)  # several distributions share folders such as azure/
             if not target.exists():
                 target.symlink_to(source)
-            # Link __pycache__ to avoid recompiling. This adds no modules, since Python ignores a .pyc without its
-            # source.
+            # Link __pycache__ to avoid recompiling. This does not make any extra module importable, because Python
+            # ignores a .pyc file in __pycache__ whose source file is missing.
             cached, link = source.with_name("__pycache__"), target.with_name("__pycache__")
             if cached.is_dir() and not link.exists():
                 link.symlink_to(cached)

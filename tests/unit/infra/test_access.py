@@ -9,7 +9,7 @@ from .tree import INFRA, at, files, text
 
 FILES = files()
 ROLES = json.loads((INFRA / "roles.json").read_text())
-# Built-in roles have the same id in every subscription ("Azure built-in roles").
+# A role id is a GUID. Built-in roles have the same id in every subscription (Microsoft Learn, "Azure built-in roles").
 ROLE_ID = re.compile(r"^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$")
 APP = {
     "storage": ["Storage Blob Data Owner", "Storage Table Data Contributor"],

@@ -6,8 +6,8 @@ from .tree import ROOT, at, files
 
 FILES = files()
 SETTINGS = FILES["function-app"].variables["commonSettings"]
-# The property that holds the address of each identity-based connection. The sources are "Connections" in the Azure
-# Functions documentation and the pages of the extensions.
+# For each identity-based connection, the suffix of the app setting (`<connection>__<suffix>`) that names its endpoint.
+# The sources are "Connections" in the Azure Functions documentation and the reference page of each binding extension.
 ADDRESS_PROPERTY = {
     "AzureWebJobsStorage": "accountName",
     "ServiceBusConnection": "fullyQualifiedNamespace",
@@ -45,6 +45,6 @@ def test_the_package_is_fetched_with_the_managed_identity():
 
 
 def test_outputs_use_the_names_of_the_connection_settings():
-    """With these names, a signed-in user can use the output of `azd env get-values` as connection settings."""
+    """The Bicep outputs are named like the app settings, so a signed-in user can connect with `azd env get-values`."""
     expected = {f"{connection}__{suffix}" for connection, suffix in ADDRESS_PROPERTY.items()}
     assert {name for name in FILES["main"].outputs if "__" in name} == expected

@@ -115,7 +115,10 @@ def test_a_trial_lacks_always_ready_instances_and_log_alerts_and_nothing_else(de
 
 
 def test_no_alert_needs_a_metric_of_the_plan_or_data_in_the_workspace(deploy):
-    """Flex Consumption has no HTTP metrics, and a new workspace has no tables. Using either fails the deployment."""
+    """Deployment fails if an alert rule refers to a metric or table that does not exist.
+
+    Flex Consumption has no HTTP metrics, and a new Log Analytics workspace has no tables.
+    """
     deployment = deploy()
     assert "Microsoft.Web" not in json.dumps(deployment.of("metricAlerts"))
     assert "app-answers-5xx" in deployment.of("scheduledQueryRules")
@@ -173,7 +176,7 @@ def test_a_subscription_gets_its_rules(deploy):
 
 @pytest.mark.parametrize(("key", "indexed"), [("/a", ["/a/?", "/day/?"]), ("/day", ["/day/?"]), ("/id", ["/day/?"])])
 def test_a_container_indexes_its_key_and_the_listed_paths_once(deploy, key, indexed):
-    """Cosmos DB rejects a repeated path. It also rejects `id`, which is always indexed."""
+    """Cosmos DB rejects an indexing policy that lists a path twice, or that lists `id`, which is always indexed."""
     topology = DATABASE | {"containers": {"c": {"partitionKeyPath": key, "indexedPaths": ["/day/?"]}}}
     policy = deploy(topology=topology).of("sqlDatabases/containers")["c"]["resource"]["indexingPolicy"]
     assert [one["path"] for one in policy["includedPaths"]] == indexed

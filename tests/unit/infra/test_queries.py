@@ -85,7 +85,8 @@ def test_the_log_query_uses_only_documented_fields_of_delivery_ended():
 @pytest.mark.parametrize("name", WORKSPACE_QUERIES)
 def test_workspace_queries_use_only_exported_metrics_and_treat_missing_values_as_zero(name):
     query = statements(WORKSPACE_QUERIES[name].read_text())
-    # The active and dead-lettered message counts cannot be exported ("Supported metrics", column "DS Export").
+    # Diagnostic settings cannot export the active and dead-lettered message counts to Log Analytics. See the column
+    # "DS Export" of "Supported metrics" in the Azure Monitor documentation.
     assert set(re.findall(r"MetricName == '(\w+)'", query)) <= {"IncomingMessages", "OutgoingMessages"}
     assert set(re.findall(r"\bName == '([\w.]+)'", query)) <= set(METRICS)
     assert set(re.findall(r"\b(App\w+|Azure\w+)\b", query)) <= {"AppMetrics", "AppTraces", "AzureMetrics"}
@@ -127,7 +128,8 @@ def test_each_alert_loads_its_query_which_has_a_timestamp_only_for_several_perio
 def test_one_stalled_partition_exceeds_the_threshold_of_the_unread_events_alert():
     """The alert must fire if half of one partition's events are unread.
 
-    Each hub may have only one consumer group, because the reads of a second group would hide the unread events.
+    Each hub may have only one consumer group, because the alert compares incoming and outgoing event counts.
+    Reads by a second group would raise the outgoing count and hide the unread events.
     """
     (alert,) = [alert for alert in WORKSPACE_ALERTS if alert["name"] == "streams-fall-behind"]
     query = statements((INFRA / "queries" / "workspace-alerts" / "streams-fall-behind.kql").read_text())
@@ -142,7 +144,7 @@ def test_one_stalled_partition_exceeds_the_threshold_of_the_unread_events_alert(
 
 
 def test_entity_alerts_cover_all_queues_and_topics_and_the_hubs_that_the_app_reads():
-    """A topic's metric includes the dead-lettered messages of its subscriptions."""
+    """Subscriptions need no dead-letter alert of their own, because the topic's metric includes their messages."""
     (dead_letters,) = [
         one for one in FILES["alerts"].made("Microsoft.Insights/metricAlerts") if one.symbol == "deadLetters"
     ]

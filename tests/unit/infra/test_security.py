@@ -83,7 +83,7 @@ def test_no_template_lists_keys_or_takes_a_secret(name):
 
 
 def test_no_output_is_secret():
-    """The Application Insights connection string grants no access, because local authentication is disabled."""
+    """The only connection string output, for Application Insights, grants no access: key authentication is off."""
     outputs = [name for name, value in FILES["main"].outputs.items() if "onnectionString" in text(value)]
     assert outputs == ["APPLICATIONINSIGHTS_CONNECTION_STRING"]
     assert at(FILES["monitoring"].the("Microsoft.Insights/components").body, "properties.DisableLocalAuth") is True

@@ -54,7 +54,7 @@ def test_the_deploy_workflow_uses_oidc_and_passes_every_azd_variable():
     (job,) = workflow["jobs"].values()
     assert job["environment"] == "${{ inputs.stage || 'dev' }}"
     given = (INFRA / "main.parameters.json").read_text()
-    automatic = {"AZURE_PRINCIPAL_ID", "AZURE_PRINCIPAL_TYPE", "APP_VARIABLES"}  # set by azd or by the hook
+    automatic = {"AZURE_PRINCIPAL_ID", "AZURE_PRINCIPAL_TYPE", "APP_VARIABLES"}  # azd or an azd hook sets these
     chosen = set(re.findall(r"\$\{(\w+)", given)) - automatic
     assert chosen <= set(job["env"])
     project = yaml.safe_load((ROOT / "azure.yaml").read_text())
@@ -94,7 +94,7 @@ def test_the_smoke_test_is_skipped_with_private_networking():
 
 @pytest.mark.parametrize("name", WORKFLOWS)
 def test_actions_are_pinned_by_commit(name):
-    """A tag can be moved to other code. The version comment is for readers and for Dependabot."""
+    """Unlike a commit hash, a tag can be moved. The `# v1.2` comment after the hash is for readers and Dependabot."""
     used = re.findall(r"uses: (.*)", WORKFLOWS[name].read_text())
     assert used
     assert [one for one in used if not re.fullmatch(r"[\w-]+/[\w-]+@[0-9a-f]{40} # v[\d.]+", one)] == []

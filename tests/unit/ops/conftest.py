@@ -67,7 +67,7 @@ class Hotel:
             return await receiver.peek_messages(100, sequence_number=1)
 
     async def park(self, body: bytes, id: str, consumer: str = "portal", description: str = "No.", **fields) -> str:
-        """Save a webhook event as rejected (parked), and return the name by which operator commands refer to it."""
+        """Store a webhook event in the table of rejected events, and return the name that CLI commands use for it."""
         delivery = Delivery(source="/portal", message_id=id, body=body, meaning=("booked", ""), **fields)
         position = Position(hub="http/portal", partition="webhook", sequence_number=0)
         before = await ParkedEvents(self.services).find(Selection())

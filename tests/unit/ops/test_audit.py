@@ -16,7 +16,7 @@ from tests.terminal import WHY
 
 
 async def test_the_log_and_the_audit_table_record_the_same_actions(hotel, caplog) -> None:
-    """There is one log record per message, even if the messages fill several table rows."""
+    """Each resubmitted message gets one log record, even when the audit table needs several rows to list them all."""
     caplog.set_level(logging.INFO, "idempotency.operators")
     subjects = [Subject(f"bookings:{number}", "é" * 120) for number in range(101)]
     async with Audit(hotel.services, "operator", "Fixed.").recording("Resubmitted", subjects):

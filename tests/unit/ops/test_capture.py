@@ -57,7 +57,7 @@ def test_a_captured_event_has_the_same_identity_as_the_live_event(sent: Sent, su
     "at", ["1/31/2026 12:00:00 PM", "2026-01-31T12:00:00", "2026-01-31T14:00:00+02:00", "2026-01-31T12:00:00.0000000Z"]
 )
 def test_the_enqueued_time_is_parsed_in_every_format(at: str) -> None:
-    """A replay uses the enqueued time to skip events that are so old that their markers may have expired."""
+    """A replay uses the enqueued time to skip old events, whose deduplication markers may have expired."""
     (delivery,) = deliveries(read(captured([movement()], at=at)))
     assert delivery.enqueued_at == datetime(2026, 1, 31, 12, tzinfo=UTC)
 
@@ -97,7 +97,10 @@ def test_a_file_that_is_not_avro_is_reported_as_damaged() -> None:
 
 
 def test_only_keyless_consumers_need_the_default_path_format() -> None:
-    """A keyless consumer identifies events by partition and sequence number; only the file path has the partition."""
+    """For events without a message id, a consumer uses the partition and sequence number to detect duplicates.
+
+    Capture records the partition only in the file's path, so such a consumer needs the default path format.
+    """
     assert deliveries(read(captured([movement()]), "events.avro")) != []
     (record,) = read(captured([movement()]), "events.avro", KEYLESS)
     assert record.unreadable

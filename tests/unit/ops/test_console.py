@@ -30,7 +30,7 @@ class Operator:
         self.auth = Auth()
 
     async def sign_in(self, client: TestClient[Any, Any]) -> None:
-        """Sign in with the token from the printed URL."""
+        """Sign in with the token from the URL that the console prints at startup."""
         assert (await client.get("/", params={"token": self.auth.token or ""})).status == 200
 
     async def posts(self, client: TestClient[Any, Any], path: str, **form: str) -> ClientResponse:

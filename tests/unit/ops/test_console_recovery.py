@@ -39,7 +39,7 @@ class Console:
         return await self.post("/do", status, plan=value_of("plan", preview), why="Checked.")
 
     async def press(self, path, **form):
-        """Press a button of the first item in a list, and confirm the preview."""
+        """Submit the form at `path` for the first item on its list page, then confirm on the preview page."""
         page = await self.get(path.rpartition("/")[0])
         assert f'action="{path}"' in page
         return await self.confirm(await self.post(path, name=value_of("name", page), **form))

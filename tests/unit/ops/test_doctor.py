@@ -193,7 +193,7 @@ async def test_a_healthy_hub_reports_its_owners_and_checkpoint_age() -> None:
 
 
 async def test_unowned_partitions_without_unread_events_are_healthy() -> None:
-    """Partitions have no owner when an idle app has scaled to zero, and no checkpoint when the app is new."""
+    """No instance owns an Event Hubs partition after an idle app scales to zero, and a new app has no checkpoints."""
     left = blob("ownership", 0, LONG_AGO, ownerid="a")
     assert "0 of 2" in await check_hub(Hub(7, -1), left, blob("checkpoint", 0, LONG_AGO, sequencenumber="7"))
     assert "no checkpoint yet" in await check_hub(Hub(-1, -1))

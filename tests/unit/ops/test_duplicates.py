@@ -41,7 +41,7 @@ class FakeCredential(AsyncTokenCredential):
 
 
 def metric(number: int, outcome: str, ago: timedelta) -> dict[str, Any]:
-    """Return a delivery count for the `place_order` consumer, in the format of the Azure Monitor exporter."""
+    """Return a metric that counts `place_order` deliveries with this outcome, in Azure Monitor exporter format."""
     attributes = {"consumer": "place_order", "outcome": outcome}
     metrics = [{"name": "idempotency.deliveries", "value": number}]
     return {

@@ -24,7 +24,7 @@ DONE_AT = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
 async def app(hotel, insights: str | None, key: str = KEY) -> Any:
-    """Store the marker of one order, and configure Application Insights."""
+    """Store one order's deduplication marker, and point the test app at the given Application Insights."""
     marker = Marker(
         key=key,
         consumer="place_order",
@@ -88,7 +88,7 @@ async def shown(app: Any) -> str:
 
 
 async def test_duplicates_are_listed_in_order_after_the_first_processing(insights: str, hotel) -> None:
-    """Duplicates of other messages, and those from before the marker was written, are left out."""
+    """The list omits duplicates of other messages, and duplicates logged before this message was processed."""
     text = await printed(await app(hotel, insights))
     first, *later = [line for line in text.splitlines() if "place_order" in line]
     assert "processed" in first

@@ -51,9 +51,9 @@ async def advice(consumer: IdempotentConsumer[Any], *deliveries: Any, **given: A
 
 
 async def test_the_advice_depends_on_the_marker(consumer, clock) -> None:
-    """The advice is SEND for a new message, DONE for a processed one, and SKIP for a known id with other content.
+    """The prediction says whether to resubmit a message, and writes nothing to the store.
 
-    The prediction itself writes nothing.
+    It is SEND for a new message, DONE for a processed one, and SKIP if the id was processed with different content.
     """
     order = examples.delivery(attempt=2, enqueued_at=clock.now())
     for _ in range(2):
@@ -66,7 +66,7 @@ async def test_the_advice_depends_on_the_marker(consumer, clock) -> None:
 
 
 async def test_a_message_older_than_the_retention_is_sent_only_on_request(consumer, clock) -> None:
-    """The marker of such an old message may have expired, so resubmitting could process the message twice."""
+    """An old message's deduplication marker may have expired, so resubmitting it could process it twice."""
     order = examples.delivery(attempt=2, enqueued_at=clock.now())
     await consumer.consume(order)
     clock.advance(KEPT.total_seconds() + 1)
@@ -76,7 +76,10 @@ async def test_a_message_older_than_the_retention_is_sent_only_on_request(consum
 
 
 async def test_a_message_with_several_events_gets_one_prediction(consumer) -> None:
-    """The advice is SKIP if any event must be skipped, else SEND if any is new, else DONE (also with no events)."""
+    """A message is not resubmitted (SKIP) if any of its events would fail or could be processed twice.
+
+    Otherwise it is resubmitted (SEND) if any event is new. If none is new, or it has no events, it is DONE.
+    """
     done, new = examples.delivery(attempt=2), examples.delivery(examples.place_order_body("2"), message_id="2/placed")
     bad = examples.delivery(b"{", message_id="3/placed")
     await consumer.consume(done)

@@ -1,7 +1,8 @@
-"""Tests `effects relist`, which finds completed external calls that version 0.1.0 did not list for an operator.
+"""Tests `effects relist`, which adds records written by version 0.1.0 to the list of calls that operators must review.
 
-The test data is three records of a message's external calls (claims), as commit 69464a0 wrote them to Cosmos DB. Each
-is stored in a partition with the name of its message:
+That version left out a message if one of its external calls had completed and a later one was refused. The test data
+is three Cosmos DB documents (claims), written by commit 69464a0, that each record one message's external calls. The
+message ids, which are also the partition key values, are:
 
 * `charged`: the call `charge` completed, and `pickup` was refused.
 * `declined`: `charge` was refused.

@@ -137,7 +137,7 @@ async def test_a_journal_without_digests_applies_to_unchanged_files(shop, tmp_pa
     (journal := tmp_path / "journal").write_text(f'{{"consumer": "keep", "dryRun": false}}\n{json.dumps(line)}\n')
     if changed:
         os.utime(journal, (1, 1))
-    Journal(journal, "keep", dry_run=False)  # a run that was interrupted at once
+    Journal(journal, "keep", dry_run=False)  # simulates a replay that opens the progress file and then stops
     assert await shop.replay(journal) == Report(processed=2)
     assert bool(await shop.store.read("1", "d1")) == changed
 
@@ -147,7 +147,7 @@ async def _succeed() -> None:
 
 
 async def test_messages_older_than_the_retention_are_skipped_unless_requested(shop: Shop) -> None:
-    """The markers of such old messages may have expired, so a replay could process the messages twice."""
+    """The deduplication markers of old messages may have expired, so a replay could process those messages twice."""
     shop.write("a.jsonl", ("1", 1), at="2026-01-30T11:59:59Z")
     shop.write("b.jsonl", ("2", 2), at="2026-01-30T12:00:01Z")
     report = await shop.replay()
@@ -192,6 +192,6 @@ async def test_progress_adds_up_to_the_total_size_and_message_count(shop: Shop) 
 
 
 def test_a_dry_run_is_refused_for_a_latest_state_consumer() -> None:
-    """A dry run looks up each message's marker, and a latest-state consumer writes no markers."""
+    """A dry run needs deduplication markers. A consumer that keeps only each entity's newest state writes none."""
     with pytest.raises(InvalidRequest, match="rates"):
         comparing(Runtime(app, {}).consumers["rates/$Default"].consumer)

@@ -75,7 +75,7 @@ def markers(number: int, over: timedelta) -> list[tuple[str, datetime]]:
 async def test_the_rate_is_correct_below_and_above_the_marker_limit(
     number: int, over: timedelta, a_minute: float
 ) -> None:
-    """The console reads a limited number of markers. If there are more, it computes the rate from the newest ones."""
+    """The console measures throughput by counting deduplication markers. Above a limit, it reads only the newest."""
     app = FakeServices()
     app.done["rooms"] = markers(number, over)
     rates = await rates_and_backlogs(app)
