@@ -20,7 +20,7 @@ from .relay.sender import Sender, SendingRefused
 
 
 class Desk:
-    """One operator's access to the app's Azure resources. Methods raise `TransientFailure` if a setting is invalid."""
+    """Provides the Azure clients for operator commands. Methods raise `TransientFailure` if a setting is invalid."""
 
     def __init__(
         self,
@@ -30,7 +30,10 @@ class Desk:
         database: str,
         insights: str | None,
     ) -> None:
-        """`storage` opens the storage account's clients, which `close` closes. `database` is the Cosmos DB database."""
+        """`storage` is a function that creates the storage account's clients. This object closes them in `close`.
+
+        `database` is the name of the Cosmos DB database.
+        """
         self.insights = insights
         """The app's Application Insights connection string, or None if it has none."""
         self._brokers = brokers
@@ -54,7 +57,7 @@ class Desk:
         return self._brokers.event_hubs().client(hub)
 
     async def spans(self, hub: str) -> Mapping[str, tuple[int, int]]:
-        """Return each partition's range of sequence numbers: (oldest retained event - 1, latest event)."""
+        """Return two sequence numbers per partition: the one just before the oldest retained event, and the latest."""
         return await self._brokers.event_hubs().spans(hub)
 
     def parked(self) -> ParkedRows:

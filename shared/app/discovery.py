@@ -9,14 +9,17 @@ from .declarations import Declarations
 from .errors import DeclarationError
 
 GENERATED: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
-"""For each Azure function that the library generated, the declarations of the app or blueprint that it came from.
+"""Maps each generated Azure function to the consumers and resources that were declared on its app or blueprint.
 
 A plain `FunctionApp` keeps a blueprint's functions but not the blueprint, so its declarations are looked up here.
 """
 
 
 def declarations_of(app: object) -> Declarations:
-    """Return the declarations of an `IdempotentApp`, a blueprint, or a plain `FunctionApp` with such blueprints."""
+    """Return the consumers and resources declared on `app`.
+
+    `app` may be an `IdempotentApp`, an `IdempotentBlueprint`, or a plain `FunctionApp` that registers such blueprints.
+    """
     if isinstance(own := getattr(app, "declarations", app), Declarations):
         return own
     found = dict.fromkeys(GENERATED[each] for each in getattr(app, "_function_builders", ()) if each in GENERATED)

@@ -2,7 +2,7 @@
 
 
 class DeclarationError(ValueError):
-    """A declaration is invalid.
+    """The app declares a consumer or a resource incorrectly, for example with an invalid decorator option.
 
     It is raised while the app is imported, so no trigger starts and messages stay in the broker.
     """

@@ -1,4 +1,4 @@
-"""Reads the message fields that decorator options name, such as `account_id` in `partition="account_id"`."""
+"""Reads message fields that are named in decorator options, such as `account_id` in `partition="account_id"`."""
 
 import dataclasses
 import weakref

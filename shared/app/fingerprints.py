@@ -32,7 +32,10 @@ def check_included(include: Include, message_type: Any) -> None:
 
 
 def _owners(annotation: Any) -> list[Any]:
-    """Expand a union into its members and a list into its element types. `Any` means that the fields are unknown."""
+    """Return the member types of a union or the element types of a list, or else the type itself.
+
+    `Any` is returned in place of a type whose JSON fields cannot be determined.
+    """
     if isinstance(annotation, TypeAliasType):
         return [Any]  # a type alias may be recursive, so do not expand it
     if get_origin(annotation) is Annotated:

@@ -73,9 +73,9 @@ class Setting:
 
     name: str
     check: Callable[[str], object] | None = None
-    """A function that returns whether a value of the setting is valid."""
+    """A function that receives the setting's value and returns true if it is valid."""
     expected: str = "a valid value"
-    """A description of a valid value. Error messages show it after "Expected"."""
+    """Describes a valid value. It is shown in error messages, as in "Expected <description>"."""
 
     def read(self, environment: Mapping[str, str]) -> str:
         """Return the value from `environment`. Raises `SettingsError` if it is missing or invalid."""

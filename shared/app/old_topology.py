@@ -15,7 +15,7 @@ OLD_FILE = Path(__file__).resolve().parents[1] / "topology.json"
 
 
 def old_file_conflict(declarations: Declarations) -> str | None:
-    """Return a warning if the app reads the root topology.json but shared/topology.json has other settings."""
+    """Return a warning if the old shared/topology.json has settings that differ from the file in the project root."""
     used = declarations.topology_file
     if not (used and used.resolve().parent == OLD_FILE.parents[1] and OLD_FILE.exists()):
         return None

@@ -39,7 +39,7 @@ _DROPPED = frozenset({"decimal_places", "max_digits"})
 
 
 def openapi_document(app: object) -> _Object:
-    """Return the OpenAPI 3.1 document of an app, a blueprint, or anything else that `declarations_of` accepts."""
+    """Return the OpenAPI 3.1 document for the HTTP routes of an app or a blueprint."""
     declarations = declarations_of(app)
     schemas = _Schemas()
     paths: dict[str, _Object] = {}
@@ -173,7 +173,7 @@ def _problem_schema() -> _Object:
 
 
 def _to_standard_schema(schema: Any, arrays: set[str]) -> Any:
-    """Convert pydantic's output to standard JSON Schema: replace its own keywords and Python-only regex anchors."""
+    """Return standard JSON Schema, replacing pydantic-specific keywords and Python-only regex anchors."""
     if isinstance(schema, list):
         return [_to_standard_schema(each, arrays) for each in schema]
     if not isinstance(schema, Mapping):
@@ -185,7 +185,8 @@ def _to_standard_schema(schema: Any, arrays: set[str]) -> Any:
             result[name] = {field: _to_standard_schema(each, arrays) for field, each in value.items()}
         elif name == "pattern":
             result[name] = value.replace("\\A", "^").replace("\\Z", "$")
-        elif name in ("default", "const", "enum", "examples", "discriminator"):  # these hold literal values
+        elif name in ("default", "const", "enum", "examples", "discriminator"):
+            # The values of these keywords are not schemas, so copy them unchanged.
             result[name] = value
         elif name not in _DROPPED:
             result[keywords.get(name) or name] = _to_standard_schema(value, arrays)

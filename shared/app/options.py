@@ -40,21 +40,21 @@ class ConsumerOptions(TypedDict, total=False):
     """Where to find the id that the producer repeats on every copy. Pass the name of a message field, a `BodyField`,
     `ApplicationProperty`, `SystemProperty` or `Header`, or a tuple of them. Defaults to the message id."""
     fingerprint: Callable[[Delivery], bytes]
-    """Pass `Ignore("field")` or `Include("field")` to choose which body fields are compared when an id is seen again.
-    If they differ, the message is rejected instead of being skipped as a duplicate. Defaults to the whole body."""
+    """Pass `Ignore("field")` or `Include("field")` to choose which body fields are compared when a message has the id
+    of an earlier one. If they differ, it is rejected instead of skipped as a duplicate. Defaults to the whole body."""
     legacy_markers: bool
-    """Whether to also look for a marker under the deduplication key that an earlier release used. This costs one read,
-    only for the few kinds of message whose key has changed. Defaults to True; pass False once the old markers have
-    expired."""
+    """Whether to also look for a marker under the deduplication key that an earlier release of this library used. This
+    costs one extra read, but only for the few kinds of message whose key has changed. Defaults to True; pass False once
+    the old markers have expired."""
     meaning: Callable[[Delivery], Sequence[Property]]
-    """A function that returns values from outside the body, such as the subject. When an id is seen again, they are
-    compared along with the body, and a message with different values is rejected."""
+    """A function that returns message properties, such as the subject, to compare along with the body when a message
+    has the id of an earlier one. If they differ, the message is rejected instead of skipped as a duplicate."""
     publishes: Sequence[Destination]
-    """The destinations that the handler may publish to, from `app.queue`, `app.topic` or `app.event_hub`. The app gains
+    """The destinations that the handler may publish to, from `app.queue`, `app.topic` or `app.event_hub`. This adds
     a change feed function that sends the committed messages, and a timer that sends any that were missed."""
     effects: Sequence[Effect]
-    """One `Effect(...)` for each external call that must not repeat, such as a payment. The app gains a timer that
-    looks up calls whose outcome is unknown, for example after a crash."""
+    """One `Effect(...)` for each external call that must not repeat, such as a payment. This adds a timer function
+    that asks the external service about calls whose outcome is unknown, for example after a crash."""
     claims: Claims
     """Pass `Claims(lease=..., skew=...)` to set how long a worker holds a message exclusively while it makes external
     calls (`effects`). The defaults are a 30-second lease, renewed during a call, and one minute of clock skew."""
@@ -129,8 +129,8 @@ class RouteOptions(ConsumerOptions, total=False):
     headers: Collection[str]
     """The names of the request headers that the handler can read from `work.delivery.headers`."""
     credential_parameters: Collection[str]
-    """The names of query parameters that hold secrets. They are never stored or compared between retries. `code` and
-    other well-known names are always treated this way."""
+    """The names of query parameters that hold secrets. They are never stored, and are ignored when a retry is
+    compared with the original request. `code` and other well-known names are always treated this way."""
 
 
 class HttpOptions(RouteOptions, total=False):
@@ -164,7 +164,7 @@ class TimerOptions(ConsumerOptions, total=False):
 
     every: Every
     """The timer's interval, such as `Every(timedelta(hours=1))`. Manual and start-up runs have no scheduled time, so
-    this is used to compute the most recent one. Without it, such runs fail."""
+    the interval is used to compute the most recent scheduled time. Without this option, such runs fail."""
     due: Callable[[datetime], AsyncGenerator[Occurrence]]
     """An async generator function that lets the timer catch up after downtime. It takes the current time and yields
     each `Occurrence` that is due but not yet processed, oldest first. The handler is called for each one."""

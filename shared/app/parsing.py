@@ -15,8 +15,8 @@ from .json_reader import InvalidJson, finite_float, read_json, read_text
 
 _MAX_ERRORS = 10
 _MAX_ERROR_LENGTH = 200
-"""At most `_MAX_ERRORS` validation errors of this length are listed, so that they fit in the 4,096 characters of a
-dead-letter description."""
+"""A dead-letter description holds only 4,096 characters. It therefore lists at most `_MAX_ERRORS` validation errors,
+each truncated to this many characters."""
 _BUILT_IN = frozenset(get_args(ErrorType))
 _SAFE_MESSAGES = {
     "value_error": "Input was rejected by a validator",
@@ -52,7 +52,7 @@ def body_parser(message_type: Any) -> Callable[[bytes], Any]:
     if message_type is str:
         return _text
     adapter = TypeAdapter(message_type)
-    adapter.rebuild()  # raises for an unresolved forward reference
+    adapter.rebuild()  # Fail now if the type has an unresolved forward reference.
     nodes = list(_nodes(adapter.core_schema))
     exact = any(node.get("type") == "decimal" for node in nodes)
     strict = any(node.get("strict") is True for node in nodes)
@@ -88,7 +88,7 @@ def encode_body(value: object) -> tuple[bytes, str | None]:
 
 
 def describe(error: ValidationError, message_type: Any) -> str:
-    """Describe each invalid field without revealing message content: values and undeclared names are left out."""
+    """Describe each invalid field. For privacy, omit values and any field names that the type does not define."""
     errors = error.errors(include_url=False, include_input=False)
     names = _field_names(message_type)
     listed = "; ".join(_describe(each, names)[:_MAX_ERROR_LENGTH] for each in errors[:_MAX_ERRORS])

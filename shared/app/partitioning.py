@@ -26,7 +26,7 @@ def stores_library_documents(declaration: ConsumerDeclaration) -> bool:
 
 
 def check_partitioning(declaration: ConsumerDeclaration) -> None:
-    """Raise `DeclarationError` if the options conflict with the partition key, so that every commit would fail."""
+    """Raise `DeclarationError` if an option conflicts with the partition key and would make every commit fail."""
     key, options = PartitionKey.parse(declaration.container.partition_key), declaration.options
     container = f"Container {declaration.container.name!r} is partitioned by {key}"
     if key.includes_id and stores_library_documents(declaration):

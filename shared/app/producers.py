@@ -1,4 +1,7 @@
-"""Checks the options `identity`, `fingerprint`, `verify` and `caller`, and turns them into constructor arguments."""
+"""Validates the decorator options `identity`, `fingerprint`, `verify` and `caller`.
+
+It also converts options into arguments for the constructors of the consumer and its HTTP adapter.
+"""
 
 import inspect
 from collections.abc import Callable, Mapping
@@ -30,9 +33,9 @@ _FUNCTIONS = {
 
 
 def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _Select]) -> dict[str, Any]:
-    """Return the consumer's `identity` argument, if that option is set.
+    """Return the `identity` keyword argument for the consumer's constructor, or {} if that option is not set.
 
-    Raises `DeclarationError` for options that would reject every message, such as a `Header` id on a queue.
+    Raises `DeclarationError` for options that would reject every message, such as `identity=Header(...)` on a queue.
     """
     options = declaration.options
     for selector in _selectors(declaration):
@@ -49,14 +52,14 @@ def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _S
         raise DeclarationError("identity= is empty. Name at least one part.")
     for part in parts:
         if isinstance(part, str) and part not in declaration.route_parameters:
-            list(field_types(declaration.message_type, part))  # raises for an unknown field
+            list(field_types(declaration.message_type, part))  # Raise an error if the message has no such field.
     return {"identity": select(parts[0]) if len(parts) == 1 else Composite(tuple(map(select, parts)))}
 
 
 def transport_values(declaration: ConsumerDeclaration, scope: Scope) -> dict[str, Any]:
     """Return the `headers`, `verify` and `caller` arguments for an HTTP route or webhook.
 
-    The two callbacks are wrapped so that they can read the app's settings and dependencies, as a handler can.
+    `verify` and `caller` are wrapped so that they can read the app's settings and dependencies, as a handler can.
     """
     options = declaration.options
     selected = [each.name for each in _selectors(declaration) if isinstance(each, Header)]

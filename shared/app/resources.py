@@ -13,7 +13,7 @@ from .parsing import body_parser
 
 
 def is_document_id(name: str) -> bool:
-    """Return whether `name` is allowed as the id of one of the app's own documents."""
+    """Return whether `name` is a valid document id that is not reserved for the library's documents."""
     try:
         return bool(document_id(name))
     except (ValueError, Rejection):

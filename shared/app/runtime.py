@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger("idempotency.app")
 _HEALTH_TIMEOUT = 10.0
-"""The health check's timeout in seconds. It is short so that the caller gets a 503 before its own timeout."""
+"""The health check's timeout in seconds. It is short so that the client receives a 503 before it times out itself."""
 _process_telemetry = cache(Telemetry.of_process)
 
 
@@ -57,14 +57,17 @@ class Adapters:
 
 
 class Runtime:
-    """A running app on one event loop. It reads no setting and opens no connection until one is needed."""
+    """Holds the consumers, stores and clients of an app for one event loop.
+
+    Settings are read and connections are opened only when they are first needed.
+    """
 
     def __init__(
         self, app: object, environment: Mapping[str, str], adapters: Adapters | None = None, *, check_all: bool = False
     ) -> None:
         """`app` is a function app, a blueprint or a `Declarations` object. `environment` holds the app settings.
 
-        With `check_all`, the first message validates every setting, so a worker reports a bad deployment at once.
+        With `check_all`, all settings are validated when the first message arrives, so a bad deployment fails at once.
         The functions that send outbox messages, and the library's timers, still need only the connection settings.
         """
         self.declarations = declarations = declarations_of(app)
@@ -146,7 +149,10 @@ class Runtime:
         await _run_all(relay.sweep() for relay in self.relays.values())
 
     async def reconcile(self) -> None:
-        """Resolve external calls whose outcome is unknown. A failing container does not stop the others."""
+        """Ask the external services about calls whose outcome is unknown, and record the results.
+
+        An error in one container does not prevent the others from being processed.
+        """
         claiming: dict[str, list[IdempotentConsumer[Any]]] = {}
         for name, each in self.declarations.consumers.items():
             if isinstance(consumer := self.consumers[name].consumer, IdempotentConsumer) and consumer.effects:

@@ -1,4 +1,4 @@
-"""Reads and validates connection settings, named as in Azure Functions (Microsoft Learn, "Connections")."""
+"""Reads and validates connection settings. Their names follow Azure Functions (Microsoft Learn, "Connections")."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -41,7 +41,7 @@ class Connections:
 
 
 def read_all(*readers: Callable[[], Any]) -> list[Any]:
-    """Call every reader and return the results. Raises one `SettingsError` that lists the problems of all readers."""
+    """Call each function and return the results. Any `SettingsError`s that they raise are combined into one."""
     results, faults = [], []
     for read in readers:
         try:
@@ -136,7 +136,7 @@ class ConnectionSettings(BaseModel):
     """The groups of setting suffixes that configure an identity-based connection, such as `__accountEndpoint`. Without
     a connection string, every setting of at least one group is required."""
     address: ClassVar[str]
-    """What an identity-based connection needs in place of a connection string, such as "a URL". Used in errors."""
+    """Describes the endpoint of an identity-based connection in error messages, for example "a URL"."""
 
     connection_string: SecretStr | None = None
     credential: Annotated[Literal["managedidentity"], BeforeValidator(str.lower)] | None = None
@@ -164,7 +164,7 @@ class ConnectionSettings(BaseModel):
         return settings
 
     def accepted_by(self, sdk: Callable[[str], object], connection: str) -> Self:
-        """Return these settings if the SDK's own parser accepts the connection string. Raises `SettingsError`."""
+        """Check the connection string with the SDK's parser and return `self`. Raises `SettingsError` if invalid."""
         try:
             if self.connection_string:
                 sdk(self.connection_string.get_secret_value())

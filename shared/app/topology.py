@@ -44,8 +44,8 @@ _DEFAULT_MAX_DELIVERIES = 10
 _DEFAULT_DETECTION_WINDOW = timedelta(minutes=10)
 """The lock duration, delivery count and duplicate detection window above are the Service Bus defaults."""
 _DEFAULT_TTL = timedelta(days=7)
-"""The default message TTL and event retention. Seven days is the maximum of Event Hubs Standard. Service Bus uses it
-here too, instead of Azure's unlimited default."""
+"""The default message TTL and event retention. Seven days is the maximum retention of Event Hubs Standard. Queues
+and topics get the same default, although Azure's own default TTL for them is unlimited."""
 _DEFAULT_RESUBMISSION = timedelta(days=14)
 
 
@@ -62,9 +62,12 @@ class Queue:
     default_message_time_to_live: TimeToLive = _DEFAULT_TTL
     """How long a message can stay in the queue before it expires."""
     duplicate_detection_history_time_window: DetectionWindow = _DEFAULT_DETECTION_WINDOW
-    """How long the broker drops messages that are sent again with the same id."""
+    """How long Service Bus remembers a message id in order to drop later messages with the same id."""
     dead_letter_resubmission_allowance: Duration = _DEFAULT_RESUBMISSION
-    """How long operators have to resubmit a dead-lettered message. It adds to the marker TTL; Azure ignores it."""
+    """How long operators have to resubmit a dead-lettered message.
+
+    This is not an Azure setting. The library adds this time to the TTL of the deduplication markers.
+    """
     requires_session: bool = False
     """Whether the queue uses sessions: every message needs a session id, and each session is delivered in order.
 
@@ -103,7 +106,7 @@ class Rule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """A subscription of a Service Bus topic. Settings that `Queue` also has mean the same here."""
+    """A subscription of a Service Bus topic. See `Queue` for the settings that the two have in common."""
 
     __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
@@ -124,7 +127,7 @@ class Topic:
     default_message_time_to_live: TimeToLive = _DEFAULT_TTL
     """How long a message can stay in a subscription before it expires."""
     duplicate_detection_history_time_window: DetectionWindow = _DEFAULT_DETECTION_WINDOW
-    """How long the broker drops messages that are sent again with the same id."""
+    """How long Service Bus remembers a message id in order to drop later messages with the same id."""
     subscriptions: ByName[SubscriptionName, Subscription] = field(default_factory=dict)
 
     def retention(self, subscription: str) -> RetentionWindow:
@@ -147,8 +150,6 @@ class Topic:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventHub:
-    """An event hub."""
-
     __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     partition_count: PartitionCount = 4
@@ -156,7 +157,10 @@ class EventHub:
     message_retention: EventRetention = _DEFAULT_TTL
     """How long the event hub keeps an event. Consumers can read it again during that time."""
     parked_event_resubmission_allowance: Duration = _DEFAULT_RESUBMISSION
-    """How long operators have to resubmit a failed (parked) event. It adds to the marker TTL; Azure ignores it."""
+    """How long operators have to resubmit a failed (parked) event.
+
+    This is not an Azure setting. The library adds this time to the TTL of the deduplication markers.
+    """
     consumer_groups: ConsumerGroups = ()
     """The consumer groups that the app reads from. Empty if the app only publishes to this event hub."""
 
@@ -192,7 +196,7 @@ class Table:
     __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
     partition_key_path: PartitionKeyPath
-    """The path of the document field that is used as the partition key, written as for a `Container`."""
+    """The path of the field that is used as the partition key, in the format of `Container.partition_key_path`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -289,7 +293,10 @@ class Topology:
         return Destination(name, found[0], self.requires_session(name, found[0]), when_refused)
 
     def requires_session(self, name: str, kind: DestinationKind) -> bool:
-        """Return whether messages need a session id: the queue, or every subscription of the topic, uses sessions."""
+        """Return whether messages sent to this destination need a session id.
+
+        They do if it is a queue that uses sessions, or a topic whose subscriptions all use sessions.
+        """
         if kind is DestinationKind.TOPIC:
             subscriptions = self.topic(name).subscriptions.values()
             return bool(subscriptions) and all(each.requires_session for each in subscriptions)

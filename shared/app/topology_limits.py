@@ -24,7 +24,8 @@ _DURATION = re.compile(
     r"P(?=[0-9]|T[0-9])(?:([0-9]{1,8})D)?"
     r"(?:T(?=[0-9])(?:([0-9]{1,9})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,9}(?:\.[0-9]{1,7})?)S)?)?"
 )
-"""Matches an ISO 8601 duration as Azure Resource Manager writes it, except months and years, whose length varies."""
+"""Matches an ISO 8601 duration as Azure Resource Manager writes it. Months and years are not accepted, because their
+length varies."""
 _RESERVED = frozenset({"id", "ttl", "type", "marker", "_rid", "_self", "_etag", "_ts", "_attachments", "_lsn"})
 """Document fields that Cosmos DB or the library's markers use. Except for `id`, they cannot be partition keys."""
 _MAX_CONSUMER_GROUPS = 20
@@ -51,7 +52,10 @@ def _within(minimum: timedelta, maximum: timedelta, expected: str) -> AfterValid
 
 
 def _iso(duration: timedelta) -> str:
-    """Format a duration. Pydantic would write 365 days as a year, which Resource Manager and `_duration` reject."""
+    """Format a duration as ISO 8601, with days as the largest unit.
+
+    Pydantic's own format writes 365 days as a year, which Azure Resource Manager and `_duration` reject.
+    """
     minutes, seconds = divmod(duration.seconds + duration.microseconds / 1e6, 60)
     parts = zip((*divmod(minutes, 60), seconds), "HMS", strict=True)
     time = "".join(f"{count:f}".rstrip("0").rstrip(".") + unit for count, unit in parts if count)
@@ -201,7 +205,7 @@ type Rules[R] = Annotated[ByName[RuleName, R], AfterValidator(_check_default_rul
 
 
 def covered[T](retention: Callable[[T], object]) -> AfterValidator:
-    """Return a validator that checks that an entity's settings give a valid marker TTL."""
+    """Return a validator that checks that the marker TTL computed for a queue, topic or event hub is valid."""
 
     def check(value: T) -> T:
         try:

@@ -14,7 +14,7 @@ _SECTIONS = {DestinationKind.QUEUE: "queues", DestinationKind.TOPIC: "topics", D
 
 
 class TopologyMerge:
-    """Adds declared resources to the JSON from topology.json, so that they are validated like those in the file.
+    """Adds the resources that are declared in code to the content of topology.json, so both are validated together.
 
     Each method raises `DeclarationError` if a declaration contradicts the file.
     """

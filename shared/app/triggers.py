@@ -24,7 +24,7 @@ from .runtime import Runtime
 FEED_POLL_MILLISECONDS = 500
 """How often the change feed is polled. At this interval, a published message is sent within a second of its commit."""
 FEED_PAGE = 100
-"""The most change feed documents per invocation. A broker accepts about this many messages in one request."""
+"""The maximum number of change feed documents per invocation. A broker accepts about this many messages per request."""
 SWEEP_SCHEDULE = "0 * * * * *"
 RECONCILE_SCHEDULE = "30 * * * * *"
 PURGE_SCHEDULE = "45 */15 * * * *"
@@ -104,7 +104,8 @@ class _Functions:
             lease_container_prefix=f"relay-{container}",  # functions that share a prefix would compete for leases
             create_lease_container_if_not_exists=False,
             # No checkpoint exists until the first batch, so starting from "now" would miss changes during a restart.
-            start_from_beginning=True,  # type: ignore[arg-type]  # the SDK's hint is a time; the host reads a boolean
+            # The SDK annotates this parameter as a time, but the Functions host expects a boolean.
+            start_from_beginning=True,  # type: ignore[arg-type]
             feed_poll_delay=FEED_POLL_MILLISECONDS,
             max_items_per_invocation=FEED_PAGE,
         )
@@ -138,7 +139,7 @@ class _Functions:
             "connection": self._connections.service_bus,
             # Without BINARY, the host decodes the body as text, and a `MessageId` field in it replaces the real id.
             "data_type": func.DataType.BINARY,
-            # The function settles each message itself, whatever host.json says, so that it can dead-letter at once.
+            # Override host.json: the function settles messages itself, so that it can dead-letter one immediately.
             "auto_complete_messages": False,
             "is_sessions_enabled": True if subscribed.session_lock else None,
         }

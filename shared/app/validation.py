@@ -42,7 +42,8 @@ _SELECTORS = {
     "entity_id": ("a string", (int, float, bool, bytes, list, dict)),
     "versions": ("an integer", (float, bool, bytes, list, dict)),
 }
-"""The options that can name a message field. Each value is (the expected type in words, the types to reject)."""
+"""Maps each option that can name a message field to a pair: a description of the expected type, for error messages,
+and the field types to reject."""
 
 
 def declare(

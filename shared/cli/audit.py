@@ -1,4 +1,4 @@
-"""The `audit` command shows the changes that operators have made, and the original messages."""
+"""The `audit` command shows the changes that operators have made, and the messages that they edited or discarded."""
 
 import json
 from pathlib import Path
@@ -20,7 +20,10 @@ _COLUMNS = ("time (UTC)", "operator", "action", "name", "message id", "outcome",
 @limit_option
 @operator_command
 async def _list(operator: Operator, id: str | None, limit: int | None) -> None:
-    """List actions, newest first. ID is a name, a message id or a partition."""
+    """List operators' actions, newest first.
+
+    ID filters the list. It is a value from the "name" column, a message id or a partition key value.
+    """
     gaps, actions = Gaps(), await find_actions(operator.services, {id} if id else None)
     shown = limited(operator, actions[::-1], limit, gaps)
     operator.out.table(_COLUMNS, map(_row, shown))

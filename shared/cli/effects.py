@@ -38,7 +38,7 @@ async def _resolve(
     dry_run: bool,
     why: str | None,
 ) -> None:
-    """Record the outcome of a call, as the provider reports it."""
+    """Record whether an external call happened. Check with the external service first."""
     if not_done == (done is not None):
         raise click.UsageError("Pass either --done RESULT or --not-done.")
     result = None if done is None else effects.parse_result(done)
@@ -51,10 +51,11 @@ async def _resolve(
 @change_options
 @operator_command
 async def _relist(operator: Operator, dry_run: bool, why: str | None) -> ExitCode:
-    """Find completed calls that version 0.1.0 left unlisted.
+    """Restore calls that version 0.1.0 omitted from `effects list`.
 
-    That version let a claim expire if one call completed and a later one was refused. Run this once after upgrading.
-    It reads every marker of the containers with effects, and is safe to repeat. Exit code 1 if a claim was skipped.
+    If one of a message's external calls completed and a later one was refused, that version let the record of the
+    completed call expire. Run this once after upgrading. It reads every marker in the containers whose consumers make
+    external calls, and is safe to repeat. Exit code 1 if a marker was skipped because it changed during the scan.
     """
     audit = await operator.begin_change(why, dry_run=dry_run)
     gaps, items = Gaps(), []

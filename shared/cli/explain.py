@@ -14,7 +14,7 @@ from .operating import Operator, operator_command
 @click.option("--source", help="The source of a CloudEvent with this id.")
 @operator_command
 async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
-    """Show the history of a message and of the messages that it caused. Exit code 1 if there is none.
+    """Show the history of a message and of the messages that it caused. Exit code 1 if nothing is found.
 
     ID is a message id, an HTTP Idempotency-Key, a partition key value such as an order id, or a marker's key.
     """

@@ -21,7 +21,7 @@ from .operating import Operator, change_options, limit_option, limited, operator
 from .progress import Bar
 
 _DETAILED = 50
-"""The most results to print one by one. If there are more, only messages that still need attention are printed."""
+"""The maximum number of results to print. If there are more, only messages that still need attention are printed."""
 _MAX_BODY_BYTES = 100 * 2**20
 """The largest message size that Service Bus Premium allows."""
 
@@ -106,7 +106,7 @@ async def _list(operator: Operator, limit: int | None, **filters: Any) -> None:
 @save_body_option
 @operator_command
 async def _show(operator: Operator, name: str, body: bool, properties: bool, save_body: Path | None) -> None:
-    """Show one message and its next step."""
+    """Show one message and the recommended action."""
     source, out = _source(operator), operator.out
     message = await open_by_name(source, name)
     save(save_body, message.delivery.body)
@@ -149,7 +149,7 @@ async def _resubmit(
     beyond_retention: bool,
     **filters: Any,
 ) -> ExitCode:
-    """Deliver messages to their consumer again, and remove them."""
+    """Deliver failed messages to their consumer again. They are then removed from the list of failed messages."""
     selection = _selection(filters, everything=everything)
     content = body.read(_MAX_BODY_BYTES + 1) if body else None
     if len(content or b"") > _MAX_BODY_BYTES:
@@ -179,7 +179,7 @@ async def _resubmit(
 @change_options
 @operator_command
 async def _discard(operator: Operator, everything: bool, dry_run: bool, why: str | None, **filters: Any) -> ExitCode:
-    """Remove messages unprocessed. The audit trail keeps a copy."""
+    """Delete messages without processing them. The audit trail keeps a copy."""
     selection = _selection(filters, everything=everything)
     audit = await operator.begin_change(why, dry_run=dry_run)
     return await _run(operator, Discard(services=operator.services, source=_source(operator), audit=audit), selection)

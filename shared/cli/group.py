@@ -27,8 +27,8 @@ COMMANDS = {
     "console": "Serve the web console.",
     "completion": "Print the shell completion script.",
 }
-"""Each command's summary, in the order that `--help` lists them. A command such as `dead-letters` is loaded from
-`dead_letters.command`."""
+"""Each command's summary, in the order that `--help` lists them. Each command is defined in the module of the same
+name: `dead-letters` is the `command` attribute of dead_letters.py."""
 
 
 class _LazyGroup(click.Group):
@@ -64,9 +64,9 @@ def _version() -> str:
 def group() -> None:
     """Create, run and operate an app with idempotent consumers.
 
-    Settings come from the first of: --settings or --from-env, a running `dev`, the selected azd environment,
-    environment variables, local.settings.json. If exported connections point to other accounts than the selected azd
-    environment, you must choose with --settings or --from-env.
+    Settings come from the first available source: --settings or --from-env, a running `dev` command, the selected azd
+    environment, environment variables, local.settings.json. If environment variables and the selected azd environment
+    point to different accounts, you must choose with --settings or --from-env.
 
     \b
     Exit codes:

@@ -33,7 +33,7 @@ class ExitCode(IntEnum):
 
 @dataclass
 class Invocation:
-    """One run of the command line. Commands receive it through `click.pass_obj`."""
+    """Holds the common options and the output of one CLI run. Commands receive it through `click.pass_obj`."""
 
     program: str
     output: Output
@@ -79,7 +79,7 @@ class Invocation:
 
     @contextmanager
     def exported_settings(self) -> Iterator[None]:
-        """Temporarily put the target's settings in `os.environ`, because the user's code may read them from there.
+        """Temporarily put the selected deployment's app settings in `os.environ`, where the user's code may read them.
 
         Connection settings that were already in the environment are hidden meanwhile.
         """
@@ -94,7 +94,7 @@ class Invocation:
             os.environ.update({name: value for name, value in before.items() if value is not None})
 
     def command_line(self, words: Sequence[str]) -> str:
-        """Build a quoted command for the user to paste. It acts on the same app and target as this invocation."""
+        """Build a quoted command for the user to paste. It uses the same app and settings as the current command."""
         app = ("--app", self.app_option) if self.app_option else ()
         return f"{self.program} {shell_words([*app, *self._target_options(), *words])}".rstrip()
 
@@ -123,9 +123,10 @@ class Invocation:
 
 
 def _with_hand_wired_consumers(app: object, wiring: Any) -> object:
-    """Return the app or, for a fork of version 0.1, the declarations of the consumers in its `shared.wiring`.
+    """Return `app`, unless the project is a fork of version 0.1 of this repository.
 
-    Such a fork has a plain `FunctionApp`, from which the consumers cannot be discovered.
+    Such a fork has a plain `FunctionApp`, from which the consumers cannot be discovered. In that case, return the
+    declarations of the consumers that its `shared.wiring` module builds.
     """
     from ..app import DeclarationError, declarations_of
 

@@ -48,7 +48,7 @@ class Operator:
         return {"advice": step.advice, "command": command, "arguments": step.arguments}
 
     def finish(self, result: Mapping[str, Any], gaps: Gaps | None = None) -> None:
-        """Print `result` if --json is set, and any reasons (`gaps`) why it is incomplete.
+        """Print `result` if --json is set. Also print the notes and errors in `gaps`, which say why it is incomplete.
 
         If `gaps` has errors, the first one is raised.
         """

@@ -18,7 +18,10 @@ readline sets it for every child process."""
 
 @dataclass(slots=True)
 class Output:
-    """Prints text or JSON. Commands produce both: with --json only `json` prints, and otherwise only the text does."""
+    """Prints a command's output as text or as JSON.
+
+    A command calls both the text methods and `json`. With --json, only the JSON is printed; without it, only the text.
+    """
 
     as_json: bool = False
     _stream: TextIO = field(default_factory=lambda: sys.stdout)
@@ -51,13 +54,16 @@ class Output:
             self.line("  ".join(map(str.ljust, row, widths)).rstrip())
 
     def json(self, document: object) -> None:
-        """Print the result once, if --json is set. Dataclasses become objects, without the fields that `repr` hides."""
+        """Print `document` as JSON if --json is set. Only the first call prints anything.
+
+        Dataclasses become JSON objects, without the fields that are declared with `repr=False`.
+        """
         if self.as_json and not self._printed_json:
             self._printed_json = True
             click.echo(json.dumps(document, default=plain, indent=2), self._stream)
 
     def error(self, message: str) -> None:
-        """Print an error to standard error and, with --json, as the JSON document unless one was already printed."""
+        """Print an error to standard error. With --json, also print it as JSON, unless JSON was already printed."""
         self.note(f"Error: {message}")
         self.json({"error": message})
 
@@ -67,7 +73,8 @@ class Output:
 
         table = Table(box=None, pad_edge=False, show_header=False)
         for position in range(columns):
-            table.add_column(overflow="fold", no_wrap=position == 0)  # the first column holds names to copy
+            # Do not wrap the first column, so that users can copy a name from it in one piece.
+            table.add_column(overflow="fold", no_wrap=position == 0)
         for row in rows:
             table.add_row(*row)
         Console(file=self._stream, width=width, highlight=False, markup=False, emoji=False).print(table)

@@ -15,7 +15,7 @@ class _Rate(ProgressColumn):
 
 
 class Bar:
-    """A progress bar. It is drawn only on a terminal, and on standard error so that it stays out of the report."""
+    """A progress bar. It is drawn only on a terminal, and uses standard error to keep standard output clean."""
 
     def __init__(self, total: int, *, transient: bool = False) -> None:
         """`total` is the number of messages, or the number of bytes if the messages have not been counted."""

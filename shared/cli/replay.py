@@ -43,10 +43,10 @@ async def command(
     past_retention: bool,
     encoding: str | None,
 ) -> ExitCode:
-    """Process recorded messages. Those already processed change nothing.
+    """Process messages from files or blobs. Messages that were already processed are skipped as duplicates.
 
     PLACES are files, folders or blob:<container>/<prefix>. They hold JSON lines or a JSON array (.jsonl, .ndjson,
-    .json), or Event Hubs Capture files (.avro). The app may keep running.
+    .json), or Event Hubs Capture files (.avro). You do not need to stop the function app.
     """
     services, out = operator.services, operator.out
     declared = consumer_named(services, consumer)

@@ -60,7 +60,8 @@ async def command(
 ) -> ExitCode:
     """Send FILE or standard input, unchanged and up to 1 MiB, to a queue, topic or event hub.
 
-    With a running `dev`, reports what became of each copy, and exits with 1 if one was rejected or is still pending.
+    If the app is running under the `dev` command, the outcome of each copy is printed. The exit code is then 1 if a
+    copy was rejected or is still pending.
     """
     invocation, message = operator.invocation, Outgoing(body=file, due=None, **fields)
     observed = wait and invocation.target.is_dev

@@ -12,9 +12,9 @@ from .operating import Operator, operator_command
 @click.command("status")
 @operator_command
 async def command(operator: Operator) -> ExitCode:
-    """Show everything that needs attention, with the next step. Exit code 1 if there is anything.
+    """Show everything that needs attention, and what to do about it. Exit code 1 if anything is listed.
 
-    Work from the top. In a suggested command, replace the words in capitals.
+    Handle the items in the order shown. In a suggested command, words in capitals are placeholders to replace.
     """
     operator.show_target()
     gaps, out, groups = Gaps(), operator.out, []

@@ -11,9 +11,9 @@ from .invocation import ExitCode, Invocation, common_options
 @common_options
 @click.pass_obj
 def command(invocation: Invocation, check: bool) -> ExitCode:
-    """Add the app's entities and index paths to topology.json, which the Bicep templates read.
+    """Add the app's Azure resources and Cosmos DB index paths to topology.json, which the Bicep templates read.
 
-    Values that are already in the file are kept, and no entity is removed.
+    Values that are already in the file are kept, and no resource is removed.
     """
     output = invocation.output
     update = plan_update(invocation.load_app(), invocation.folder)

@@ -24,9 +24,9 @@ from .rendering import Renderer, explanation, section_of
 _MAX_MESSAGES = 1_000
 """The maximum number of messages in one action. It keeps an action to a few seconds, as pages cannot show progress."""
 _MAX_PLANS = 100
-"""The most unconfirmed previews that are kept. The oldest is dropped first."""
+"""The maximum number of previewed changes that can await the operator's confirmation. The oldest is dropped first."""
 _MAX_ROWS = 100
-"""The most result rows that a page shows. The totals still include all rows."""
+"""The maximum number of result rows that a page shows. The totals still include all rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,8 @@ class Actions:
             found = list(map(str, form.getall("name", [])))
         if not found:
             raise InvalidRequest("No messages are selected. Go back and select at least one.")
-        names = frozenset(found[:_MAX_MESSAGES])  # messages that fail after the preview are not included
+        # Save the names now, so that the confirmed action does not affect messages that fail after the preview.
+        names = frozenset(found[:_MAX_MESSAGES])
 
         async def run(audit: Audit | None, rows: list[Row]) -> None:
             def report(each: Result) -> None:
@@ -126,7 +127,10 @@ class Actions:
         return await self._run(request, plan, audit)
 
     async def _run(self, request: web.Request, plan: Plan, audit: Audit | None = None) -> web.Response:
-        """Run a plan and render its results. After an error, the page still lists the items that were finished."""
+        """Perform the action, or preview it if `audit` is None, and render the results.
+
+        After an error, the page still lists the items that were finished.
+        """
         rows, code, error, plan_id = list[Row](), int(HTTPStatus.OK), "", None
         try:
             await plan.run(audit or await Audit.begin(self._services, None, dry_run=True), rows)

@@ -54,7 +54,7 @@ class Auth:
         port = request.transport.get_extra_info("sockname")[1] if request.transport else 0
         if request.host not in (f"127.0.0.1:{port}", f"localhost:{port}"):  # prevents DNS rebinding
             raise web.HTTPForbidden(text="Invalid Host header. Open the console at 127.0.0.1.")
-        # Browsers share cookies between ports, so the port in the name keeps two consoles apart.
+        # Browsers share cookies between ports, so include the port in the name to give each console its own cookie.
         cookie = f"console-{port}"
         if self.token and _same(request.query.get("token"), self.token):
             self.token = None

@@ -13,13 +13,16 @@ _BARS = 30
 @dataclass(frozen=True, slots=True)
 class Chart:
     counts: Sequence[int]
-    """The number of messages in each of the equal intervals, oldest first."""
+    """The number of messages for each bar, oldest first. All bars cover time intervals of the same length."""
     span: str
     interval: str
 
     @classmethod
     def of(cls, times: Iterable[datetime], since: datetime, now: datetime) -> Self:
-        """Count the times in each interval. A time after `now`, caused by clock skew, goes into the last bar."""
+        """Divide the period from `since` to `now` into equal intervals, and count the timestamps in each.
+
+        A timestamp after `now`, caused by clock skew, is counted in the last interval.
+        """
         interval, counts = max(now - since, timedelta(seconds=1)) / _BARS, [0] * _BARS
         for at in times:
             if at >= since:

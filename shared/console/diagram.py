@@ -42,7 +42,7 @@ class Diagram:
     points: Sequence[Point]
     """The events, in chronological order."""
     arrows: Sequence[tuple[Point, Point]]
-    """Each arrow leads from the publication of a message to the first event of one of its receivers."""
+    """The start and end of each arrow: where a message was published, and where a consumer first received it."""
     width: int
     height: int
 

@@ -21,14 +21,14 @@ def filters_of(values: Mapping[str, object]) -> dict[str, str]:
 async def matching(
     source: FailedMessages, filters: Mapping[str, str], gaps: Gaps | None = None
 ) -> Sequence[FailedMessage]:
-    """Find the messages that match the filters, both for a list page and for its buttons that act on all of them."""
+    """Find the messages that match the filters. Both the list page and its bulk actions use this function."""
     consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
     found = await source.find(Selection(consumer=consumer, reason=reason, message_id=message_id), gaps)
     return [message for message in found if _lines(filters["text"]) in _lines(message.description)]
 
 
 def edit_of(form: Mapping[str, object]) -> Edit:
-    """Read the edit from a form. Empty fields change nothing. Raises `InvalidRequest`."""
+    """Read the operator's changes to a message from a form, ignoring empty fields. Raises `InvalidRequest`."""
 
     def entries(field: str) -> list[str]:
         return [line.strip() for line in _lines(str(form.get(field, ""))).split("\n") if line.strip()]

@@ -66,7 +66,7 @@ class Pages:
             web.get("/queued", self._queued),
             web.get("/{section:dead-letters|parked}", self._messages),
             web.get("/{section:dead-letters|parked}/one", self._message),
-            # A POST restores the operator's unsaved edits in the form.
+            # The same page accepts a POST of its edit form, so that it can be shown again with the unsaved edits.
             web.post("/{section:dead-letters|parked}/one", self._message),
             web.get("/{section:effects|outbox|sessions|claims|lines}", self._pending),
             web.get("/{section:history|story}", self._history),
@@ -85,9 +85,8 @@ class Pages:
         counts = Counter[str]()
         for group in groups:
             counts[group.command] += group.count
-        since = max(
-            (each.since for each in consumers if each.since), default=None
-        )  # the period read in every container
+        # Start the charts at the latest start time, so that they show a period for which every consumer has data.
+        since = max((each.since for each in consumers if each.since), default=None)
         times = {each.consumer: each.processed for each in consumers if each.since}
         values = {
             "gaps": gaps,
@@ -181,6 +180,7 @@ class Pages:
 def _cause(message: FailedMessage) -> tuple[str, str]:
     """Return a key that groups messages with the same cause of failure.
 
-    The description is cut at the first semicolon, because for the reason `Failed` the rest holds varying retry counts.
+    The description is cut at the first semicolon. If the dead-letter reason is `Failed`, the text after it contains
+    retry counts, which differ between messages.
     """
     return message.reason, message.description.partition(";")[0][:_CAUSE_LENGTH]

@@ -15,7 +15,7 @@ class Operation:
     outcome: str
     consequence: str
     states: tuple[str, ...] = ()
-    """The button is shown only for items in one of these states. If there are none, it is always shown."""
+    """The button is shown only for items in one of these states. If the tuple is empty, it is always shown."""
     destructive: bool = False
 
 

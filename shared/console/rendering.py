@@ -90,7 +90,10 @@ def _visible(value: object) -> str:
 
 
 def _prose(text: str) -> Markup:
-    """Render text in backticks as code. The style sheet shortens hashes, but copying one gives its full value."""
+    """Convert text to HTML, wrapping hexadecimal hashes and anything in backticks in `<code>` elements.
+
+    The style sheet displays a hash shortened, but copying it gives the full value.
+    """
     forms = cycle(map(Markup, ("{0}", "<code>{0}</code>", '<code class="hash" title="{0}">{0}</code>')))
     return Markup().join(
         form.format(part) for form, part in zip(forms, _CODE.split(_visible(text)), strict=False) if part

@@ -24,10 +24,10 @@ TABLE = "OperatorActions"
 _SCHEMA = 2
 """The version of the row format.
 
-Older rows have no `Schema`, parameters or outcome, but store subjects the same way.
+Rows from earlier releases have no `Schema`, parameters or outcome, but list the changed items in the same format.
 """
 _MAX_COLUMN = 30_000
-"""The most characters written to one column.
+"""The maximum number of characters written to one column.
 
 Table storage allows 32,768 (Microsoft Learn, "Understanding the Table service data model").
 """
@@ -35,7 +35,7 @@ _MAX_ID = 200
 _MAX_TERMS = 8
 _MAX_REASON = 1_000
 _PERIODS_DAYS = (1, 7, 30, 365)
-"""The age ranges, in days, that a search with a row limit reads one after another.
+"""A search with a row limit reads the last day first, then the rest of the last 7 days, and so on.
 
 Table storage returns the oldest rows first, so a single query would reach the limit before the recent rows.
 """
@@ -49,14 +49,14 @@ class Subject:
     name: str
     message_id: str | None
     terms: Collection[str] = ()
-    """Related ids, keys and partition key values. The `explain` command also finds the action by these."""
+    """Related ids, keys and partition key values. Searching for any of them with `explain` also finds the action."""
     original: Mapping[str, Any] | None = None
     """The item's content before the action edited or removed it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """One audit entry: an operator's action on one subject."""
+    """One audit entry: an operator's action on one item, such as a failed message."""
 
     at: datetime
     who: str
@@ -110,7 +110,7 @@ class Audit:
     ) -> AsyncIterator[set[str]]:
         """Write audit rows before the `async with` block runs, and add the outcome afterwards.
 
-        The block reports individual failures by adding subject names to the yielded set.
+        The block reports individual failures by adding the name of each failed item to the yielded set.
         """
         groups = list(_groups(subjects))
         rows = await gather(self._start(action, group, parameters or {}) for group in groups)
@@ -198,9 +198,9 @@ def _actions(row: Mapping[str, Any]) -> Iterator[Action]:
 
 
 def _groups(subjects: Sequence[Subject]) -> Iterator[list[Subject]]:
-    """Split the subjects into groups that each fit into one audit row.
+    """Split the changed items into groups that each fit into one audit row.
 
-    Writing one row per subject would cost as much as the audited change itself.
+    Writing one row per item would cost as much as the audited change itself.
     """
     group, size = list[Subject](), 0
     for subject in subjects:

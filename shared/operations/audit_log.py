@@ -36,10 +36,10 @@ def log(who: str, action: str, subject: str, message_id: str, why: str) -> None:
 def export_to(connection_string: str, *, keyless: bool) -> None:
     """Export this module's log records to Application Insights. Buffered records are flushed when the process exits.
 
-    `keyless` authenticates as the signed-in user. A failed export is not saved for later, because the audit table
-    has the same data.
+    If `keyless` is true, the exporter authenticates with Microsoft Entra ID as the signed-in user. A failed export is
+    not saved for later, because the audit table has the same data.
     """
-    # Imported here because they take half a second to load, and most commands change nothing.
+    # Imported here because they take half a second to load, and only commands that change data export audit records.
     from azure.identity import DefaultAzureCredential
     from azure.monitor.opentelemetry.exporter import AzureMonitorLogExporter
     from opentelemetry.instrumentation.logging.handler import LoggingHandler

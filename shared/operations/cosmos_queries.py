@@ -52,7 +52,7 @@ class Stored:
 
     @property
     def marker(self) -> Marker | None:
-        """The document's marker, or None if it has none or the marker is in the format of a newer version."""
+        """The document's deduplication marker, or None if it is missing or has a newer format than this code reads."""
         with suppress(KeyError, TypeError, ValueError):
             return Marker.from_json(self.body["marker"])
         return None
@@ -84,7 +84,10 @@ class CosmosQueries:
         return [each for each in newest if (marker := each.marker) and marker.message_id == message_id]
 
     async def newest(self, container: str, partition: str, limit: int) -> list[Stored]:
-        """Read the id, type, marker and TTL of a partition's newest documents. An invalid `partition` has none."""
+        """Read the id, type, marker and TTL of a partition's newest documents.
+
+        Returns an empty list if `partition` is not a valid partition key value for this container.
+        """
         try:
             self._key(container).value(partition)
         except ValueError:
@@ -95,7 +98,7 @@ class CosmosQueries:
         )
 
     async def published(self, container: str, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
-        """Find the outbox documents that were committed together with the markers that have these keys."""
+        """Find the outbox documents that were published by the messages with these deduplication keys."""
         values = {f"key{position}": key for position, key in enumerate(sorted(keys))}
         listed = ", ".join("@" + name for name in values)
         where = f"STARTSWITH(c.id, '{OUTBOX_PREFIX}') AND (c.key IN ({listed}) OR c.outboxKey IN ({listed}))"
@@ -118,10 +121,11 @@ class CosmosQueries:
         )
 
     async def markers_of_schema(self, container: str, schema: int) -> AsyncGenerator[Stored]:
-        """Yield the id and partition of each marker with this schema version. Each page has its own deadline.
+        """Yield the id and partition of each marker with this schema version. The timeout applies to each page.
 
-        The version is not indexed, so all markers are read and filtered here. A filter in the query would produce empty
-        pages. The SDK skips those within a single call, which would time out on a large container.
+        The version is not indexed, so all markers are read and then filtered in Python. Filtering in the query would
+        produce many empty pages. The SDK keeps fetching until a page has results, so on a large container that one
+        call would time out.
         """
         key = self._key(container)
         names = ", ".join(f"c[{json.dumps(name)}]" for name in {"id", *(level.names[0] for level in key.levels)})
@@ -138,7 +142,10 @@ class CosmosQueries:
                     yield Stored(container, key.of(row), row)
 
     async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
-        """Find the state documents of sessions that are blocked by a failed message. They all have the id `id`."""
+        """Find the state documents of Service Bus sessions that are blocked by a failed message.
+
+        `id` is the document id to look for. It is the same for all of them, as each is in a different partition.
+        """
         return await self._select(container, "c.id = @id AND ARRAY_LENGTH(c.awaited) > 0", {"id": id})
 
     async def processed_since(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:

@@ -36,7 +36,8 @@ _MAX_LINKS = 8
 _SAMPLES = 20
 """The number of messages per dead-letter reason that `find` caches.
 
-The advice shown to the operator depends on their content, and the cache avoids a second connection to read it.
+The command's recommended next step depends on the content of these messages. The cache avoids opening a second
+connection to read them.
 """
 _ADDED_BY_BROKER = frozenset({"DeadLetterReason", "DeadLetterErrorDescription"})
 _BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
@@ -105,7 +106,8 @@ class DeadLetters:
     async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         """Yield the given messages with their content, in batches.
 
-        Service Bus delivers in order, so `lock` also locks all messages ahead of these. They are abandoned at the end.
+        Service Bus delivers in order, so `lock=True` also locks every earlier message in the queue. Messages that are
+        still locked at the end are abandoned.
         """
         wanted = {_sequence_number(message.name) for message in messages}
         if not wanted:
@@ -170,7 +172,10 @@ class _Queue:
             start = page[-1].sequence_number + 1
 
     async def receive(self, wanted: set[int]) -> AsyncIterator[_Page]:
-        """Receive until all wanted messages are locked. A message whose lock expires meanwhile is received again."""
+        """Receive and lock messages until every sequence number in `wanted` has been received.
+
+        A message whose lock expires in the meantime is received again.
+        """
         seen, again = set[int](), 0
         while not seen >= wanted:
             page = await self._call("receive_messages", _PAGE, max_wait_time=_WAIT)
@@ -178,7 +183,7 @@ class _Queue:
             self._locked |= received
             again += len(received.keys() & seen)
             seen |= received.keys()
-            # Stop if the queue is empty or keeps returning the same messages: the remaining wanted ones are not in it.
+            # If the queue is empty or keeps returning the same messages, the remaining requested messages are gone.
             if not page or again > len(seen):
                 return
             yield [received[number] for number in sorted(received)]
@@ -273,7 +278,11 @@ def _broker_properties(message: ServiceBusReceivedMessage) -> dict[str, Any]:
 
 
 def _body(message: ServiceBusReceivedMessage) -> bytes:
-    """The body as bytes. No trigger can bind an AMQP value or sequence body, so it is converted to text or JSON."""
+    """Return the message body as bytes.
+
+    AMQP bodies of type `value` or `sequence` are converted to text or JSON, because Functions triggers cannot bind
+    them.
+    """
     if message.body_type is AmqpMessageBodyType.DATA:
         return b"".join(message.body)
     value = list(message.body) if message.body_type is AmqpMessageBodyType.SEQUENCE else message.body
