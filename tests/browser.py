@@ -14,7 +14,7 @@ import aiohttp
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 _TIMEOUT = 60.0
-"""Seconds to wait for the browser to start, or for a page."""
+"""Seconds to wait for the browser to start, or for a condition on a page to become true."""
 _POLL = 0.05
 
 
@@ -37,8 +37,10 @@ class Browser:
         await self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     async def until(self, script: str) -> Any:
-        """Evaluate a JavaScript expression until its value is truthy, and return it. The page may navigate
-        meanwhile."""
+        """Evaluate a JavaScript expression until its value is truthy, and return that value.
+
+        Polling continues even if the browser loads another page in the meantime.
+        """
         async with asyncio.timeout(_TIMEOUT):
             while not (result := await self._evaluate(script)):  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(_POLL)

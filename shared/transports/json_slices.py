@@ -37,7 +37,10 @@ class Taken:
 
 
 def taken_apart(text: str, limit: int | None = None) -> Taken:
-    """Split JSON into at most `limit` elements. Raises `ValueError` or `RecursionError` for invalid JSON."""
+    """Split a JSON array into its first `limit` elements. Any other JSON value is returned as a single element.
+
+    Raises `ValueError` or `RecursionError` for invalid JSON.
+    """
     scan = _Scan(text)
     is_array = scan.take("[")
     elements: list[Element] = []
@@ -60,7 +63,7 @@ class _Scan:
     def __init__(self, text: str) -> None:
         self._text = text
         self._at = 0
-        self._decoder = json.JSONDecoder(parse_int=float)  # int() refuses more than 4,300 digits
+        self._decoder = json.JSONDecoder(parse_int=float)  # int() would raise on a number of over 4,300 digits
 
     def element(self) -> Element:
         self._skip_space()

@@ -17,5 +17,5 @@ settled or saved for an operator. It must not change the result or raise excepti
 
 
 def unobserved(consumer: str, source: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:  # noqa: ARG001 - the signature of `Observe`
-    """Wrap an invocation in nothing. This is the default when no tracing is configured."""
+    """Return a context manager that does nothing. This is the default `Observe` when no tracing is configured."""
     return nullcontext()

@@ -15,9 +15,9 @@ class Position:
     hub: str
     partition: str
     sequence_number: int
-    """Assigned by the broker within the partition, and never changed."""
+    """The event's number within its partition. Event Hubs assigns it and never changes it."""
     part: int = 0
-    """The index of this CloudEvent within its Event Hubs event, starting at 0. It is 0 for a plain event."""
+    """If the Event Hubs event holds a batch of CloudEvents, the zero-based index of this one. Otherwise 0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,18 +15,21 @@ from ..idempotency import Delivery, Property
 MESSAGE_ID = "idempotency.originalMessageId"
 """The property with the original message id."""
 SOURCE = "idempotency.originalSource"
-"""The property with the original source. It is set only if that differs from the entity that delivers the message."""
+"""The property with the message's original source, such as the queue that it was first sent to.
+
+It is set only if that source differs from the queue, topic or event hub to which the message is resubmitted.
+"""
 CONSUMER = "idempotency.resubmittedTo"
 """The property that names the only consumer that should process the message. Without it, all consumers do."""
 SYSTEM_PROPERTIES = "idempotency.systemProperties"
 """The property that holds IoT Hub's system properties as JSON, because a sender cannot set system properties itself."""
 
 LEGACY = {MESSAGE_ID: "originalMessageId", SOURCE: "originalSource", CONSUMER: "resubmittedTo"}
-"""The unprefixed property names that release 69464a0 reads and writes.
+"""Maps each property name to the unprefixed name that an earlier release (commit 69464a0) reads and writes.
 
-Some producers use `originalMessageId` and `originalSource` for their own purposes. So these two identify a message only
-if `resubmittedTo` is present too, as that release's tools always set it, or if the consumer sets
-`trust_original_message_id`.
+Some producers use `originalMessageId` and `originalSource` for their own purposes. These two therefore identify a
+message in only two cases: the message also has `resubmittedTo`, which that release's tools always set, or the consumer
+sets `trust_original_message_id`.
 """
 _IOT_HUB = ("iothub-", "dt-")
 
@@ -42,7 +45,10 @@ def as_first_sent(carrier: Delivery) -> Delivery:
 
 
 def identified_by(carrier: Delivery, id_property: str, source_property: str) -> Delivery:
-    """Take the message id and source from two properties. Without the id property, the message is unchanged."""
+    """Replace the delivery's message id and source with the values of the two named application properties.
+
+    If the id property is missing, the delivery is returned unchanged.
+    """
     message_id, source = carrier.properties.get(id_property), carrier.properties.get(source_property)
     if not isinstance(message_id, str):
         return carrier
@@ -51,9 +57,10 @@ def identified_by(carrier: Delivery, id_property: str, source_property: str) -> 
 
 
 def with_resend_of(delivery: Delivery) -> Delivery:
-    """Copy the `originalSource` and `originalMessageId` properties to `resend_of`, if they name a different message.
+    """Record in `delivery.resend_of` which earlier message this delivery claims to be a copy of.
 
-    A delivery that is already rejected is returned unchanged.
+    The values come from the `originalSource` and `originalMessageId` properties. The delivery is returned unchanged if
+    they equal its own source and id, or if it is already rejected.
     """
     named = identified_by(delivery, LEGACY[MESSAGE_ID], LEGACY[SOURCE])
     identity = named.source, named.message_id or ""
@@ -77,7 +84,9 @@ def sent_again(delivery: Delivery, entity: str, consumer: str) -> Mapping[str, s
     added |= {SOURCE: delivery.source} if delivery.source != entity else {}
     added |= {CONSUMER: consumer}
     own = set(producer_properties(delivery.properties))
-    if LEGACY[SOURCE] in own:  # mixing an added id with the producer's source would identify another message
+    # If the producer set `originalSource`, do not add `originalMessageId`. The earlier release would read the two as a
+    # pair, and that pair would identify a different message.
+    if LEGACY[SOURCE] in own:
         own.add(LEGACY[MESSAGE_ID])
     added |= {LEGACY[name]: value for name, value in added.items() if LEGACY[name] not in own}
     if system := {name: value for name, value in delivery.system_properties.items() if name.startswith(_IOT_HUB)}:
@@ -90,7 +99,8 @@ def producer_properties(properties: Mapping[str, Property]) -> dict[str, Propert
     added = {*LEGACY, SYSTEM_PROPERTIES}
     if CONSUMER in properties:
         added |= {old for new, old in LEGACY.items() if properties.get(old) == properties.get(new)}
-        if LEGACY[SOURCE] not in added:  # if the producer set `originalSource`, any `originalMessageId` is its own too
+        # `sent_again` adds no `originalMessageId` if the producer set `originalSource`, so in that case keep both.
+        if LEGACY[SOURCE] not in added:
             added.discard(LEGACY[MESSAGE_ID])
     elif LEGACY[CONSUMER] in properties:
         added |= set(LEGACY.values())

@@ -48,7 +48,7 @@ _SYSTEM_PROPERTIES = {
 }
 """The message attributes to copy to `Delivery.system_properties`, keyed by their AMQP names."""
 _MAX_DESCRIPTION_LENGTH = 4096
-"""The maximum length of a dead-letter description (.NET SDK, `MaxDeadLetterReasonLength`).
+"""The maximum length of a dead-letter description, taken from `MaxDeadLetterReasonLength` in the .NET SDK.
 
 The SDK counts UTF-16 code units. This module counts UTF-8 bytes, which is safe because a text never has fewer bytes
 than code units.
@@ -60,7 +60,10 @@ class QueueConsumer[C: Consumes]:
     """A consumer and the queue it reads."""
 
     queue: str
-    """The queue's name as the trigger declares it. Ids are unique per queue, so it is part of the deduplication key."""
+    """The queue's name as the trigger declares it.
+
+    Message ids are unique only within a queue, so the name is part of the deduplication key.
+    """
     consumer: C
     observe: Observe = unobserved
     """Wraps each invocation, for example in a tracing span."""
@@ -78,9 +81,10 @@ class SubscriptionConsumer[C: Consumes]:
     """A consumer and the subscription of a topic that it reads."""
 
     topic: str
-    """The topic's name as the trigger declares it. Ids are unique per topic, so it is part of the deduplication key.
+    """The topic's name as the trigger declares it.
 
-    The subscription's name is not part of the key, because the consumer's name already separates two subscribers.
+    Message ids are unique only within a topic, so the name is part of the deduplication key. The subscription's name is
+    not, because the consumer's name in the key already separates two subscribers.
     """
     subscription: str
     """The subscription's name as the trigger declares it."""
@@ -135,9 +139,10 @@ async def consume[C: Consumes](
     """Process a message. If a `settlement` client is given, also complete, dead-letter or abandon the message.
 
     With a client, a rejected message is dead-lettered with its reason, and one that another worker is processing is
-    abandoned. This works with or without `auto_complete_messages`. Without a client, those two cases raise
-    `MessageRejected` and `TransientFailure` respectively. The host must then auto-complete messages, and a warning is
-    logged if it does not.
+    abandoned. This works with or without `auto_complete_messages`.
+
+    Without a client, a rejected message raises `MessageRejected`, and one that another worker is processing raises
+    `TransientFailure`. The host must then be set to auto-complete messages; a warning is logged if it is not.
 
     Exceptions of `IdempotentConsumer.consume_all` propagate, and the host abandons the message. A failed completion is
     reported to the consumer's `hook` callback but not raised: the message is redelivered when its lock expires, and is
@@ -170,7 +175,8 @@ async def _settle[C: Consumes](
     settlement: Settles,
     settled: Settled,
 ) -> None:
-    lock_token = message.lock_token or ""  # without a token, the host refuses the call as for any unknown token
+    # A missing lock token is sent as an empty string, which the host rejects like any other unknown token.
+    lock_token = message.lock_token or ""
     action = "complete"
     try:
         match settled:

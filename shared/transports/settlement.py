@@ -1,9 +1,8 @@
 """Completes, dead-letters and abandons Service Bus messages through the settlement service of the Functions host.
 
-The host tracks each message that it passes to an invocation by its lock token. It serves a gRPC service named
-`Settlement` at the address on the worker's command line. The worker injects this module's client into a function
-parameter annotated with `Settlement`. docs/decisions/0002-own-settlement-client.md explains why Microsoft's client is
-not used.
+The host runs a gRPC service named `Settlement`, at the address given on the worker's command line. A request identifies
+its message by lock token. The worker injects this module's client into a function parameter annotated with
+`Settlement`. docs/decisions/0002-own-settlement-client.md explains why Microsoft's client is not used.
 """
 
 import argparse
@@ -69,7 +68,7 @@ class Settlement(GrpcClientType):  # type: ignore[misc]
         if self._channel is None:
             # Requests and responses stay under 10 KB, so the host's gRPC message size limit need not be configured.
             self._channel = grpc.aio.insecure_channel(self._address)
-        # Without serializers, gRPC uses raw bytes.
+        # No serializers are passed, so gRPC sends and returns raw bytes.
         call: Callable[..., Any] = self._channel.unary_unary(f"/Settlement/{name}")
         return call
 
@@ -98,7 +97,8 @@ def address_in(arguments: list[str]) -> str:
     parser.add_argument("--host")
     parser.add_argument("--port", type=int)
     known, _ = parser.parse_known_args(arguments)
-    if address := urlsplit(str(known.functions_uri)).netloc:  # preferred, as the host may omit --host and --port
+    # Try --functions-uri first, because the Functions host may omit --host and --port.
+    if address := urlsplit(str(known.functions_uri)).netloc:
         return address
     if not known.host or not known.port:
         raise SettlementError("Cannot settle: the worker was started without --functions-uri, or --host and --port.")

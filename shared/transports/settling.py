@@ -8,7 +8,7 @@ class SettlementError(Exception):
 
 
 class Settles(Protocol):
-    """Settles messages by lock token."""
+    """A client that completes, abandons or dead-letters a message, given its lock token."""
 
     async def complete(self, lock_token: str) -> None:
         """Remove the message from its queue. Raises `SettlementError`."""

@@ -16,9 +16,9 @@ import azure.functions as func
 from ..idempotency import Clock, SystemClock, TransientFailure
 
 SIGNATURE_CLOCK: ContextVar[Clock] = ContextVar("signature_clock")
-"""The clock against which signature timestamps are checked in tests, set by `Harness` and `verify`.
+"""The clock against which signature timestamps are checked in tests. The testing tools `Harness` and `verify` set it.
 
-It is a context variable so that it also reaches a signature check inside an app's own `verify=` function.
+It is a context variable so that the clock also applies when an app calls a signature check from its own function.
 """
 _logger = logging.getLogger(__name__)
 

@@ -1,8 +1,8 @@
 """Converts each timer run to a message whose id is its scheduled time. Such a message is called an occurrence.
 
 The host can run a timer twice if an instance dies or loses its lock. After downtime it runs once for all missed times,
-and it never retries a failed run. Use `consume` to process one occurrence per run, or `catch_up` for a consumer that
-lists its own outstanding occurrences.
+and it never retries a failed run. Use `consume` to process one occurrence per run, or `catch_up` to also process every
+occurrence that was missed since the last processed one.
 """
 
 from collections.abc import AsyncGenerator, Callable
@@ -33,10 +33,10 @@ _EARLY = timedelta(seconds=5)
 The host can fire a second early, and clocks differ. Scheduled times are assumed to be minutes apart.
 """
 _MAX_OCCURRENCES = 1000
-"""The most scheduled times that one catch-up run processes.
+"""The maximum number of missed scheduled times that one call of `catch_up` processes.
 
-This many take a few minutes, which fits in the default function timeout of at most 30 minutes (Microsoft Learn, "Azure
-Functions scale and hosting").
+Processing 1,000 of them takes a few minutes, which fits in the default function timeout of at most 30 minutes
+(Microsoft Learn, "Azure Functions scale and hosting").
 """
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -46,12 +46,12 @@ class NoOccurrence(Exception):
 
 
 class OccurrenceRejected(Exception):
-    """The handler rejected the run for a scheduled time. An operator must fix the cause."""
+    """The handler rejected a timer run. An operator must fix the cause."""
 
 
 @dataclass(frozen=True, slots=True)
 class Every:
-    """A fixed-interval schedule. Supplies the scheduled time when the host does not."""
+    """A fixed-interval schedule, used to compute a run's scheduled time when the host does not supply one."""
 
     period: timedelta
     offset: timedelta = timedelta()
@@ -71,16 +71,16 @@ class TimerConsumer[M]:
     consumer: IdempotentConsumer[M]
     """The consumer that processes each run. It should parse its deliveries with `Occurrence.of`."""
     every: Every | None = None
-    """The timer's interval.
+    """The timer's interval, used when the host supplies no scheduled time.
 
-    Manual, start-up and unmonitored runs have no scheduled time, so this is used to compute the most recent one, which
-    is processed unless it already was. If None, such a run raises `NoOccurrence`.
+    That happens for a manual run, a run at start-up, and a timer without a schedule monitor. Such a run processes the
+    most recent scheduled time, unless it was already processed. If this is None, such a run raises `NoOccurrence`.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class CatchUpConsumer[M]:
-    """A consumer that processes every scheduled time that is still outstanding whenever its timer fires."""
+    """A timer consumer that, on each run, processes every past scheduled time that has not been processed yet."""
 
     consumer: IdempotentConsumer[M]
     due: Callable[[datetime], AsyncGenerator[Occurrence]]

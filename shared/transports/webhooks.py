@@ -48,7 +48,7 @@ PATIENCE = 10.0
 _ATTRIBUTE = "ce-"
 """The prefix of the headers that carry the attributes of a binary-mode event."""
 MAX_REQUEST_BYTES = 2 * 1024 * 1024
-"""The request size limit, which is twice Event Grid's largest batch. A larger `max_body_bytes` overrides it."""
+"""The request size limit: twice Event Grid's largest batch. A consumer's `max_body_bytes` replaces it if larger."""
 _PARKED_AT_ONCE = 32
 """How many rejected events are saved concurrently, so that a full batch is saved before the sender times out."""
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
@@ -67,11 +67,11 @@ class WebhookConsumer[M]:
     parking: ParkingLot
     """Stores rejected events for an operator."""
     allowed_origins: Collection[str]
-    """The senders that may subscribe this webhook in the validation handshake. Event Grid is `eventgrid.azure.net`."""
+    """The sender origins that the CloudEvents validation handshake accepts. Event Grid's is `eventgrid.azure.net`."""
     observe: Observe = unobserved
     """Wraps each request, for example in a tracing span."""
     verify: Verify | None = None
-    """Checks the signature. Unless it returns True, the response is 401 and nothing is stored."""
+    """Checks the request's signature. Unless it returns True, the response is 401 and nothing is stored."""
     headers: Collection[str] = ()
     """The headers to pass on in `Delivery.headers`. If an event is rejected, they are stored with it."""
     credential_parameters: Collection[str] = ()
@@ -84,7 +84,7 @@ class WebhookConsumer[M]:
 async def consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
     """Respond to a validation handshake, or process the request's events.
 
-    The response is 204 once every event is either finished or durably saved for an operator (parked).
+    The response is 204 once every event has been processed, skipped, or rejected and saved for an operator.
     """
     if request.method == "OPTIONS":
         return _handshake(exposed.allowed_origins, request.headers)
@@ -108,7 +108,8 @@ def parked_deliveries[M](exposed: WebhookConsumer[M], parked: Delivery) -> tuple
 
     The request's signature is not checked again, because it was checked before the event was saved.
     """
-    return (parked,) if parked.meaning else _events(exposed, parked)  # `meaning` is set only on a parsed event
+    # `meaning` (the event's type and subject) is set by parsing. If it is empty, the saved body is still unparsed.
+    return (parked,) if parked.meaning else _events(exposed, parked)
 
 
 async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
@@ -124,7 +125,8 @@ async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) ->
         _logger.warning("Webhook %s refused a request: %s", consumer.name, error)
         raise
     context = [dict(request.route_params), received[0].query, received[0].headers] if received else []
-    # Without an id, only the `ce-` headers may tell two events apart.
+    # Two events without an id may differ only in their `ce-` headers. Include those headers, so that two such events
+    # are not saved as one if they are rejected.
     if received and received[0].message_id is None:
         context.append(_attributes(request))
     discriminator = json.dumps(context, sort_keys=True) if any(context) else ""
@@ -178,8 +180,8 @@ def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[De
     received = _events(exposed, carrier)
     if received and isinstance(received[0].rejection, TooLarge):
         raise ProblemError(Problem.TOO_LARGE, received[0].rejection.description)
-    # Release 69464a0 kept the quotes in `ce-` headers and replaced invalid UTF-8. Keep that form in `legacy`, so that
-    # the markers written by that release are still found.
+    # An earlier release (commit 69464a0) kept the quotes in `ce-` headers and replaced invalid UTF-8. Keep that form in
+    # `legacy`, so that the deduplication markers written by that release are still found.
     if len(received) == 1 and carrier.properties != legacy.properties:
         return (replace(received[0], legacy=(deliveries_in(legacy),)),)
     return received
@@ -226,7 +228,7 @@ async def _park[M](exposed: WebhookConsumer[M], events: Sequence[ParkedEvent]) -
 def _parked[M](
     exposed: WebhookConsumer[M], delivery: Delivery, outcome: Outcome, discriminator: str
 ) -> ParkedEvent | None:
-    """Return the record to save for an operator (park) if the event was rejected, or None if it is finished.
+    """Return the record to save for an operator if the event was rejected, or None if it was processed or skipped.
 
     Raises `TransientFailure` if another worker is processing the event.
     """

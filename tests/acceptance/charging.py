@@ -24,7 +24,10 @@ async def until_called(desk: Desk, *order_ids: str) -> None:
 
 
 async def until_looked_up(desk: Desk) -> int:
-    """Wait until a request to look up a charge is hanging at the provider. Return the number that releases it."""
+    """Wait until a request to look up a charge is hanging at the payment provider.
+
+    Returns the number that the provider gave the request, which a test needs in order to let the request continue.
+    """
 
     async def asked() -> int | None:
         holds = await desk.stack.payments.holds()
@@ -34,7 +37,7 @@ async def until_looked_up(desk: Desk) -> int:
 
 
 async def claim_of(desk: Desk, order_id: str) -> dict[str, Any] | None:
-    """Return the marker that locks (claims) the order while it is being charged, or None if there is none."""
+    """Return the marker document that holds a worker's lock on the order during the charge, or None if not locked."""
     markers = (await desk.documents("orders", order_id)).get("marker", [])
     return next((each for each in markers if "claimedUntil" in each), None)
 

@@ -108,7 +108,7 @@ class Desk:
         await self.until(held)
 
     async def until_held(self, partition: str, number: int = 1) -> None:
-        """Wait until at least `number` database requests for a partition are hanging."""
+        """Wait until an injected fault is blocking at least `number` database requests for a partition."""
 
         async def held() -> bool:
             holds = await self.stack.cosmos.holds()
@@ -134,7 +134,8 @@ class Desk:
         """Wait until all queues, the outbox and all subscriptions are empty, and no host is running a function."""
 
         async def quiet() -> bool:
-            # Check in the order that messages flow, so that a message that moves on is seen by a later check.
+            # Check in the order that messages flow: queues, outbox, subscriptions. A message that moves to the next
+            # stage between two checks is then still seen.
             queues = await self.stack.service_bus.statistics()
             if any(queues[name].waiting for name in QUEUES) or await self.unsent():
                 return False
@@ -144,11 +145,11 @@ class Desk:
         await self.until(quiet)
 
     async def unsent(self) -> int:
-        """Count the outbox messages that are waiting to be sent. Those parked (saved for an operator) are excluded."""
+        """Count the outbox messages that are waiting to be sent, except those set aside for an operator to resolve."""
         return await count_documents(self.database, ("orders", "customers"), UNSENT)
 
     async def until_idle(self, *others: FunctionsHost) -> None:
-        """Wait until no function is running on the stack's host or on any of the other hosts."""
+        """Wait until no function is running on the main Functions host or on any host in `others`."""
 
         async def idle() -> bool:
             return not await self._in_flight(*others)

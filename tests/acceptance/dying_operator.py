@@ -1,4 +1,4 @@
-"""Runs the CLI and kills it when a resubmitted batch has been only partly removed from the dead-letter queue."""
+"""Runs the CLI, and kills it after it has resent dead-lettered messages but removed only some of the originals."""
 
 import asyncio
 import os

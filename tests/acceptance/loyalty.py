@@ -1,4 +1,4 @@
-"""Runs an example app from the docs and kills its worker during a commit. The tests of several stores share this."""
+"""Test helpers that run a loyalty-card example app from the docs and kill its worker during a commit."""
 
 import asyncio
 import json

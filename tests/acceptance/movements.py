@@ -8,7 +8,7 @@ from .desk import Desk
 
 
 def movement(movement_id: str, sku: str, quantity: str = "1", **changes: Any) -> tuple[str, bytes]:
-    """Return the message id and the body of a movement."""
+    """Return the message id and the body of a stock movement event."""
     body = {
         "movementId": movement_id,
         "sku": sku,

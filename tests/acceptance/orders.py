@@ -1,4 +1,4 @@
-"""Helpers to place orders and to count the documents that they and their events create."""
+"""Helpers to place orders, and to count the documents written for an order and for the events that it publishes."""
 
 from tests.examples import place_order_body
 

@@ -1,4 +1,4 @@
-"""Sends events to an event hub, rewinds it, and reads its checkpoints and parked events (saved for an operator)."""
+"""Helpers to send events to an event hub, replay them, and read the app's checkpoints and stored rejected events."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -113,7 +113,7 @@ class Stream:
         return sum(partition.delivered - partition.first_delivered for partition in await self.partitions())
 
     async def parked(self, prefix: str) -> list[dict[str, Any]]:
-        """Return the events that were saved for an operator (parked) and whose body or id contains `prefix`."""
+        """Return the rejected events in the `ParkedEvents` table whose body or id contains `prefix`."""
         rows = []
         try:
             async for row in self.tables.get_table_client(_PARKED).list_entities():

@@ -1,4 +1,4 @@
-"""Kills the CLI while it resubmits a thousand dead-lettered messages, and checks that none is lost or doubled."""
+"""Kills the CLI while it resubmits a thousand dead-lettered messages, and checks that none is lost or duplicated."""
 
 import asyncio
 import signal
@@ -65,7 +65,7 @@ async def delivered(client: ServiceBusClient) -> AsyncIterator[Delivery]:
 
 
 async def test_bulk_resubmit_that_is_killed_and_rerun_delivers_each_order_once(stack, tmp_path):
-    """The command dies when a batch has been sent, but only partly removed from the dead-letter queue."""
+    """The command is killed after resending a batch, with only some originals removed from the dead-letter queue."""
     async with (
         ServiceBus.serving(TOPOLOGY) as bus,
         ServiceBusClient.from_connection_string(bus.connection_string) as client,

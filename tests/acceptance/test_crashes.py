@@ -117,7 +117,7 @@ async def test_the_broker_is_cut_off_between_commit_and_settlement(desk):
 
 
 async def test_repeated_kills_during_a_burst_lose_and_double_nothing(desk):
-    """The worker is killed three times. Each time, one order's commit is hanging and the others are at any stage."""
+    """The worker is killed three times, each time while one order's commit hangs and other orders may be running."""
     ids = [f"K8-{n}" for n in range(30)]
     for third in (ids[:10], ids[10:20], ids[20:]):
         await desk.hold_commits(third[-1])

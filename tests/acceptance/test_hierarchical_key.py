@@ -1,4 +1,4 @@
-"""Runs the docs' app with a hierarchical partition key in the real worker, and kills the worker during its commits."""
+"""Runs the documentation's example app for hierarchical partition keys, and kills its worker during commits."""
 
 import json
 

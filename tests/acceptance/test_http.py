@@ -1,4 +1,4 @@
-"""Tests the order, customer and webhook endpoints over real HTTP, through Microsoft's worker."""
+"""Tests the order, customer and webhook endpoints over real HTTP, through the Azure Functions Python worker."""
 
 import json
 

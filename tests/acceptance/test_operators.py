@@ -160,7 +160,10 @@ async def test_explain_finds_an_order_by_message_id_order_id_or_key(desk, operat
 
 
 async def test_blocked_session_continues_in_order_after_resubmits(desk, operator, tmp_path):
-    """A malformed "picked" message blocks "packed" and "shipped". The operator fixes it, then resubmits those two."""
+    """A malformed "picked" message blocks its session, so the later "packed" and "shipped" messages are dead-lettered.
+
+    The operator fixes and resubmits the first message, and then resubmits the other two.
+    """
     await place_orders(desk, "OP7")
     for step, body in (("picked", b"{"), ("packed", None), ("shipped", None)):
         await desk.send("order-steps", body or step_body("OP7", step), f"OP7/{step}", session_id="OP7")
@@ -179,7 +182,7 @@ async def test_blocked_session_continues_in_order_after_resubmits(desk, operator
 
 
 async def test_parked_outbox_message_can_be_sent_again(desk, operator):
-    """The message is saved for an operator (parked) as if its destination were missing, and then sent with the CLI."""
+    """The test marks an outbox message as undeliverable because of a missing destination. The CLI then resends it."""
     await desk.hold_feed("orders")
     await place(desk, "OP8")
 
@@ -202,7 +205,7 @@ async def test_parked_outbox_message_can_be_sent_again(desk, operator):
 
 
 async def test_operator_resolves_an_uncertain_charge_as_not_done(desk, operator):
-    """`claims resolve` only updates the marker, so that the message can be processed again. It makes no charge."""
+    """The `claims resolve` command updates the marker so that the message can be retried. It does not charge."""
     now = datetime.now(UTC) - timedelta(minutes=1)
     key = DeduplicationKey.of("charge_payment", "order-events", "news-OP9")
     marker = Marker(

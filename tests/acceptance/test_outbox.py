@@ -17,7 +17,7 @@ from .publishing import counts, events, order_event, outbox_of, publish
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 FOREIGN_DOCUMENT = {"orderId": "O5", "type": "stranger"}
-"""A document that the app did not write. Tests give it an id that the app needs, to cause a conflict."""
+"""A document that tests create in advance, with an id that the app will use, so that the app's commit conflicts."""
 
 
 async def test_killed_between_commit_and_relay(desk):
@@ -42,7 +42,7 @@ async def test_killed_between_commit_and_relay(desk):
 
 @pytest.mark.parametrize(("order_id", "dropped"), [("O2", 1), ("O3", 0)])
 async def test_killed_between_send_and_marking_as_sent(desk, order_id, dropped):
-    """The message is resent with the same id. Either the broker drops it, or each subscriber finds its marker."""
+    """The message is resent with the same id. Either the broker drops it, or each subscriber skips the duplicate."""
     before = await counts(desk)
     await desk.stack.cosmos.fault(operation="Batch", partition_key=order_id, delay_ms=1)  # let the first commit pass
     await desk.hold_commits(order_id, drop=True)
@@ -61,7 +61,7 @@ async def test_killed_between_send_and_marking_as_sent(desk, order_id, dropped):
 
 
 async def test_a_refused_message_among_good_ones_is_parked(desk):
-    """The oversized message is saved for an operator (parked). The other messages of the same commit are sent."""
+    """The oversized message is set aside in the outbox for an operator. The others from the same commit are sent."""
     await publish(desk, "orders", "O4", order_event("O4-a"), order_event("O4-b", padding=300_000), order_event("O4-c"))
     await desk.until_quiet()
     first, refused, last = await outbox_of(desk, "orders", "O4")

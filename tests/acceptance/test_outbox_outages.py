@@ -30,11 +30,11 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 APP = Path(__file__).parent / "impatient_app"
 LEASE_EXPIRY = timedelta(minutes=2)
-"""Longer than the time after which a change feed lease expires if it is not renewed."""
+"""Advancing a host's clock by this much expires any change feed lease that has not been renewed."""
 MAX_RETRY_INTERVAL = timedelta(minutes=1)
 """The maximum interval in the retry policy of the change feed triggers."""
 LEASE_RENEWAL = timedelta(seconds=20)
-"""Longer than the intervals at which a host renews its leases and looks for free ones."""
+"""Advancing a host's clock by this much makes it renew its change feed leases and look for unowned ones."""
 COUNT_OWNED_LEASES = "SELECT VALUE COUNT(1) FROM c WHERE IS_STRING(c.Owner)"
 """Counts the change feed leases that a host owns. Each change feed trigger has one lease."""
 
@@ -170,7 +170,7 @@ async def test_backlog_of_thousands_of_messages_is_sent_once_and_in_order(site):
 
 
 async def test_sweep_sends_messages_while_the_leases_are_missing(site, caplog):
-    """Without leases the change feed stops, so the timer that looks for unsent messages (the sweep) sends them.
+    """Without leases the change feed stops, so a fallback timer finds the unsent outbox messages and sends them.
 
     When the lease container is recreated, the feed is read from the beginning, and nothing is sent twice.
     """
@@ -187,7 +187,7 @@ async def test_sweep_sends_messages_while_the_leases_are_missing(site, caplog):
         return any("lease relay-orders" in text and "is gone" in text for text in logged)
 
     await desk.until(feed_has_stopped)
-    # `ManualClock` dates the message in the past, because the sweep timer sends only old messages.
+    # `ManualClock` dates the message in the past, because the timer sends only old messages.
     await publish(desk, "orders", "P5-2", order_event("P5-b"), clock=ManualClock())
     async with (
         aiohttp.ClientSession() as session,
@@ -196,7 +196,8 @@ async def test_sweep_sends_messages_while_the_leases_are_missing(site, caplog):
         assert response.status == 202
 
     async def is_swept() -> bool:
-        # Processing P5-b publishes a payment event, which stays unsent because the sweep sends only old messages.
+        # Processing P5-b publishes a payment event. It stays unsent, because the change feed has stopped and the timer
+        # sends only old messages.
         return await document_counts(desk, "P5-b") == SUBSCRIBER_DOCUMENTS and await desk.unsent() == 1
 
     await desk.until(is_swept)

@@ -28,9 +28,9 @@ from .publishing import counts, order_event, outbox_of, publish
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 CLAIM_EXPIRY = timedelta(minutes=1)
-"""Longer than a worker's claim (its lock on a message) lasts without renewal."""
+"""The age at which a worker's claim (its lock on a message) has certainly expired, unless it was renewed."""
 KEY_EXPIRY = timedelta(days=2)
-"""Longer than the payment provider is assumed to remember an idempotency key (`keys_honoured_for`)."""
+"""An age above `keys_honoured_for`, the time for which the payment provider is assumed to keep an idempotency key."""
 MAX_CONCURRENT_CALLS = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]["maxConcurrentCalls"]
 
 
@@ -46,7 +46,10 @@ async def provider(desk: Desk) -> AsyncIterator[Payments]:
 
 
 async def kill(desk: Desk, *order_ids: str, after: timedelta = CLAIM_EXPIRY) -> None:
-    """Kill the worker, backdate its claims (locks) on these orders by `after`, and have the messages redelivered."""
+    """Kill the worker and have its messages redelivered.
+
+    The worker's locks on these orders are backdated by `after`, as if that much time had passed since the crash.
+    """
     killed = await desk.kill_worker()
     for order_id in order_ids:
         await age_claim(desk, order_id, after)
@@ -56,7 +59,7 @@ async def kill(desk: Desk, *order_ids: str, after: timedelta = CLAIM_EXPIRY) -> 
 
 
 async def test_killed_before_the_call(desk, provider):
-    """The worker dies before it calls the provider. The redelivery finds no charge there, and then makes one."""
+    """The worker dies before it calls the payment provider. The next worker finds no charge there, and makes one."""
     await desk.hold_commits("T1-a", when="after", drop=True)
     await publish(desk, "orders", "T1", order_event("T1-a"))
     await desk.until(partial(claim_of, desk, "T1-a"))
@@ -75,7 +78,8 @@ async def test_killed_during_the_call(desk, provider):
     await provider.fault(call="look_up", hold=True, times=2)
     await kill(desk, "T2")
     await provider.release(await until_looked_up(desk))
-    await until_looked_up(desk)  # a second look-up shows that the first found the charge in progress
+    # The worker asks the provider again only if the first response said that the charge was still in progress.
+    await until_looked_up(desk)
     assert await charges(provider, "T2") == [0]
     await provider.release()
     await desk.until_quiet()

@@ -1,6 +1,6 @@
-"""Causes every kind of failure on each trigger, and checks that the commands that `status` suggests fix them all.
+"""Tests that the fixes suggested by the CLI's `status` command resolve every kind of failure on each trigger.
 
-The app runs in Microsoft's Python worker, and all cases share one run.
+The app runs in Microsoft's Python worker. The scenario runs once, and all test cases check its results.
 """
 
 import asyncio
@@ -39,14 +39,17 @@ FAULTS = {
     "portal": COMMON_FAULTS,
     "agency": ("NoStableKey",),  # the event has neither its id property nor its partition key
     "rates/$Default": ("Malformed",),
-    "desk": ("Unaccounted",),  # other HTTP failures go to the client, so `status` does not list them
-    "night-audit": ("Unaccounted",),  # other timer failures only fail the run, so `status` does not list them
+    "desk": ("Unaccounted",),  # `status` lists no other HTTP failures, because those are returned to the client
+    "night-audit": ("Unaccounted",),  # `status` lists no other timer failures, because those only fail the run
 }
 NO_MESSAGE = {"desk", "night-audit"}
 REASONS = {"Declined": "Refused", "OutOfOrder": "Blocked"}
-"""The reason that `status` reports for a fault, where it differs from the fault's name."""
+"""The rejection reason that the `status` command reports for a fault, where it differs from the fault's name."""
 NIGHTS = {"TooLarge": 0, "Unaccounted": 0, "FingerprintMismatch": 3, "Blocked": 2, "OutOfOrder": 3}
-"""The nights booked for each fault's room at the end; the default is 1. A 0 means that the message was discarded."""
+"""The expected number of booked nights after each fault is fixed. Each fault is tested on a hotel room of its own.
+
+The default is 1. A 0 means that the message was discarded.
+"""
 MAX_ROUNDS = 10
 
 
@@ -144,7 +147,8 @@ class Incident:
     async def follow(self, groups):
         """Run the commands that `status` suggests. Consumers are handled in parallel, each one's commands in order.
 
-        Each consumer's first command must succeed. A later one may fail, because the test calls this method again.
+        Each consumer's first command must succeed. A later one is allowed to fail, because the test keeps running
+        `status` and calling this method, which retries it.
         """
         steps = defaultdict(dict)
         for group in groups:
@@ -188,7 +192,8 @@ async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident)
     listed = {(group["owner"], group["reason"]) for group in groups if group["command"] in ("dead-letters", "parked")}
     assert listed == {(consumer, REASONS.get(fault, fault)) for consumer, fault in cases if consumer not in NO_MESSAGE}
     assert {group["owner"] for group in groups if group["command"] == "effects"} >= NO_MESSAGE
-    # Do what `status` asks the operator to do by hand: "Remove the cause" or "Fix the code".
+    # Simulate the manual steps that `status` asks for ("Remove the cause", "Fix the code"): the test app stops failing
+    # for a room that has a document with the id "fixed".
     for case in cases:
         await incident.rooms.commit(room_of(*case), [Create("fixed", {"id": "fixed"})])
     for _ in range(MAX_ROUNDS):

@@ -117,7 +117,7 @@ async def test_two_hosts_share_the_sessions_and_keep_their_order(desk):
 
 
 async def test_rejected_step_blocks_later_steps_until_it_is_resubmitted(desk):
-    """The session's later messages are dead-lettered as `Blocked`, and succeed when resent after the fixed one."""
+    """Later messages are dead-lettered as `Blocked`. They succeed when resent after the rejected step is fixed."""
     await place(desk, "P5")
     await send(desk, "P5", "picked")
     await desk.send("order-steps", b'{"orderId": "P5"', "P5/packed", session_id="P5")

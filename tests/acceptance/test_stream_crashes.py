@@ -16,7 +16,7 @@ LOAD_BALANCING_INTERVAL = "AzureFunctionsJobHost__extensions__eventHubs__loadBal
 
 
 async def test_a_replay_from_an_old_checkpoint_changes_nothing(desk, stream):
-    """All replayed events are duplicates, and the invalid event is not saved for an operator (parked) again."""
+    """All replayed events are duplicates, and the invalid event is not stored as a rejected event a second time."""
     events = movements("S5", 20)
     events[7] = (events[7][0], b"broken")
     await stream.send("S5", events)
@@ -108,7 +108,7 @@ async def test_two_owners_of_a_partition_have_one_effect(desk, stream):
         assert await stream.delivered_again() > again
         await desk.release_all()
         await desk.until_idle(second)
-    # The first host may have overwritten the second host's checkpoint with an older one. It reads those events again
-    # only after the second host has stopped, so wait for it now.
+    # The first host may have overwritten the second host's checkpoint with an older one. It rereads from there only
+    # after the second host has stopped, so the wait for the final checkpoints must come here.
     await stream.until_read()
     assert [await level(desk, sku) for sku in skus] == [expected_level(5)] * len(skus)

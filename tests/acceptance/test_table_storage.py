@@ -1,4 +1,4 @@
-"""Runs the docs' Table storage app in the real worker, without a Cosmos DB connection."""
+"""Runs the documentation's Table storage example in the Functions Python worker, without a Cosmos DB connection."""
 
 import asyncio
 import json

@@ -50,14 +50,17 @@ async def test_run_repeated_after_a_crash_is_a_duplicate(tmp_path: Path) -> None
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def desk(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Desk]:
-    """Start the sample app with its timer off. Tests share it, so each must use later dates than the one before."""
+    """Start the sample app with its close-of-day timer disabled.
+
+    The tests share this app, and it closes days in date order, so each test must use later dates than the one before.
+    """
     logs = tmp_path_factory.mktemp("days")
     async with Stack.running(azurite=True, settings=TIMER_DISABLED, logs=logs) as stack, Desk.at(stack) as desk:
         yield desk
 
 
 async def move(desk: Desk, *days: str) -> None:
-    """For each day and warehouse, send one incoming movement of 1 and one outgoing movement of 2."""
+    """For each day and warehouse, send one stock movement that adds 1 unit and one that removes 2 units."""
     async with Stream.at(desk, "stock-movements") as stream:
         for day in days:
             at = f"2026-03-{day}T12:00:00Z"
@@ -79,7 +82,7 @@ async def closed(desk: Desk, since: str) -> list[tuple[str, int, str, str]]:
 
 
 def summaries(*days: str) -> list[tuple[str, int, str, str]]:
-    """Return what `closed` should return after `move` was called for these days."""
+    """Return the expected daily warehouse summaries for the stock movements that `move` sends on these days."""
     return [(f"2026-03-{day}/{warehouse}", 2, "1", "2") for day in days for warehouse in WAREHOUSES]
 
 

@@ -1,4 +1,4 @@
-"""Tests that decorators generate the right functions, and that a wrong declaration fails at import with advice."""
+"""Tests that decorators register the right Azure functions, and that misuse raises a helpful error at import."""
 
 from datetime import timedelta
 from uuid import UUID, uuid4

@@ -50,7 +50,7 @@ def test_a_connection_string_is_enough() -> None:
 
 
 def test_an_endpoint_without_a_key_is_enough() -> None:
-    """Without a key, the app authenticates with its identity."""
+    """Without an account key, the app authenticates with its Microsoft Entra identity."""
     settings = cosmos({"CosmosConnection__accountEndpoint": URL})
     assert (settings.endpoint, settings.connection_string, settings.client_id) == (URL, None, None)
 
@@ -303,7 +303,7 @@ def test_a_namespace_accepts_the_forms_that_azure_issues(text: str) -> None:
 
 @pytest.mark.parametrize("text", [text for text in corrupted(NAMESPACE) if "hunter2!" not in text])
 def test_a_damaged_namespace_string_is_reported_under_its_own_name(text: str) -> None:
-    """A corrupted key is not tested. Keys are not validated, because the emulator's key is not base64."""
+    """The variant with a corrupted access key is left out: keys are not validated, as the emulator's is not base64."""
     with pytest.raises(SettingsError, match=r"\ABus: Expected Endpoint"):
         ServiceBusSettings.read({"Bus": text}, "Bus")
 

@@ -22,7 +22,10 @@ def test_queues_are_read_with_their_limits() -> None:
 
 @pytest.mark.parametrize("queue", ["orders", "customers"])
 def test_markers_outlive_a_message_that_is_resubmitted_at_the_last_moment(queue: str) -> None:
-    """Markers must last 28 days: 7 in the queue, 14 until an operator resubmits, and 7 in the queue again."""
+    """A duplicate can arrive 28 days late, so markers must last that long.
+
+    It can spend 7 days in the queue, 14 in the dead-letter queue until an operator resubmits it, and 7 more queued.
+    """
     assert Topology.read(FILE).queue(queue).retention().duration >= timedelta(days=28)
 
 

@@ -1,4 +1,4 @@
-"""Tests that topology.json rejects values that Azure would not accept, with their location in the file."""
+"""Tests that loading topology.json rejects values that Azure would not accept, and reports where each one is."""
 
 import copy
 import json

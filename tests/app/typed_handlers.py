@@ -1,4 +1,7 @@
-"""Checks that mypy detects the mistakes below. If it misses one, it fails on the unused `type: ignore`."""
+"""Deliberate typing mistakes that mypy must detect.
+
+Each has a `type: ignore` comment. If mypy stops detecting a mistake, it reports that comment as unused and fails.
+"""
 
 from typing import assert_type
 

@@ -1,4 +1,4 @@
-"""The sample app, changed so that its relays (the functions that send outbox messages) never retry a send.
+"""The sample app, changed so that the functions that send outbox messages never retry a send.
 
 Even a short outage then fails the invocation, so a test can exercise the trigger's retry policy without a long wait.
 """
