@@ -18,7 +18,7 @@ TESTS_COMPILED := .venv/.tests-compiled
 SEEDED_PYTHON := PYTHONHASHSEED=0 $(BIN)/python
 PYTEST := $(SEEDED_PYTHON) -m pytest --dist loadfile --no-loadscope-reorder
 UNIT_TESTS := tests/app $(filter-out %_in_worker.py,$(wildcard tests/unit/test_*.py))
-# `make test-slow` runs these, and `make test` runs all others.
+# `make test-slow` runs the tests listed in SLOW_TESTS, and `make test` runs all other tests.
 SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/acceptance/test_*.py)) \
 	$(wildcard tests/simulation/test_*.py tests/retail/test_function_app.py tests/retail/deployment/test_package.py) \
 	$(wildcard tests/compat/test_forks.py) tests/distribution tests/local
@@ -75,7 +75,8 @@ types: $(PYTHON_READY)
 check: types lint
 	$(call check,unit tests,$(PYTEST) -n 2 $(UNIT_TESTS))
 
-# JOBS exceeds the two cores of a CI runner because many tests wait for I/O. tests/scheduling.py distributes the files.
+# JOBS is the number of pytest processes. It exceeds the two cores of a CI runner because many tests wait for I/O.
+# tests/scheduling.py distributes the test files among the processes.
 test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY) types lint $(TESTS_COMPILED)
 	$(call check,pytest,$(PYTEST) -n $(JOBS) $(addprefix --ignore=,$(SLOW_TESTS)))
 

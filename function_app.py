@@ -14,7 +14,7 @@ from shared.retail import entities, orders, stock
 from shared.retail.entry_point import released_attributes
 from shared.retail.other_consumers import other_consumers
 
-app = IdempotentApp(strict_topology=True)  # topology.json, which Bicep also reads, must list every entity
+app = IdempotentApp(strict_topology=True)  # every queue, topic, hub and container must be in topology.json
 
 
 # Registers a Service Bus queue trigger on the connection ServiceBusConnection.
@@ -24,7 +24,7 @@ app = IdempotentApp(strict_topology=True)  # topology.json, which Bicep also rea
     function_name="place_order",  # the function's name in Azure
     parse=orders.PlaceOrder.from_delivery,
     container=entities.orders,
-    partition=orders.order_id_of,  # "1001": the marker and the documents share this Cosmos DB partition
+    partition=orders.order_id_of,  # the Cosmos DB partition key of the marker and the documents, such as "1001"
     publishes=[entities.order_events],
 )
 async def on_order(order: orders.PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
@@ -50,4 +50,5 @@ async def on_stock_movement(movement: stock.StockMovement, work: UnitOfWork) -> 
 app.register_functions(other_consumers)  # customers, payments, shipping, prices, the HTTP API and the daily summary
 app.health()
 
-__getattr__ = released_attributes(app)  # for programs that import names of version 0.1; a new app does not need it
+# Keeps the names that this module exported in version 0.1 importable. A new app does not need this line.
+__getattr__ = released_attributes(app)

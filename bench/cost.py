@@ -25,11 +25,14 @@ class Cost:
 
 
 type Costs = Mapping[str, Mapping[Phase, Cost]]
-"""Costs by variant name and phase."""
+"""The cost per message, by implementation name and then by kind of delivery, such as new or redelivered."""
 
 
 def of(variants: Sequence[Variant], results: Results) -> Costs:
-    """Compute each variant's cost per message at a concurrency of 1. The bare-SDK baselines are left out."""
+    """Compute each implementation's cost per message when messages are processed one at a time.
+
+    The implementations that only send a bare SDK request are the baselines for CPU time, and are not in the result.
+    """
     baselines = {variant.name: variant.baseline or variants[0].name for variant in variants}
 
     def cost(name: str, phase: Phase) -> Cost:

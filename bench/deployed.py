@@ -38,7 +38,7 @@ STAGES = {
     "logs": "+ success logs",
 }
 ARTICLES = MOVEMENTS_PER_ARTICLE = 10
-"""Each batch of 100 events has ten movements for each of ten articles."""
+"""Each batch of 100 events contains ten stock movements for each of ten articles (SKUs)."""
 EXPORT_WAIT_SECONDS = 1.0
 """How long to wait after the last message for its telemetry to be exported."""
 POLL_SECONDS = 0.5
@@ -52,7 +52,7 @@ AS_DEPLOYED = {
 """The telemetry settings of a deployed app.
 
 Spans and logs keep the short export interval of local runs, so that they are exported, and their CPU time is measured,
-before the next stage starts.
+before the next measurement starts.
 """
 FULL_BATCHES = {
     "AzureFunctionsJobHost__extensions__eventHubs__minEventBatchSize": "100",
@@ -65,7 +65,7 @@ type Send = Callable[[str, int], Awaitable[None]]
 
 
 def topology() -> dict[str, Any]:
-    """Return the sample's topology with an extra queue and event hub for each stage."""
+    """Return the sample's `topology.json`, plus a queue and an event hub for each of `STAGES` and the memory test."""
     deployed: dict[str, Any] = json.loads((ROOT / "topology.json").read_text())
     for stage in (*STAGES, "memory"):
         deployed["queues"][f"orders-{stage}"] = deployed["queues"]["orders"]
@@ -104,7 +104,7 @@ class Producer:
             await sender.send_messages([order(id) for id in itertools.islice(self._ids, count)])
 
     async def movements(self, hub: str, count: int) -> None:
-        """Send `count` movements in groups of `MOVEMENTS_PER_ARTICLE`, cycling through the articles."""
+        """Send `count` stock movements in batches of `MOVEMENTS_PER_ARTICLE`, each batch for the next SKU in turn."""
         articles = list(itertools.islice(self._ids, ARTICLES))
         async with EventHubProducerClient.from_connection_string(self._hubs, eventhub_name=hub) as producer:
             for article in itertools.islice(itertools.cycle(articles), count // MOVEMENTS_PER_ARTICLE):
@@ -143,9 +143,9 @@ class Instance:
 
 
 async def measure_memory(instance: Instance, producer: Producer, orders: int, events: int) -> None:
-    """Send ten equal loads, and print the worker's peak memory after each.
+    """Send the given numbers of orders and events ten times, and print the worker's peak memory after each time.
 
-    Call this before `measure`, whose in-memory store keeps its documents and would inflate the figures.
+    Call this before `measure`, which fills an in-memory store in the worker and would inflate the figures.
     """
     print("| orders | events | peak worker memory, MiB |\n|---|---|---|")
     for load in range(1, 11):
@@ -155,7 +155,7 @@ async def measure_memory(instance: Instance, producer: Producer, orders: int, ev
 
 
 async def measure(instance: Instance, send: Send, kind: str, count: int, rounds: int) -> None:
-    """Measure the stages in turn, reversing their order in every round, and print a table."""
+    """Print a table of the CPU time per message for each entry in `STAGES`. Every round reverses their order."""
     samples: dict[str, list[tuple[float, float]]] = {stage: [] for stage in STAGES}
     for number in range(rounds + 1):
         for stage in list(STAGES)[:: -1 if number % 2 else 1]:

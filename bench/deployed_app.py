@@ -47,7 +47,7 @@ MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
 
 
 def stages(whole: IdempotentConsumer[Any], container: str, partition_property: str) -> dict[str, Any]:
-    """Return a copy of the sample's consumer for each stage, with that stage's store and telemetry."""
+    """Return the consumers to measure, by name: copies of `whole` that differ in store, telemetry or cache."""
 
     async def open_store() -> CosmosStore:
         account = Account.from_connection_string(os.environ["CosmosConnection"])  # noqa: SIM112 - app setting
@@ -68,7 +68,10 @@ def stages(whole: IdempotentConsumer[Any], container: str, partition_property: s
 
 
 def register_queue_function(stage: str, consumer: QueueConsumer[Any] | None) -> None:
-    """Register a stage's queue function. Without a consumer it does nothing, and the host completes the message."""
+    """Register the Service Bus function for the benchmark configuration named `stage`.
+
+    If `consumer` is None, the function only counts the message, and the Functions host completes it.
+    """
     queue = f"orders-{stage}"
 
     @app.function_name(f"orders_{stage}")
@@ -87,7 +90,10 @@ def register_queue_function(stage: str, consumer: QueueConsumer[Any] | None) -> 
 
 
 def register_hub_function(stage: str, consumer: StreamConsumer[Any] | None) -> None:
-    """Register a stage's Event Hubs function. Without a consumer it only counts the events."""
+    """Register the Event Hubs function for the benchmark configuration named `stage`.
+
+    If `consumer` is None, the function only counts the events.
+    """
     hub = f"movements-{stage}"
 
     @app.function_name(f"movements_{stage}")

@@ -3,8 +3,9 @@
     python -m bench.event_batches [--events 200] [--skus 1 10 100] [--batches 10 100] [--rounds 7] [--latency 0]
 
 `CosmosStore` and Microsoft's SDK talk to the local Cosmos DB server, which runs in a separate process. `--latency`
-delays each response to simulate the network. Only this process's CPU time is counted. The variants take turns, in
-reverse order every other round, and the table shows medians. Requests and request charge do not depend on the machine.
+delays each response to simulate the network. Only this process's CPU time is counted. Each round measures every
+combination of SKU count and batch size, in reverse order every other round, and the table shows the medians. The number
+of requests and the request charge do not depend on the machine.
 """
 
 import argparse
@@ -28,10 +29,10 @@ from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 
 type Variant = tuple[int, int | None]
-"""The number of articles and the batch size. A batch size of None means one `consume` call per event."""
+"""One benchmark case: the number of SKUs and the batch size. A batch size of None means one `consume` per event."""
 
 _ALL_REQUESTS = 10**9
-"""How many requests the local database is told to delay. It is large enough to include every request."""
+"""How many requests the local database delays to simulate network latency. It is large enough to cover them all."""
 
 
 @dataclass(slots=True)
@@ -104,7 +105,7 @@ class Measured:
 
 
 async def measure(cosmos: Cosmos, count: int, variant: Variant) -> Measured:
-    """Process `count` new events with one variant."""
+    """Return the mean cost of `count` new events, processed with the SKU count and batch size in `variant`."""
     tally, (skus, size) = Tally(), variant
     async with counted_consumer(cosmos, tally) as consumer:
         await in_batches(consumer, movements(20, 10), 20)  # warm up connections and imports
@@ -124,7 +125,8 @@ async def run(count: int, skus: Sequence[int], sizes: Sequence[int], rounds: int
             if latency:
                 for operation in ("Batch", "Read", "Query"):
                     await stack.cosmos.fault(operation=operation, delay_ms=latency, times=_ALL_REQUESTS)
-            for number in range(rounds):  # alternate, so that changes in machine load affect all variants
+            # Reverse the order in every round, so that changes in machine load affect all cases equally.
+            for number in range(rounds):
                 for variant in variants if number % 2 else variants[::-1]:
                     samples[variant].append(await measure(stack.cosmos, count, variant))
                 print(".", end="", flush=True, file=sys.stderr)

@@ -2,7 +2,7 @@
 
     python -m bench.fingerprint [--rounds 9]
 
-For comparison, `json.loads` is timed on the same body in alternation. The table shows medians over the rounds. Blocking
+For comparison, each round also times `json.loads` on the same body. The table shows medians over the rounds. Blocking
 is measured as the longest CPU time for which another task cannot run. This includes time in which a worker thread holds
 the GIL.
 """

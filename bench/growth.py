@@ -36,9 +36,12 @@ from .messages import DAY, Library, example_marker, placed_orders
 
 DATABASE = "growth"
 _MARKERS_PER_TRANSACTION = 50_000
-"""Markers written in one transaction; a dot is printed for each."""
+"""How many markers are inserted in one SQLite transaction. A progress dot is printed after each transaction."""
 _ZERO = "0000000"
-"""A placeholder in the ids of the marker that is copied to fill a container. Each copy puts its own number there."""
+"""A placeholder in the id and partition key of the template marker that is copied to fill a container.
+
+In each copy, the placeholder is replaced with the copy's sequence number.
+"""
 _COPIES = """
 WITH RECURSIVE numbers(n, text) AS (
     SELECT :first, printf('%07d', :first) UNION ALL SELECT n + 1, printf('%07d', n + 1) FROM numbers WHERE n + 1 < :end)
@@ -49,7 +52,7 @@ FROM numbers, items WHERE container = :container AND partition_key = :partition_
 
 
 def fill(file: Path, sizes: Sequence[int], marker: dict[str, Any]) -> None:
-    """Create one container per size and fill it with that many markers, each in its own partition like an order's."""
+    """For each number in `sizes`, create a container with that many markers, each in its own logical partition."""
     connection = open_storage(str(file))
     try:
         store = Store(connection, Clock())

@@ -1,7 +1,8 @@
-"""Measures CPU time, requests, request charge and latency per message for several variants of a consumer.
+"""Measures CPU time, requests, request charge and latency per message for several consumer implementations.
 
-The variants take turns in one process, against a local database in a separate process. Their order is reversed in every
-round. For each phase, the report shows the median over the rounds and the ratio to a baseline variant.
+The implementations (variants) run one after another in one process, against a local database in a separate process.
+Their order is reversed in every round. For each kind of delivery (phase), such as new or redelivered, the report shows
+the median over the rounds and the ratio to a baseline variant.
 """
 
 import asyncio
@@ -29,7 +30,7 @@ class Phase(StrEnum):
     NEW = "new"
     """The first delivery."""
     HOT = "hot duplicate"
-    """A copy sent to the same process, whose cache still holds the original."""
+    """A duplicate sent to the process that handled the original message and still has it in its cache."""
     REDELIVERED = "redelivered"
     """A copy with a delivery count of 2, sent to a process with an empty cache."""
     COLD = "cold duplicate"
@@ -58,7 +59,7 @@ class Variant:
 
 @dataclass(slots=True)
 class Samples:
-    """The measurements of one variant in one phase at one concurrency, over all rounds."""
+    """The measurements from all rounds for one implementation, one kind of delivery and one concurrency level."""
 
     cpu: list[float] = field(default_factory=list)
     """CPU seconds of this process per message, with one entry per round."""
@@ -82,7 +83,7 @@ class Samples:
 
 
 type Results = dict[tuple[int, Phase], dict[str, Samples]]
-"""Samples by concurrency and phase, then by variant name."""
+"""The measurements, keyed first by concurrency and kind of delivery, then by the name of the implementation."""
 
 
 async def measure(
@@ -95,7 +96,10 @@ async def measure(
     concurrencies: Sequence[int] = (1,),
     phases: Sequence[Phase] = tuple(Phase),
 ) -> Results:
-    """Run every variant through every phase. `messages(n)` must return n deliveries with new message ids."""
+    """Measure each implementation in `variants` with each kind of delivery in `phases`.
+
+    `messages(n)` must return n deliveries with new message ids.
+    """
     results: Results = {(concurrency, phase): {} for concurrency in concurrencies for phase in phases}
     await _round(cosmos, variants, messages, _WARM_UP, (1,), {(1, phase): {} for phase in Phase})
     for number in range(rounds):
@@ -162,7 +166,7 @@ def _one_by_one(variant: Variant, waiting: Iterator[Any]) -> list[float]:
 
 
 def print_tables(variants: Sequence[Variant], results: Results) -> None:
-    """Print one Markdown table for each phase and concurrency."""
+    """Print one Markdown table for each kind of delivery and concurrency level."""
     baselines = {variant.name: variant.baseline or variants[0].name for variant in variants}
     for (concurrency, phase), samples in results.items():
         print(f"\n{phase}, {concurrency} at a time\n")

@@ -66,7 +66,8 @@ class NullStore:
 def consumer(result_bytes: int) -> IdempotentConsumer[dict[str, Any]]:
     async def note(message: dict[str, Any], work: UnitOfWork) -> str:
         work.create({"id": "note"} | message)
-        return str(message["id"]).ljust(result_bytes, ".")  # a distinct string per message, so that none is shared
+        # Each result is a different string, because a string shared by all cached markers would understate memory use.
+        return str(message["id"]).ljust(result_bytes, ".")
 
     return IdempotentConsumer(
         name="note",

@@ -1,4 +1,4 @@
-"""Compare the cost of one message with a bare SDK call that writes the same marker and document.
+"""Compare this library's cost per message with that of a bare SDK call that writes the same marker and document.
 
     python -m bench.messages [--messages 100] [--rounds 15] [--at-once 1 32] [--new-only] [--profile]
 
@@ -139,7 +139,7 @@ class Library:
         self.reset()
 
     def reset(self) -> None:
-        """Start again like a new worker, with an empty cache and no history of duplicates."""
+        """Rebuild the consumer as a new worker process would, with an empty cache and no history of duplicates."""
         runtime = Runtime(app, {}, self._adapters)
         self._consumer = runtime.consumers["keep_order"].consumer
         [function] = functions_for(runtime)
@@ -150,7 +150,7 @@ class Library:
         await self._consumer.consume(delivery)
 
     async def receive(self, message: ServiceBusMessage) -> None:
-        """Call the generated Azure function. Like the baseline, it does not settle the message."""
+        """Call the trigger function that the library generates. As in `Baseline`, the message is not settled."""
         await self._function(message, None)
 
 
@@ -199,7 +199,7 @@ def info_logs(handler: logging.Handler) -> Iterator[None]:
 def with_telemetry(
     name: str, container: ContainerProxy, sampler: Sampler | None = None, *, log_every_event: bool = False
 ) -> Variant:
-    """Return a variant that runs the generated Azure function with telemetry. The defaults match a deployed app."""
+    """Return a benchmark case that runs the library's trigger function with telemetry, by default as when deployed."""
     records = LoggerProvider()
     records.add_log_record_processor(BatchLogRecordProcessor(DiscardingExporter()))
     handler = LoggingHandler(logger_provider=records)

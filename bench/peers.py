@@ -1,10 +1,12 @@
-"""Compare the cost of one message with hand-written code and other libraries, on the same database.
+"""Compare this library's cost per message with that of hand-written code and other libraries, on the same database.
 
     python -m bench.peers [--messages 100] [--rounds 15] [--keep]
 
-Every variant does the same work as in `messages.py`. `adapters/` has the hand-written variants and the Cosmos DB
-backends for Powertools for AWS Lambda and idemkit. Powertools is synchronous, so its baseline is the same batch sent
-with the synchronous client. `make bench` installs the libraries from `requirements-peers.txt`.
+Every implementation parses an order, writes one document and records the message. CPU time is relative to one bare SDK
+batch request. Powertools for AWS Lambda is synchronous, so it is compared with a request from the synchronous client.
+
+`adapters/` has the hand-written implementations and the Cosmos DB backends for Powertools and idemkit. `make bench`
+installs those libraries from `requirements-peers.txt`.
 """
 
 import argparse

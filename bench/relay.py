@@ -48,7 +48,7 @@ BODY = (
     b'{"orderId": "1001", "customerId": "C-7", "currency": "EUR", "total": "59.97", "placedAt": "2026-01-31T12:00:00Z"}'
 )
 PAGES = ((1, 1), (10, 1), (100, 1), (100, 10), (100, 100))
-"""Pairs of the change feed page size and the number of messages that share a partition."""
+"""The cases to measure. Each is a pair: messages per change feed page, and messages per logical partition."""
 
 
 @dataclass(slots=True)
@@ -135,7 +135,8 @@ async def run(count: int, rounds: int) -> None:
     best: dict[tuple[int, int], Tally] = {}
     with tempfile.TemporaryDirectory() as logs:
         async with Stack.running(host=False, logs=Path(logs)) as stack:
-            for _ in range(rounds):  # alternate, so that changes in machine load affect all variants
+            # Each round measures every case, so that changes in machine load affect all cases equally.
+            for _ in range(rounds):
                 for variant in PAGES:
                     tally = await measure(stack, count, *variant)
                     if variant not in best or tally.seconds < best[variant].seconds:

@@ -2,10 +2,13 @@
 
     python -m bench.relay_latency [--messages 100]
 
-The app in bench/relay_app runs on the local services. Requests alternate between the two paths, with random pauses.
-Latency is measured from the start of the commit, which the outbox document records, until an SDK receiver has the
-message; all processes share a clock. Duplicate detection is off, so that copies can be counted. The consumer and the
-change feed function run in one worker, so copies are rarer than they would be with several instances.
+The app in bench/relay_app runs on the local services. Messages alternate between the two ways of sending, with random
+pauses. Latency is measured from the start of the commit, which the outbox document records, until an SDK receiver has
+the message. All processes share a clock.
+
+With `send_immediately`, both the consumer and the change feed function may send a message. Duplicate detection is off,
+so that these duplicates can be counted. Both functions run in one worker here, so duplicates are rarer than they would
+be with several instances.
 """
 
 import argparse
@@ -38,7 +41,10 @@ WARM_UP = 5
 
 
 async def arrivals(stack: Stack, count: int) -> dict[str, list[float]]:
-    """Send `count` requests for each path. Return the arrival times of all copies of each outgoing message."""
+    """Make the app publish `count` messages through the change feed and `count` with `send_immediately`.
+
+    Return the arrival times by message id. A message that was sent twice has two arrival times.
+    """
     arrived: dict[str, list[float]] = {}
     all_arrived = asyncio.Event()
 
@@ -60,7 +66,7 @@ async def arrivals(stack: Stack, count: int) -> dict[str, list[float]]:
                 for path in PATHS:
                     id = f"{path}-{n}"
                     await sender.send_messages(ServiceBusMessage(json.dumps({"id": id, "path": path}), message_id=id))
-                    await asyncio.sleep(random.uniform(0, LONGEST_PAUSE))  # noqa: S311 - only jitter
+                    await asyncio.sleep(random.uniform(0, LONGEST_PAUSE))  # noqa: S311 - not used for security
                 print(".", end="", flush=True, file=sys.stderr)
             async with asyncio.timeout(ARRIVAL_SECONDS):
                 await all_arrived.wait()
@@ -73,7 +79,7 @@ async def arrivals(stack: Stack, count: int) -> dict[str, list[float]]:
 
 
 async def commits(stack: Stack) -> dict[str, float]:
-    """Return the time at which each request's commit started."""
+    """Return the time at which the commit of each published message started, by message id."""
     async with CosmosClient(stack.cosmos.endpoint, EMULATOR_KEY) as client:
         requests = client.get_database_client("bench").get_container_client("requests")
         found = requests.query_items("SELECT c.requestId, c.stagedAt FROM c WHERE c.type = 'outbox'")

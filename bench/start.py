@@ -3,7 +3,7 @@
     python -m bench.start [--rounds 9]
 
 A fresh process first imports what Microsoft's worker loads (its runtime library and Azure Monitor's exporter) and then
-the app. This is measured with compiled files, as in the deployment package, and without them.
+the app. This is measured with precompiled .pyc files, as in the deployment package, and without them.
 """
 
 import argparse

@@ -278,7 +278,7 @@ module privateNetwork 'modules/private-network.bicep' = if (privateNetworking) {
     location: location
     tags: tags
   }
-  // Wait for the role assignments. They and the private endpoint both change the Cosmos DB account, which rejects
+  // Create the private endpoints after the role assignments. Both change the Cosmos DB account, which rejects
   // concurrent changes.
   dependsOn: [
     appAccess

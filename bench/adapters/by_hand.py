@@ -34,7 +34,7 @@ class ByHand:
                 raise
 
     async def read_then_write(self, delivery: Delivery) -> None:
-        """Read the marker, write the document, then write the marker. Concurrent copies are both processed."""
+        """If no marker exists, write the document, then the marker. Two concurrent copies can both be processed."""
         order_id = order_id_of(delivery)
         if not await self._has_marker(order_id):
             await self.container.create_item(document_of(delivery))

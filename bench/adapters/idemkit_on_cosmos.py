@@ -31,12 +31,15 @@ _LOCK_SECONDS = 60.0
 """The duration of the broker's message lock."""
 _POLL_SECONDS = 0.05
 _GRACE_SECONDS = 60
-"""How long an item outlives its lease, so that the next attempt can tell an expired lease from a new key."""
+"""How long a Cosmos DB item is kept after idemkit's lock on it (the lease) has expired.
+
+While the item exists, a retry can see that an earlier attempt did not finish, instead of treating the key as new.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class CosmosBackend:
-    """Stores each record in its own partition of the orders container."""
+    """Stores idemkit's record for each idempotency key in its own partition of the orders container."""
 
     container: ContainerProxy
 
@@ -182,7 +185,7 @@ class Idemkit:
         self.reset()
 
     def reset(self) -> None:
-        """Start again with an empty cache."""
+        """Create a new idemkit consumer, so that its in-process cache is empty."""
         config = QueueConfig(
             dedup_id=lambda delivery: delivery.message_id,
             receive_count=lambda delivery: delivery.attempt,

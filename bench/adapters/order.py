@@ -8,7 +8,7 @@ from shared.retail.orders import PlaceOrder
 from ..messages import order_document
 
 CACHE_SIZE = 10_000
-"""The number of entries in the in-process caches of idemkit and Powertools. This library caches as many."""
+"""The maximum number of entries in the in-process caches of idemkit and Powertools, chosen to match this library's."""
 
 
 def document_of(delivery: Delivery) -> dict[str, Any]:

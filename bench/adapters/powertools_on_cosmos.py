@@ -30,7 +30,7 @@ from .order import CACHE_SIZE, document_of
 
 
 class CosmosPersistenceLayer(BasePersistenceLayer):
-    """Stores each record in its own partition of the orders container."""
+    """Stores Powertools' record for each idempotency key in its own partition of the orders container."""
 
     def __init__(self, container: ContainerProxy) -> None:
         super().__init__()
@@ -125,7 +125,7 @@ class Powertools:
         self.reset()
 
     def reset(self) -> None:
-        """Start again with an empty cache."""
+        """Apply Powertools' decorator again with a new configuration, so that its in-process cache is empty."""
         config = IdempotencyConfig(
             event_key_jmespath="messageId",
             payload_validation_jmespath="body",
@@ -145,7 +145,8 @@ class Powertools:
     def consume(self, delivery: Delivery) -> None:
         self.place(record={"messageId": delivery.message_id, "body": delivery.body.decode()}, delivery=delivery)
 
-    def _place(self, record: dict[str, Any], delivery: Delivery) -> dict[str, str]:  # noqa: ARG002 - Powertools reads it
+    # Powertools reads the idempotency key and the payload from the `record` argument.
+    def _place(self, record: dict[str, Any], delivery: Delivery) -> dict[str, str]:  # noqa: ARG002
         document = document_of(delivery)
         self.container.create_item(document)
         return {"orderId": document["orderId"]}

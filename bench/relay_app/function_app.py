@@ -1,4 +1,4 @@
-"""Forwards each request to the queue that the request names. bench/relay_latency.py measures this app."""
+"""Forwards each incoming message to the queue named in its `path` field. bench/relay_latency.py measures this app."""
 
 from shared.app import IdempotentApp
 from shared.idempotency import UnitOfWork

@@ -18,7 +18,8 @@ _TELEMETRY = "APPLICATIONINSIGHTS_CONNECTION_STRING"
 
 
 def main() -> None:
-    if not (storage := azd.value(_OUTPUTS["storage"])):  # empty after --preview, which also runs this hook
+    # `azd provision --preview` also runs this hook, but creates nothing, so the deployment outputs may be empty.
+    if not (storage := azd.value(_OUTPUTS["storage"])):
         print("Nothing is provisioned, so there are no settings to write.")
         return
     deployment = azd.deployment()

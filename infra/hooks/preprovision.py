@@ -1,4 +1,4 @@
-"""The azd preprovision hook. It checks topology.json against the app and sets the computed azd variables."""
+"""The azd preprovision hook. It checks topology.json against the app, and sets APP_VARIABLES and BUDGET_START."""
 
 import base64
 import json
@@ -83,7 +83,7 @@ def budget_start(today: date) -> str:
 
 
 def set_variables(today: date) -> None:
-    """Store the computed parameters in the azd environment."""
+    """Set APP_VARIABLES, and BUDGET_START if there is a budget, in the azd environment. azd passes them to Bicep."""
     azd.run("env", "set", "APP_VARIABLES", app_variables())
     if azd.value("MONTHLY_BUDGET") not in ("", "0"):
         if not azd.value("ALERT_EMAIL"):

@@ -4,7 +4,8 @@ set -eu
 cd "$(dirname "$0")/../.."
 version=$(head -n 1 .python-version | tr -cd '0-9.' | cut -d. -f1,2)
 
-# Run each candidate to check its version. A command with the right name may be a version manager's broken shim.
+# Check a Python command's version by running it. Its name is not enough, because a version manager such as pyenv may
+# provide a command with that name that does not work.
 has_version() { [ "$("$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null </dev/null)" = "$version" ]; }
 
 if [ -n "${PYTHON:-}" ]; then

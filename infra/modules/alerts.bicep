@@ -146,8 +146,9 @@ resource deadLetters 'Microsoft.Insights/metricAlerts@2018-03-01' = if (uses.ser
   }
 }
 
-// The two "stands still" alerts in this file fire only if the broker reports a metric of 0 when nothing is read, which
-// has not been verified in Azure. log-alerts.bicep therefore has equivalent rules that treat a missing metric as 0.
+// The next two alerts detect a queue or an event hub that is not being read. They fire only if the broker then reports
+// a metric of 0 rather than no value, which has not been verified in Azure. log-alerts.bicep therefore has equivalent
+// rules that treat a missing metric as 0.
 resource queueStalled 'Microsoft.Insights/metricAlerts@2018-03-01' = [for queue in queueNames: {
   name: 'queue-stands-still-${replace(queue, '/', '~')}'
   location: 'global'
@@ -201,7 +202,8 @@ resource queueStalled 'Microsoft.Insights/metricAlerts@2018-03-01' = [for queue 
   }
 }]
 
-// Detects an event hub that is not being read. The event-lag alert cannot, because a stopped consumer reports no lag.
+// Detects an event hub that is not being read. The event-lag alert does not detect this, because it relies on telemetry
+// from the consumer, and a stopped consumer sends none.
 resource eventHubStalled 'Microsoft.Insights/metricAlerts@2018-03-01' = [for hub in hubNames: {
   name: 'stream-stands-still-${hub}'
   location: 'global'

@@ -83,8 +83,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // The threshold is a percentage of outgoing messages. A fallback timer (the sweep) sends those that the change feed
-    // has missed. That is normal after an outage, so the rule fires only if it lasts for 45 minutes.
+    // The threshold is the percentage of outgoing messages that are sent by the fallback timer (the sweep) instead of
+    // the change feed function. A high percentage is normal after an outage, so the rule fires only after 45 minutes.
     name: 'outbox-swept'
     description: 'Most outbox messages are sent minutes late by the sweep. Check that the change feed function is running and its lease container exists.'
     when: uses.outbox
@@ -107,8 +107,9 @@ var logAlerts = [
     periods: 1
   }
   {
-    // The threshold is the age in seconds of an unfinished message. Redelivery takes minutes after a crash, and all ten
-    // delivery attempts take about 35 minutes during an outage. After an hour, no redelivery is expected.
+    // The threshold is how long, in seconds, a message with external calls has been started but not completed.
+    // Redelivery takes minutes after a crash, and all ten delivery attempts take about 35 minutes during an outage.
+    // After an hour, no redelivery is expected, so an operator must resubmit the message.
     name: 'claims-left'
     description: 'A message with external calls was started an hour ago and has not completed. Run "idempotent-consumers effects list" and resubmit it; completed calls are not repeated.'
     when: uses.cosmos
@@ -139,8 +140,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // The threshold is in seconds and applies to Service Bus and Event Hubs. Processing normally takes seconds, and a
-    // restart or a deployment takes a few minutes.
+    // The threshold is how long, in seconds, a Service Bus message or an event may wait to be processed. It allows for
+    // normal delays: processing takes seconds, and a restart or a deployment takes a few minutes.
     name: 'event-lag'
     description: 'Messages wait longer than 15 minutes because of retries, a stalled partition or too few instances. Run "idempotent-consumers status".'
     when: uses.serviceBus || readsHubs
@@ -227,8 +228,8 @@ var workspaceAlerts = [
     periods: 1
   }
   {
-    // The threshold is a percentage. Events are normally read within seconds. With evenly spread keys, one of four
-    // partitions stalling for most of the two hours leaves about 25% unread.
+    // The threshold is the percentage of the last two hours' events that are unread. Events are normally read within
+    // seconds. If one of four evenly loaded partitions stalls for most of that time, about 25% are unread.
     name: 'streams-fall-behind'
     description: 'More than 10% of the events of the last two hours are unread. Check for too few instances or a stalled partition, such as one with an event that the Functions host cannot bind.'
     when: readsHubs
@@ -239,9 +240,10 @@ var workspaceAlerts = [
     periods: 1
   }
   {
-    // The threshold is in seconds, and allows for normal delays: a fallback timer (the sweep) runs every minute and
-    // looks for outgoing messages that are still unsent after five minutes, and its metric takes a few more minutes to
-    // arrive. The one-day window keeps the alert active for up to a day after the timer has stopped reporting.
+    // The threshold is the age in seconds of the oldest unsent outgoing message. It allows for normal delays: a
+    // fallback timer (the sweep) runs every minute and reports messages that are still unsent after five minutes, and
+    // its metric takes a few more minutes to arrive. The one-day window keeps the alert active for up to a day after
+    // the timer has stopped reporting.
     name: 'outbox-falls-behind'
     description: 'An outbox message is unsent after 15 minutes, or the sweep has stopped. Check that the app is running, then the RelayRetrying and OutboxParked log entries.'
     when: uses.outbox

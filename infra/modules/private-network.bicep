@@ -28,8 +28,8 @@ var makeNetwork = empty(appSubnetId) || empty(endpointSubnetId)
 var appSubnet = cidrSubnet(addressSpace, 23, 0)
 var endpointSubnet = cidrSubnet(addressSpace, 27, 16)
 
-// The private DNS zones of each service ("Azure Private Endpoint private DNS zone values"). Azure Monitor needs its own
-// four zones and the blob zone.
+// The private DNS zones of each service, from "Azure Private Endpoint private DNS zone values" on Microsoft Learn.
+// Azure Monitor needs its own four zones and the blob zone.
 var blobZone = 'privatelink.blob.${environment().suffixes.storage}'
 var tableZone = 'privatelink.table.${environment().suffixes.storage}'
 var brokerZone = 'privatelink.servicebus.windows.net'

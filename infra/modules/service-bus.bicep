@@ -29,7 +29,7 @@ resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' = {
 
 resource queue 'Microsoft.ServiceBus/namespaces/queues@2024-01-01' = [for entry in queues: {
   parent: bus
-  // Resource Manager writes a slash in an entity name as a tilde.
+  // Resource Manager requires each slash in a queue name to be written as a tilde.
   name: replace(entry.key, '/', '~')
   properties: {
     // Service Bus drops a message whose id it has seen within the detection window. Later copies and redeliveries are

@@ -31,7 +31,7 @@ class _Registry(ConsumerApi):
     declarations: Declarations
     _function_builders: list[FunctionBuilder]
     _closed_reason: str | None = None
-    """Why no more consumers can be declared, such as that the app has started. None while they still can be."""
+    """The error text for declaring a consumer too late, such as after start-up. None while declaring is allowed."""
 
     def _configure(
         self, database: str | None, topology: Topology | Path | str | None, connections: Connections | None
@@ -50,7 +50,10 @@ class _Registry(ConsumerApi):
 
     @cached_property
     def runtime(self) -> Runtime:
-        """The worker's runtime, configured from environment variables. Once it exists, new declarations are refused."""
+        """The consumers and Azure clients of this worker process, configured from environment variables.
+
+        After this property is first read, declaring another consumer raises an error.
+        """
         self._closed_reason = (
             self._closed_reason or "The app has already started. Declare consumers while function_app.py is imported."
         )
@@ -76,7 +79,10 @@ class _Registry(ConsumerApi):
         self.declarations = merged
 
     def _check(self, declarations: Declarations) -> None:
-        """Validate the combined declarations. Only `IdempotentApp` does this, because a blueprint is incomplete."""
+        """Do nothing here. `IdempotentApp` overrides this to validate the declarations of the whole app.
+
+        A blueprint holds only some of the declarations, so it cannot be validated on its own.
+        """
 
     def _generate(self, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
         declarations = self.declarations
@@ -98,8 +104,9 @@ class IdempotentApp(_Registry, func.FunctionApp):
     """A `FunctionApp` with decorators for idempotent consumers.
 
     `database` is the Cosmos DB database. `topology` defaults to the topology.json beside function_app.py, if there is
-    one. `connections` renames the connection settings. With `strict_topology`, the worker does not start if the
-    topology lacks a declared entity or index path; otherwise it logs a warning.
+    one; it lists the Azure resources to deploy. `connections` sets the names of the connection app settings. If the
+    app declares a queue, topic, event hub, container or index path that the topology lacks, the worker logs a warning.
+    With `strict_topology`, it fails to start instead.
     """
 
     def __init__(
@@ -140,7 +147,8 @@ class IdempotentBlueprint(_Registry, func.Blueprint):
     """A `Blueprint` with the decorators and arguments of `IdempotentApp`.
 
     When registered on an `IdempotentApp` or another blueprint, it shares the parent's configuration. When registered on
-    a plain `FunctionApp`, it opens its own connections and adds its own timers and outbox-sending functions.
+    a plain `FunctionApp`, it opens its own connections, and adds its own maintenance timers and the change feed
+    functions that send its published messages.
     """
 
     def __init__(
@@ -195,4 +203,4 @@ def _read_topology(file: Path | None) -> Topology | None:
 def _check_complete(declarations: Declarations) -> None:
     if Service.COSMOS in declarations.services and not declarations.topology.database:
         raise DeclarationError('No Cosmos DB database is set. Pass database="..." to the app or blueprint.')
-    Runtime(declarations, {})  # Building a runtime validates every consumer without opening a connection.
+    Runtime(declarations, {})  # The `Runtime` constructor validates every consumer, and opens no connection.

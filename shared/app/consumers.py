@@ -148,7 +148,10 @@ class ConsumerFactory:
                 return _construct(TimerConsumer, values, schedule=declaration.name)
 
     def destination(self, entity: Destination) -> Destination:
-        """Return the destination with `requires_session` set if the topology requires sessions for it."""
+        """Return a copy of `entity`, a queue, topic or event hub that the app publishes to.
+
+        The copy has `requires_session` set if either the code or topology.json enables Service Bus sessions for it.
+        """
         sessions = entity.requires_session or self.topology.requires_session(entity.name, entity.kind)
         values = {name: getattr(entity, name) for name in _fields(Destination)}
         return _construct(Destination, values, requires_session=sessions)

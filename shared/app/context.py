@@ -15,7 +15,10 @@ from ..stores.late import SearchedStore
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The stores, settings and dependencies of one runtime, which handlers reach through `.store` and `.value`."""
+    """The document stores, app settings and shared dependencies that are available to a running handler.
+
+    Handlers read them through `Container.store`, `Setting.value` and `Dependency.value`.
+    """
 
     stores: Mapping[str, SearchedStore]
     environment: Mapping[str, str]
@@ -24,7 +27,7 @@ class Scope:
     dependencies: dict[Any, Any] = field(default_factory=dict)
 
     def bind[**P, R](self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
-        """Wrap an async function so that this is the current scope while it runs."""
+        """Wrap an async function so that `current_scope()` returns this object while the function runs."""
 
         @functools.wraps(function)
         async def bound(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -33,14 +36,15 @@ class Scope:
             try:
                 return await function(*args, **kwargs)
             finally:
-                # `ContextVar.reset` would raise here if an unfinished coroutine were closed from another context.
+                # Restore the previous value with `set`, not `reset`. `reset` would raise if this coroutine were closed
+                # from another context before it finished.
                 if _current.get() is self:
                     _current.set(outer)
 
         return bound
 
     def bind_generator[**P, R](self, function: Callable[P, AsyncGenerator[R]]) -> Callable[P, AsyncGenerator[R]]:
-        """Wrap an async generator function so that this is the current scope while it produces each item."""
+        """Wrap an async generator function so that `current_scope()` returns this object while the generator runs."""
 
         @self.bind
         async def start(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[R]:

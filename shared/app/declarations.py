@@ -117,8 +117,10 @@ class Declarations:
     database: str | None = None
     connections: Connections = field(default_factory=Connections)
     configured: Topology | None = None
-    """The queues, topics, event hubs and containers from topology.json or `topology=`, before declared ones are
-    added."""
+    """The queues, topics, event hubs and containers that are listed in topology.json or the `topology=` argument.
+
+    Unlike the `topology` property, this does not include those that are declared only in code.
+    """
     topology_file: Path | None = None
     consumers: Mapping[str, ConsumerDeclaration] = field(default_factory=dict)
     containers: Mapping[str, Container] = field(default_factory=dict)
@@ -126,7 +128,7 @@ class Declarations:
     entities: Mapping[str, Destination] = field(default_factory=dict)
     """The queues, topics and event hubs that are declared with `app.queue`, `app.topic` or `app.event_hub`.
 
-    One that is named only in a trigger decorator is not listed here, but it is in `topology`.
+    A queue, topic or event hub that is only named in an `on_*` decorator appears in `topology`, but not here.
     """
     resources: Mapping[str, ResourceDeclaration] = field(default_factory=dict)
     settings: Mapping[str, Setting] = field(default_factory=dict)
@@ -157,7 +159,7 @@ class Declarations:
 
     @property
     def tables(self) -> Mapping[str, Table]:
-        """The containers that are in Table storage."""
+        """The entries of `containers` that are Azure Storage tables rather than Cosmos DB containers."""
         return {name: each for name, each in self.containers.items() if isinstance(each, Table)}
 
     @property
@@ -182,7 +184,7 @@ class Declarations:
 
     @cached_property
     def topology(self) -> Topology:
-        """The Azure resources that the app uses: those in topology.json, plus other declared ones with defaults."""
+        """The Azure resources in topology.json, plus any that only the code declares, which get default settings."""
         return self._merge.result()
 
     @property

@@ -167,8 +167,8 @@ class ConsumerApi(ABC):
         * `writable`: add a PUT function named `put_<name>`, which uses ETags for optimistic concurrency.
         * `read`: a function that builds the document from the id and the body of a PUT. It implies `writable`.
         * `is_name`: a function that returns whether an id is valid. An invalid id gets a 404 response.
-        * `created_by`: the name of the queue or subscription consumer that creates these documents. A PUT then creates
-          a new document through that consumer.
+        * `created_by`: the name of the queue or subscription consumer that creates these documents. A PUT that creates
+          a document then runs that consumer's handler, instead of writing the document directly.
         """
         if ROUTE_PARAMETER.findall(route) != ["id"]:
             raise DeclarationError(f"The route of resource {name!r} needs exactly one parameter, named {{id}}.")
