@@ -1,5 +1,3 @@
-"""A fake clock for tests."""
-
 import asyncio
 from datetime import UTC, datetime, timedelta
 

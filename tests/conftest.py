@@ -13,8 +13,9 @@ from hypothesis.internal.conjecture import providers
 
 from .scheduling import GroupScheduling, rank
 
-# Hypothesis settings; the seed is in pyproject.toml. The profile names its parent, "default", because Hypothesis
-# uses another parent when the CI variable is set. Deadlines are off, because a busy machine slows any test.
+# Configure Hypothesis; its seed is in pyproject.toml. Inherit explicitly from the "default" profile, because Hypothesis
+# would otherwise inherit from its "ci" profile when the CI environment variable is set. The time limit per example is
+# off, because a busy machine slows any test.
 settings.register_profile(
     "project",
     settings.get_profile("default"),
@@ -28,8 +29,8 @@ settings.load_profile("project")
 # inputs for a given seed would depend on which modules earlier tests imported.
 providers._get_local_constants = lambda: providers._local_constants
 
-# Collect garbage less often. At the default of 2,000 allocations, a collection runs in the middle of every simulation
-# run and moves its short-lived objects to an older generation, which slows the tests.
+# Collect garbage less often. At the default of 2,000 allocations, a collection runs in the middle of every scenario
+# that the simulation tests generate, and moves its short-lived objects to an older generation, which slows the tests.
 gc.set_threshold(50_000)
 
 
@@ -55,7 +56,7 @@ def pytest_collection_finish():
 
 
 def pytest_runtest_setup(item):
-    random.seed(item.nodeid)  # retry jitter comes from the global generator
+    random.seed(item.nodeid)  # makes retry delays repeatable, because their jitter uses the global generator
 
 
 def pytest_terminal_summary(terminalreporter):
@@ -69,9 +70,10 @@ def pytest_terminal_summary(terminalreporter):
 
 @pytest.fixture(scope="session", autouse=True)
 def ca_bundle():
-    """Hide the machine's CA bundle from child processes, and yield its path for tests that download packages.
+    """Hide the machine's CA bundle from child processes, so that they start faster, and yield its path.
 
-    The other child processes do not use TLS, but each one that imports aiohttp would parse the bundle twice.
+    A process that imports aiohttp parses the bundle twice, even if it never uses TLS. Only the tests that download
+    packages need TLS, and they pass the path to their child processes.
     """
     path = ssl.get_default_verify_paths().cafile or os.devnull
     with pytest.MonkeyPatch.context() as patch:

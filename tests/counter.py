@@ -33,7 +33,7 @@ def delivery(
     raw: bytes | None = None,
     account: str = "1",
 ) -> Delivery:
-    """Return a delivery for `account`. The default body adds 5 to the account's total."""
+    """Build an incoming message for `account`. The default body adds 5 to the account's total."""
     data = raw if raw is not None else json.dumps({"amount": 5} if body is None else body).encode()
     return Delivery(source="accounts", message_id=message_id, body=data, attempt=attempt, partition_key=account)
 

@@ -14,7 +14,7 @@ START = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
 class LoopClock:
-    """A clock that reads the event loop's virtual time. `now()` is ahead by `skew` seconds."""
+    """A clock that reads the event loop's simulated time. `now()` adds `skew` seconds, to simulate clock skew."""
 
     def __init__(self, skew: float = 0) -> None:
         self._skew = skew
@@ -43,7 +43,7 @@ def run_virtually(main: Coroutine[Any, Any, Any]) -> Any:
 
 
 def virtual_time(test: Any) -> Any:
-    """Run an async test in virtual time."""
+    """Decorate an async test so that it runs on a simulated clock, on which sleeps and timeouts take no real time."""
 
     @wraps(test)
     def run(**arguments: Any) -> None:
@@ -58,9 +58,10 @@ def ending(outcome: Outcome) -> str:
 
 
 class EffectBench(Bench):
-    """Adds a fake external service to `Bench`.
+    """Builds test consumers whose handlers can call a fake external service.
 
-    The service does not deduplicate by idempotency key, so a repeated call appears twice in `done`.
+    The service records each call in the list `done`. It does not deduplicate by idempotency key, so a repeated call
+    appears twice.
     """
 
     def __init__(self) -> None:
@@ -91,7 +92,10 @@ class EffectBench(Bench):
         return Done(self.by_key[key]) if key in self.by_key else None
 
     def running(self, handler: Any, **declared: Any) -> Any:
-        """Return a consumer with the effects "charge", "ship" and "refund", each declared with the given options."""
+        """Return a consumer that may make the external calls "charge", "ship" and "refund".
+
+        `declared` holds the options for the `Effect` that declares each call.
+        """
         effects = [Effect(name=name, **declared) for name in ("charge", "ship", "refund")]
         return self.consumer(handler=handler, effects=effects)
 
@@ -99,9 +103,9 @@ class EffectBench(Bench):
         return [claim async for claim in open_claims(self.consumer(store=self.memory))]
 
     async def alerts(self, consumer: Any) -> list[bool]:
-        """Wait ten minutes, then look for messages whose external calls were started but never committed.
+        """Wait ten minutes, then look for messages whose handler started an external call but never committed.
 
-        Return one flag for each such message, which is true if it needs an operator.
+        Return one flag for each such message, which is true if an operator must resolve it.
         """
         await asyncio.sleep(600)
         self.events.clear()

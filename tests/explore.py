@@ -1,4 +1,4 @@
-"""Runs the property tests and the simulations with new seeds until the time is up: `make explore`."""
+"""Implements `make explore`, which reruns the Hypothesis and simulation tests with new random seeds for a set time."""
 
 import argparse
 import secrets

@@ -1,15 +1,13 @@
-"""A wrapper that injects faults into a working store."""
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 
 from shared.idempotency import Document, Doubtful, Operation, OutboxStore, Place
 
 type Step = Callable[[], Awaitable[None]] | Exception | str
-"""One injected fault.
+"""A fault to inject into one call to the store.
 
 An exception is raised in place of the call. A coroutine function runs before the call. The string "lose the answer"
-lets a commit succeed and then raises `Doubtful`, as if the response had been lost.
+lets a commit succeed and then raises `Doubtful` (result unknown), as if the response had been lost.
 """
 
 

@@ -40,9 +40,9 @@ class Booking(BaseModel):
     room: str
     nights: int = 1
     fault: str = ""
-    """The failure to simulate. It occurs until the room's partition has a document with the id `fixed`."""
+    """The failure to simulate. A test stops it by creating a document with the id `fixed` in the room's partition."""
     after: int = 0
-    """The booking is refused unless this many nights are already booked."""
+    """The booking is refused unless the room already has at least this many nights booked."""
     confirm: bool = False
 
 

@@ -51,7 +51,7 @@ class Shop:
         return True
 
     async def post(self, request: func.HttpRequest, **changes: Any) -> func.HttpResponse:
-        """Place an order. `changes` overrides fields of the consumer."""
+        """Send a request to the route that places orders. `changes` overrides fields of its `IdempotentConsumer`."""
         exposed = self._consumers["accept_order"]
         assert isinstance(exposed, HttpConsumer)
         return await http.consume(replace(exposed, consumer=replace(exposed.consumer, **changes)), request)

@@ -55,7 +55,7 @@ OUTBOX_ID = "9d41"
 
 @dataclass(frozen=True)
 class Point:
-    """One series of a metric."""
+    """The sum and count that a metric recorded for one combination of attribute values."""
 
     attributes: Mapping[str, Any]
     sum: float
@@ -179,7 +179,7 @@ def effect_done(how: str = "performed") -> EffectDone:
 
 
 def claim_left(*, needs_a_person: bool = False, seconds: float = 400.0) -> ClaimLeft:
-    """Return the telemetry event for a message whose lease for external calls (claim) expired without a commit."""
+    """Return the telemetry event for a message whose worker leased it to make an external call, but never committed."""
     return ClaimLeft(
         consumer="place_order",
         source="orders",
@@ -222,7 +222,7 @@ def refused(reason: SendRefusal = SendRefusal.TOO_LARGE, *, key_waits: bool = Fa
 
 
 def unsent_members(traceparent: str | None = None) -> dict[str, Any]:
-    """Return the stored outbox document of a message that was published with this `traceparent`."""
+    """Return the outbox document of an example unsent message, with `traceparent` as its W3C trace context."""
     delivery = examples.delivery(b"secret body")
     key = DeduplicationKey.of("place_order", "orders", delivery.message_id)
     origin = Origin(key=key, partition="1001", delivery=delivery, traceparent=traceparent, at=NOON)
@@ -238,7 +238,7 @@ def unsent(traceparent: str | None = None) -> Unsent:
 
 
 def waiting(oldest: float = 0.0) -> OutboxWaiting:
-    """Return the telemetry event that reports the age, in seconds, of the oldest overdue outbox message."""
+    """Return the telemetry event that reports how long the oldest overdue outbox message has waited, in seconds."""
     return OutboxWaiting(container="orders", oldest=oldest)
 
 

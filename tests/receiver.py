@@ -54,9 +54,9 @@ class Receiver:
         return [e.delivery for e in self.events if isinstance(e, DeliveryEnded) and isinstance(e.outcome, Processed)]
 
     async def send(self, body, message_id="m", **more):
-        """Deliver a broker message, and return the outcome of each event in it, separated by spaces.
+        """Deliver a broker message, and return its outcome. A batch of CloudEvents has one outcome for each event.
 
-        An outcome is given as its class name, or as its reason if it is a rejection.
+        The result is a string of the outcomes' class names, separated by spaces. A rejection appears as its reason.
         """
         carrier = Delivery(source="q", message_id=message_id, body=encoded(body), **more)
         outcomes = await self.consumer.consume_all(deliveries_in(carrier))

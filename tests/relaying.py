@@ -68,7 +68,7 @@ class ScriptedSender:
         self.fails: Iterator[Exception | None] = iter(())
         """The exception to raise for each of the next requests, or None to let that request succeed."""
         self.refuses: dict[str, SendingRefused] = {}
-        """The exception to raise for a given message body. It fails the whole request that contains the message."""
+        """Maps a message body to an exception. Any request that contains such a message fails with that exception."""
         self.max_batch = 100
         """The most messages to accept in one request."""
         self.closed = False
@@ -97,7 +97,7 @@ class ScriptedSender:
 
 @dataclass
 class RelayBench:
-    """Commits messages to an in-memory outbox, and creates relays that pass them to fake senders."""
+    """Commits messages to an in-memory outbox, and creates `OutboxRelay` objects that pass them to fake senders."""
 
     clock: ManualClock = field(default_factory=ManualClock)
     events: list[Event] = field(default_factory=list)
@@ -125,7 +125,10 @@ class RelayBench:
     async def publish(
         self, *texts: str, account: str = "1", to: str = "events", backwards: bool = False
     ) -> list[Unsent]:
-        """Commit the messages as one handler would. `backwards` writes their documents in reverse order."""
+        """Write one outbox message for each text, in a single commit, as if one handler call had published them.
+
+        If `backwards` is true, their documents are written in reverse order.
+        """
         self._causes += 1
         cause = delivery(message_id=f"m{self._causes}")
         key = DeduplicationKey.of("add", "accounts", cause.message_id)

@@ -22,7 +22,11 @@ class Upgraded:
 
     @property
     def sent(self):
-        """The idempotency keys and messages that the earlier release sent or rejected when its data was recorded."""
+        """The contents of `sent.json`, saved with the earlier release's test data.
+
+        It holds the idempotency keys of that release's external calls, the message it resubmitted, and its reason for
+        each rejection.
+        """
         file = self.folder / "sent.json"
         return json.loads(file.read_text()) if file.exists() else {}
 

@@ -53,7 +53,10 @@ def messages(n=1):
 
 
 def reinterpreted(n=1):
-    """Return test messages whose ID or validity differs between releases, in the same format as `messages`."""
+    """Return test messages that releases parse differently: they read a different ID, or only some reject the message.
+
+    The format is the same as that of `messages`.
+    """
     data = {"n": n}
     return {
         "forwarded": (text(event("f1", data=data)), attributes("f2"), "application/json"),
@@ -137,7 +140,8 @@ class Program:
     async def through_queue(self, kind, id, body, properties, content_type, attempt=1, **more):
         """Deliver a Service Bus message and return its outcomes.
 
-        `kind` is "inbox" for a separate marker document, or "entity" if the created document serves as the marker.
+        `kind` selects how duplicates are detected: "inbox" writes a separate deduplication marker, and "entity" uses
+        the document that the handler creates as the marker.
         """
 
         async def handler(delivery, work):

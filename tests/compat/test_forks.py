@@ -1,4 +1,4 @@
-"""Tests that a fork that was customized as the READMEs of version 0.1 describe still works after an upgrade."""
+"""Tests that a fork of this repository still works after an upgrade, if it followed the READMEs of version 0.1."""
 
 import asyncio
 import json

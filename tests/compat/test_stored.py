@@ -51,7 +51,10 @@ def either(request):
 
 @pytest.fixture(params=["second", "third"])
 def later(request):
-    """Run the test for each release that supports effects, the outbox, sessions, HTTP and operator commands."""
+    """Run the test for each recorded release except the first.
+
+    The first release lacks external calls (`Effect`), the outbox, sessions, HTTP and operator commands.
+    """
     return request.getfixturevalue(request.param)
 
 

@@ -10,7 +10,7 @@ import pytest
 from tests.compat.recorded import RELEASES, ROOT, folder_of
 
 INTERNAL = (
-    # Internal modules. Applications import their public names from `shared.idempotency`, which is checked.
+    # These modules are not checked. Applications import from `shared.idempotency` instead, which is checked.
     *(f"shared.idempotency.{name}" for name in ("flow.*", "attempts", "batch", "course", "intake", "patience")),
     # Internal helpers of the outbox, telemetry, stores and transports. No public signature mentions them.
     *(f"shared.relay.{name}" for name in ("amqp", "blocks", "connection", "marks", "partitions", "rounds", "sending")),
@@ -21,7 +21,7 @@ INTERNAL = (
     "shared.relay.memory",
 )
 EXEMPT = (
-    # Methods and functions that only the library's own modules called.
+    # These methods and functions may change, because only the library's own modules called them.
     *(f"*:IdempotentConsumer.{name}" for name in ("attempts", "recall", "remember", "settle")),
     *("*.work.lines:with_missing", "*.work.lines:without_done"),
     # These have different parameters in different releases. test_programs.py checks that both forms work.

@@ -29,7 +29,7 @@ TOPOLOGY = Path(__file__).parents[2] / "topology.json"
 
 
 class ShiftedClock(SystemClock):
-    """The system time plus an offset that tests advance, like the Cosmos DB emulator's clock."""
+    """A clock that returns the system time plus an offset. Tests advance it together with the emulator's clock."""
 
     def __init__(self) -> None:
         self.ahead = 0.0
@@ -53,7 +53,10 @@ class Database:
         self.clock.ahead += seconds
 
     def requests(self, partition: str, operation: str | None = None) -> list[Entry]:
-        """Return the logged requests for one partition, which leaves out late requests from other tests."""
+        """Return the requests that the emulator logged for one partition.
+
+        Tests share the emulator, so the full log can include requests that an earlier test left running.
+        """
         return [
             entry for entry in self.server.requests.entries(operation=operation) if entry.partition_key == [partition]
         ]
@@ -80,7 +83,7 @@ class Subject:
         return isinstance(self.store, TableStore)
 
     def requests_to_read(self, documents: int) -> list[str]:
-        """Return the operations that the store should report when it reads this many documents at once."""
+        """Return the names of the database requests that the store should make to read this many documents at once."""
         return ["read"] * documents if self.is_table else ["read_many"]
 
 

@@ -33,7 +33,7 @@ async def refused(database: Database, path: str, default_ttl: int | None) -> str
 
 
 async def test_another_partition_key_is_refused(database: Database) -> None:
-    """With another partition key, a duplicate could be written to a different partition than its marker."""
+    """If the container's partition key is not the declared one, a duplicate may not conflict with the first marker."""
     text = await refused(database, "/id", -1)
     assert "partitioned by /id" in text
     assert "app declares /orderId" in text
@@ -74,7 +74,10 @@ async def test_several_write_regions_are_refused() -> None:
 
 
 async def test_consistency_levels_below_session_are_refused() -> None:
-    """At these levels, a duplicate could see its earlier writes but miss its marker, and be rejected as invalid."""
+    """Below Session consistency, a duplicate could be rejected as invalid instead of being recognized.
+
+    Its handler could read the documents that the first copy wrote, while a stale replica reports no marker.
+    """
     account = DatabaseAccount()
     properties = {"partitionKey": {"paths": ["/orderId"]}, "defaultTtl": -1}
     faults = {}
@@ -131,7 +134,10 @@ async def identity_endpoint(status: int) -> AsyncIterator[tuple[str, list[dict[s
 async def test_without_a_key_the_given_managed_identity_is_used(
     monkeypatch: pytest.MonkeyPatch, unused_tcp_port: int, status: int, error: type[Exception]
 ) -> None:
-    """Failing to get a token is a configuration error. With a token, the unreachable account is a transient failure."""
+    """If the identity endpoint refuses to issue a token, the client reports a configuration error.
+
+    If it issues one, the client reports a transient failure, because nothing listens at this test's account URL.
+    """
     async with identity_endpoint(status) as (endpoint, queries):
         monkeypatch.setenv("IDENTITY_ENDPOINT", endpoint)
         monkeypatch.setenv("IDENTITY_HEADER", "secret")

@@ -1,4 +1,7 @@
-"""Tests that a lagging replica never changes an outcome when two processes share a Session-consistency account."""
+"""Tests that messages are processed correctly when a lagging replica does not yet show another process's writes.
+
+The account uses Session consistency, which guarantees only that a client reads its own writes.
+"""
 
 import json
 from dataclasses import dataclass

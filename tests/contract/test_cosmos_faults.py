@@ -179,7 +179,7 @@ async def test_a_read_of_a_missing_container_is_transient(database: Database, co
 
 
 async def test_a_read_behind_its_bookmark_is_transient(cosmos: Subject) -> None:
-    """A read must fail if the replica has not yet reached the session token (bookmark) that the read was given."""
+    """`bookmark` is a Cosmos DB session token. The read must fail if the replica has not caught up with that token."""
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     with pytest.raises(TransientFailure):
         await cosmos.store.read(cosmos.partition, "marker", bookmark="0:-1#999999999")
@@ -204,7 +204,7 @@ async def test_reads_never_go_backwards(
     monkeypatch: pytest.MonkeyPatch,
     read: Callable[[CosmosStore, str], Awaitable[object]],
 ) -> None:
-    """A read fails if the replica is behind what an earlier read saw."""
+    """A read fails if its replica has older data than the replica that served an earlier read."""
     await cosmos.store.commit(cosmos.partition, [Create("order", {})])
     assert await cosmos.store.read(cosmos.partition, "order") is not None
     monkeypatch.setattr(database.server.store, "position", lambda _, range_id: Position(range_id, lsn=1))
@@ -216,8 +216,9 @@ async def test_reads_never_go_backwards(
 async def test_a_read_without_a_response_is_transient(
     database: Database, cosmos: Subject, fault: dict[str, Any]
 ) -> None:
-    """The connection drops or the read times out. The fault fires twice, because aiohttp retries a dropped
-    read once.
+    """The connection drops or the read times out.
+
+    The fault is injected twice, because aiohttp retries a read once after a dropped connection.
     """
     store = database.store(read_seconds=_TIMEOUT_SECONDS, hook=cosmos.events.append)
     database.server.faults.add(Fault(operation="Read", times=2, **fault))
@@ -228,7 +229,7 @@ async def test_a_read_without_a_response_is_transient(
 
 
 async def test_the_same_client_recovers_after_an_outage(tmp_path: Path, unused_tcp_port: int) -> None:
-    """During the outage, commits raise `Doubtful` and reads raise `TransientFailure`."""
+    """During the outage, commits raise `Doubtful` (result unknown) and reads raise `TransientFailure`."""
     serving = functools.partial(Cosmos.serving, port=unused_tcp_port, db=tmp_path / "db", topology=TOPOLOGY)
     async with AsyncExitStack() as stack:
         async with serving() as server:

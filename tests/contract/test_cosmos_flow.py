@@ -29,7 +29,7 @@ from .conftest import Database, Subject
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 _RETRY_BUDGET = 60.0
-"""The retry budget in seconds. It runs on a fake clock, so retries take no real time."""
+"""How long the consumer keeps retrying a message, in seconds. The clock is fake, so retries take no real time."""
 
 
 def consumer(subject: Subject, **changes: Any) -> IdempotentConsumer[dict[str, Any]]:
@@ -117,7 +117,10 @@ async def test_a_second_delivery_is_a_duplicate(cosmos: Subject) -> None:
 async def test_a_fault_before_or_after_the_commit_applies_the_message_once(
     database: Database, cosmos: Subject, effect: dict[str, Any], when: When
 ) -> None:
-    """The marker records which attempt wrote it, so the consumer does not mistake its own commit for a duplicate."""
+    """If a commit succeeds but its response is lost, the retry finds a marker, but must not report a duplicate.
+
+    The consumer recognizes its own marker, because each marker records which attempt wrote it.
+    """
     database.server.faults.add(Fault(operation="Batch", when=when, **effect))
     outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
     assert outcome == Processed({"total": 5})
@@ -143,7 +146,8 @@ async def test_a_commit_that_lands_late_changes_nothing(database: Database, cosm
     assert outcome == Processed({"total": 5})
     assert database.server.holds.release() == 1
     async with asyncio.timeout(5):
-        while 207 not in batches(database, cosmos):  # noqa: ASYNC110 - the client has disconnected, so poll
+        # The client has stopped waiting for the first request, so poll the emulator's log for its conflict (207).
+        while 207 not in batches(database, cosmos):  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.01)
     assert batches(database, cosmos).count(200) == 1
     assert await total(cosmos) == 5
@@ -170,7 +174,10 @@ async def test_an_etag_conflict_reruns_the_handler_on_the_current_document(datab
 
 
 async def test_the_bookmark_of_a_conflict_is_the_session_token(database: Database, cosmos: Subject) -> None:
-    """The store must put the session token in the exception, because the SDK does not keep the token of a batch."""
+    """The read that follows a conflict needs the batch's session token to be sure of seeing the existing marker.
+
+    The SDK discards that token, so the store must put it in the exception.
+    """
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     with pytest.raises(Conflict) as refused:
         await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
@@ -198,7 +205,7 @@ async def test_a_message_is_processed_again_after_its_marker_expires(cosmos: Sub
 async def test_a_marker_that_expired_only_by_our_clock_causes_a_transient_failure(
     database: Database, cosmos: Subject
 ) -> None:
-    """Reads hide the marker because the app's clock is ahead, but the database still has it.
+    """The app's clock is ahead, so the store treats the marker as expired, although the database still has it.
 
     Creating a new marker therefore conflicts, and the message is retried instead of processed again.
     """

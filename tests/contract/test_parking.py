@@ -31,7 +31,7 @@ UNREACHABLE = "http://127.0.0.1:1/devstoreaccount1"
 
 
 class ParkingBench:
-    """Parks events under a consumer name that no other test uses, and reads back the stored rows and blobs."""
+    """Saves ("parks") rejected events under a consumer name unique to the test, and reads back the rows and blobs."""
 
     def __init__(self, connection_string: str, **changes: Any) -> None:
         self.consumer = uuid4().hex
@@ -89,7 +89,7 @@ async def test_a_parked_event_is_stored_with_its_reason_position_properties_and_
 
 
 async def test_an_event_parked_twice_is_one_row(bench: ParkingBench) -> None:
-    """Only the first call returns True, and later or concurrent calls keep an operator's notes on the row."""
+    """Saving the same event again returns False, and does not overwrite a note that an operator added to its row."""
     assert await bench.park()
     [row] = await bench.rows()
     await bench.clients.table.update_entity({**row, "Note": "Ada looks into it"})
@@ -107,7 +107,10 @@ async def test_a_reused_id_with_another_position_or_body_gets_its_own_row(bench:
 
 @pytest.mark.parametrize("size", [64 * 1024 + 1, 1024 * 1024])
 async def test_a_body_over_the_property_limit_is_stored_in_a_blob(bench: ParkingBench, size: int) -> None:
-    """The sizes are one byte over the limit and the largest possible event. Parking twice creates one blob."""
+    """The first size is one byte over Table storage's property limit, and the second is the largest possible event.
+
+    Saving the event twice creates only one blob.
+    """
     body = random.randbytes(size)  # noqa: S311
     for _ in range(2):
         await bench.park(body=body)
@@ -127,7 +130,7 @@ async def test_the_largest_body_stays_in_the_row_while_large_properties_go_to_a_
 
 @pytest.mark.parametrize(("size", "in_row"), [(32 * 1024, True), (32 * 1024 + 1, False)])
 async def test_a_message_is_in_the_row_as_long_as_it_fits(bench: ParkingBench, size: int, in_row: bool) -> None:
-    """The sizes are the limit of a string property and one character more."""
+    """A Table storage string property holds at most 32 * 1024 characters, so a longer message goes to a blob."""
     frame = len(row_of(parked.event(subject="")).entity["Message"])
     await bench.park(subject="x" * (size - frame))
     [row] = await bench.rows()
@@ -162,7 +165,7 @@ async def test_any_event_can_be_parked(storage: str, changes: dict[str, Any]) ->
 
 
 async def test_a_missing_table_and_container_are_created_on_first_write(bench: ParkingBench) -> None:
-    """Concurrent writers can all try to create them. They are also created again after being deleted."""
+    """Concurrent writers may all try to create the table and the container. If deleted, both are created again."""
     for _ in range(2):
         with suppress(ResourceNotFoundError):
             await bench.clients.table.delete_table()
@@ -203,7 +206,10 @@ async def test_a_retry_writes_the_row_after_only_the_blob_was_written(storage: s
 
 @asynccontextmanager
 async def fake_table_service(status: int = 500, *, silent: bool = False) -> AsyncIterator[str]:
-    """Serve a Table endpoint that returns `status`, or never responds if `silent`. With 409, reads return 404."""
+    """Serve a Table endpoint that returns `status`, or never responds if `silent`.
+
+    If `status` is 409, reads return 404 instead, as they do while a table is being deleted.
+    """
     ended = asyncio.Event()
 
     async def answer(request: web.Request) -> web.Response:
@@ -235,7 +241,7 @@ async def test_throttling_outages_and_denied_access_are_transient(status: int) -
 
 
 async def test_a_conflict_without_a_row_is_transient() -> None:
-    """A table that is being deleted also returns 409. Treating that as "already parked" would lose the event."""
+    """A table that is being deleted also returns 409. Treating that as "already saved" would lose the event."""
     async with fake_table_service(409) as service, opened(service) as bench:
         with pytest.raises(TransientFailure):
             await bench.park()

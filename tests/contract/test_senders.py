@@ -13,7 +13,9 @@ from .destinations import Target, event_hub, service_bus
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-OVERHEAD = 37  # bytes; a message needs 33 on top of its body when sent alone, and 41 in a batch
+# Encoding adds 33 bytes to a message that is sent alone, and 41 to one in a batch. So a body that is this many bytes
+# below the broker's size limit fits only when it is sent alone.
+OVERHEAD = 37
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module", params=list(DestinationKind))

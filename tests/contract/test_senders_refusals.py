@@ -1,4 +1,8 @@
-"""Tests whether senders treat each broker error as a permanent refusal, a temporary refusal or a transient failure."""
+"""Tests how senders classify each broker error.
+
+A refusal (`SendingRefused`) is either not retried or retried for a limited time. A `TransientFailure` is retried
+indefinitely.
+"""
 
 from dataclasses import dataclass
 
@@ -92,7 +96,7 @@ async def test_a_send_without_a_response_times_out(kind: DestinationKind, monkey
 
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_busy_broker_is_not_retried_on_a_new_connection(kind: DestinationKind) -> None:
-    """Other failures on a reused connection are retried once, but not if the broker asks for a delay."""
+    """After a failure on a reused connection, the sender reconnects and retries once, unless the broker is busy."""
     async with refusing(accepts) as broker:
         client = sender(kind, broker.connection_string)
         await client.send([outgoing()])

@@ -71,7 +71,7 @@ async def test_a_message_over_service_bus_limits_is_refused_before_sending(
 
 
 async def test_a_batch_ends_before_an_unsendable_message(target: Target) -> None:
-    """Earlier messages are sent, and the unsendable one is not reported as acknowledged."""
+    """The second message has an oversized property, so `send` sends only the first and returns only that one."""
     good, bad = outgoing("good"), outgoing("bad", properties={"trace": "x" * 40_000})
     assert await target.sender.send([good, bad, outgoing("behind")]) == [good]
     assert [delivery.message_id for delivery in await target.read(1)] == ["good"]

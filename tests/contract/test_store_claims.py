@@ -1,6 +1,7 @@
 """Tests how stores handle claims. A claim is a marker that leases a message to one worker while it is processed.
 
-Every store must protect a claim with its ETag, and the stores with an index must find claims by their end time.
+Every store must protect a claim with its ETag, and the Cosmos DB and in-memory stores must also be able to query claims
+by the time at which their lease expires.
 """
 
 from datetime import UTC, datetime
@@ -21,13 +22,16 @@ def claim(id: str, until: object) -> Create:
 
 
 async def claims(subject: Subject, until: float, since: float = 0) -> list[tuple[str, Document]]:
-    """Query for leased markers (claims) that end in this time range, leaving out those of other tests."""
+    """Query for markers whose lease expires between `since` and `until`, leaving out those of other tests."""
     results = await subject.store.claimed(datetime.fromtimestamp(since, UTC), datetime.fromtimestamp(until, UTC))
     return [each for each in results if each[0].startswith(subject.partition)]
 
 
 async def test_a_commit_returns_etags_that_the_next_write_can_use(subject: Subject) -> None:
-    """A commit returns one ETag for each operation, empty for a delete, so a lease can be renewed without a read."""
+    """A commit returns one ETag for each operation; for a delete it is empty.
+
+    A worker can therefore renew its lease on a message by replacing the marker, without reading the marker first.
+    """
     await commit(subject, create("old"), create("gone"))
     old, gone = await found(subject, "old"), await found(subject, "gone")
     operations = [
@@ -55,7 +59,7 @@ async def test_a_commit_with_the_old_etag_of_a_renewed_claim_writes_nothing(subj
 
 
 async def test_claims_are_found_by_the_time_they_end(indexed: Subject) -> None:
-    """The query searches all partitions, and returns the earliest end time first. Other documents are left out."""
+    """The query searches all partitions and returns only leased markers, ordered by when their lease expires."""
     ends = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}
     for id, until in ends.items():
         await indexed.store.commit(indexed.partition + id, [claim(id, until)])

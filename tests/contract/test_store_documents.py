@@ -72,7 +72,7 @@ async def test_read_many_accepts_1_to_100_ids(subject: Subject) -> None:
 
 @pytest.mark.parametrize("partitions", [3, 40])
 async def test_documents_of_several_partitions_are_read_together(subject: Subject, partitions: int) -> None:
-    """Results have their ETags and are keyed by partition and id, because an id alone is not unique."""
+    """Each document includes its ETag. Results are keyed by partition and id, because an id alone is not unique."""
     homes = [f"{subject.partition}-{n}" for n in range(partitions)]
     for home in homes[1:]:
         await subject.store.commit(home, [create("level", home=home), create("gone", ttl=5), create("other")])

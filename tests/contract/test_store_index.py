@@ -35,13 +35,16 @@ def store(request: pytest.FixtureRequest, cosmos: CosmosStore) -> IndexedStore:
 
 
 async def create_with_days(store: IndexedStore, *values: object) -> None:
-    """Create one document for each value, each in its own partition."""
+    """For each value, create a document with that value in its `day` field, in a partition of its own."""
     for n, value in enumerate(values):
         await store.commit(f"p{n}", [create(f"d{n}", day=value)])
 
 
 async def test_lowest_and_highest_find_values_in_order(store: IndexedStore) -> None:
-    """Both bounds of `lowest` are exclusive, so a value that two documents share is found once."""
+    """`lowest` excludes both of its bounds.
+
+    The loop passes each result as the next lower bound, so it finds a value only once even if two documents have it.
+    """
     await create_with_days(store, "2026-02-01/b", "2026-01-31/b", "2026-01-31/a", "2026-01-31/a", None, 7)
     found, last = [], ""
     while last := await store.lowest("day", above=last, below="2026-02-01/b") or "":

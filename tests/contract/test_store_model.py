@@ -26,7 +26,7 @@ class OperationSpec:
     kind: str
     id: str
     version: int
-    """Which ETag to use, as an index into those seen so far (-1 is the newest). If out of range, it never matches."""
+    """An index into the ETags that the document has had (-1 is the newest). If out of range, a wrong ETag is used."""
     number: int
 
 

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 def staged(id: str, at: object, ttl: int | None = None) -> Create:
-    """Build an unsent message with only the fields that a store queries."""
+    """Build the outbox document of a message that has waited to be sent since `at`, with only the queried fields."""
     return create(id, ttl, type="outbox", unsent=at)
 
 

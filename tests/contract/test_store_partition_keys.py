@@ -1,4 +1,4 @@
-"""Tests that each kind of partition key in an existing container either works or gives an error with a remedy."""
+"""Tests existing containers with each kind of partition key. The store either works or explains what to change."""
 
 from datetime import UTC, datetime
 from uuid import uuid4

@@ -1,4 +1,4 @@
-"""Fixtures that build and install the wheel once, from a copy of the project without the sample."""
+"""Fixtures that build and install the wheel once, from a copy of the project without the retail sample app."""
 
 import shutil
 import subprocess

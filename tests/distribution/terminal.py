@@ -20,7 +20,7 @@ class Terminal:
     environment: dict
 
     def run(self, line, exit_code=0):
-        ran = subprocess.run(  # noqa: S602 - lines from the documentation
+        ran = subprocess.run(  # noqa: S602 - the commands come from this project's documentation
             line, shell=True, cwd=self.folder, env=self.environment, capture_output=True, text=True
         )
         assert ran.returncode == exit_code, f"{line}\n{ran.stdout}{ran.stderr}"

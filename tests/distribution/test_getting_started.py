@@ -28,7 +28,10 @@ def documented(words):
 
 @pytest.fixture(scope="module")
 def environment(wheel, tmp_path_factory):
-    """Install the wheel in a new virtual environment, and link its dependencies and Azurite to avoid downloads."""
+    """Install the wheel in a new virtual environment, and return the environment variables for using it.
+
+    To avoid downloads, the new environment reuses the Python packages and the Azurite that are already installed.
+    """
     home = tmp_path_factory.mktemp("home")
     run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
     run(sys.executable, "-m", "pip", "--python", home / "venv", "install", "--no-deps", "--no-compile", wheel)

@@ -24,7 +24,8 @@ def running(installed, tmp_path):
     async def start(file, declared_in, topology=None):
         """Run `file` as a function app, and yield the local services and a `Runtime` for reading the app's data.
 
-        The app gets no topology.json. `topology` only tells the local services which entities to create.
+        `topology` is a file that lists the queues, topics, event hubs and containers for the local services to create.
+        By default, the list comes from the app in `declared_in`. The running app is not given this file.
         """
         app = runpy.run_path(APPS / declared_in)["app"]
         shutil.copy(APPS / file, tmp_path / "function_app.py")

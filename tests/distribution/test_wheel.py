@@ -92,7 +92,10 @@ def test_base_install_needs_only_the_standard_library(python: Path, tmp_path: Pa
 
 
 async def invoke(python: Path, app: Path, function: str, *arguments: str, **settings: str) -> dict[str, Any]:
-    """Invoke a function in Microsoft's worker with the wheel and the Azure SDKs on its path, and return the report."""
+    """Invoke a function in Microsoft's Python worker, and return the JSON that `tests.run_in_worker` prints.
+
+    The worker can import the installed wheel and the Azure SDKs.
+    """
     worker = await asyncio.create_subprocess_exec(
         *(python, "-m", "tests.run_in_worker", "--invoke", function, *arguments),
         cwd=app,
@@ -110,7 +113,7 @@ async def test_rejected_message_is_never_completed_by_an_auto_completing_trigger
 ) -> None:
     """The host completes a message when the function returns, so a rejection must raise an exception.
 
-    If the function takes a `Settlement`, the message is dead-lettered instead.
+    A function with a `Settlement` parameter can settle messages itself, so it dead-letters the message instead.
     """
     (tmp_path / "function_app.py").write_text(APP + SETTLING)
     # Link the installed package into the app's folder, so that the app imports it instead of the checkout. The checkout

@@ -14,7 +14,10 @@ from .pages import load
 
 
 class Provider:
-    """A fake provider that ignores idempotency keys, throttles the first transfer and loses the second's response."""
+    """A fake payment provider that ignores idempotency keys.
+
+    It throttles the first request (429). It carries out the second, but responds with a gateway timeout (504).
+    """
 
     def __init__(self):
         self.transfers, self._keys, self._statuses = [], set(), [429, 504]

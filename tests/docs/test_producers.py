@@ -1,4 +1,4 @@
-"""Tests the recipes of docs/producers.md with concurrent messages and duplicates in each producer's own format."""
+"""Tests the handlers in docs/producers.md with concurrent messages and duplicates in each producer's own format."""
 
 import asyncio
 import hmac
@@ -12,7 +12,7 @@ from shared.testing import Harness
 from .pages import load
 
 COPIES = list(product(range(3), range(2)))
-"""Three messages, each sent twice."""
+"""The (message number, copy number) pairs for sending three messages twice each."""
 
 
 @pytest.fixture

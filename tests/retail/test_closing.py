@@ -18,7 +18,7 @@ from tests.event_batches import movement_body
 
 
 class Shop:
-    """The stores and clock of a test. `Shop(other)` shares them, like a second instance of the app."""
+    """Simulates one instance of the app. `Shop(other)` is a second instance that shares `other`'s stores and clock."""
 
     def __init__(self, before: "Shop | None" = None) -> None:
         self.clock = before.clock if before else ManualClock()
@@ -48,7 +48,7 @@ class Shop:
         return await catch_up(CatchUpConsumer(consumer, self.days.due))
 
     async def summary(self, day: str, warehouse: str = "north") -> tuple[Any, ...] | None:
-        """Return the number of movements, the incoming quantity and the outgoing quantity."""
+        """Return the day's summary as (number of movements, quantity in, quantity out), or None if there is none."""
         found = await self.warehouses.read(warehouse, f"closed-{day}")
         return tuple(found.body[name] for name in ("movements", "came", "left")) if found else None
 
@@ -83,7 +83,7 @@ async def test_a_day_is_closed_once(shop: Shop) -> None:
 
 
 async def test_missed_days_are_caught_up_oldest_first(shop: Shop) -> None:
-    """The timer fires only once after downtime. Days without movements get no summary."""
+    """After downtime the timer fires only once, so that run must summarize every missed day that had movements."""
     for day in ("28", "27", "30"):
         await shop.move(day, day, f"2026-01-{day}T12:00:00Z")
     due = [each async for each in shop.days.due(datetime(2026, 1, 31, 2, tzinfo=UTC))]
@@ -99,7 +99,10 @@ async def test_missed_days_are_caught_up_oldest_first(shop: Shop) -> None:
 
 
 async def test_summary_from_another_writer_is_not_overwritten(shop: Shop) -> None:
-    """The existing summary has no deduplication marker, so the run fails and an operator has to investigate."""
+    """The existing summary lacks the deduplication fields that the timer adds to its own summaries.
+
+    The run therefore fails, and an operator has to investigate.
+    """
     await shop.move("1", "10", "2026-01-30T12:00:00Z")
     await shop.warehouses.commit("north", [Create("closed-2026-01-30", {"id": "closed-2026-01-30"})])
     with pytest.raises(Exception, match="IdentityMismatch"):

@@ -30,13 +30,13 @@ TOPOLOGY = json.loads((ROOT / "topology.json").read_text())
 
 
 async def worker(*arguments: str) -> Any:
-    """Run `tests.run_in_worker` in a process without app settings, and return its report."""
+    """Run `tests.run_in_worker` in a process without app settings, and return its parsed JSON output."""
     return await report_of("tests.run_in_worker", *arguments)
 
 
 @pytest.fixture(scope="module")
 def report() -> dict[str, Any]:
-    """Have the worker load the app and index its functions, and return the worker's report."""
+    """Load the app in Microsoft's Python worker, and return its bindings, retry policies and imported modules."""
     report = asyncio.run(worker())
     assert "error" not in report, report
     return dict(report)
@@ -85,7 +85,7 @@ def test_each_consumer_has_a_function_with_its_name_and_trigger(
 def test_each_container_with_an_outbox_has_a_relay(
     functions: dict[str, list[dict[str, Any]]],
 ) -> None:
-    """Each relay (outbox sender) has its own lease prefix and reads the change feed from the beginning."""
+    """Each function that sends outbox messages has its own lease prefix and reads the change feed from the start."""
     feeds = triggers(functions, "cosmosDBTrigger")
     assert sorted(trigger["containerName"] for trigger in feeds.values()) == sorted(app().relays)
     for name, trigger in feeds.items():
@@ -98,7 +98,10 @@ def test_each_container_with_an_outbox_has_a_relay(
 
 
 def test_the_released_names_are_kept(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """Alerts and scale settings refer to function names, and every deduplication key contains a consumer name."""
+    """Names must not change between releases.
+
+    Alerts and scale settings refer to function names, and every deduplication key contains a consumer name.
+    """
     consumers = {
         *("place_order", "register_customer", "advance_order", "notify_customer", "charge_payment"),
         *("record_movement", "price_changed", "accept_order", "note_shipment", "close_of_day"),
@@ -123,7 +126,7 @@ def test_triggers_read_the_queues_and_subscriptions_of_the_topology(functions: d
 
 
 def test_service_bus_triggers_disable_auto_complete_and_bind_bytes(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """Auto-complete would hide a rejection. Binding as text would corrupt a body that is not UTF-8."""
+    """Auto-complete could make the host complete a rejected message. Binding as text would corrupt a non-UTF-8 body."""
     for trigger in triggers(functions).values():
         assert trigger["autoCompleteMessages"] is False
         assert trigger["dataType"] == "BINARY"
@@ -226,7 +229,7 @@ async def test_health_returns_503_with_only_the_exception_class() -> None:
 async def test_typo_in_a_declaration_or_the_topology_fails_indexing(
     tmp_path: Path, file: str, right: str, mistyped: str, error: str
 ) -> None:
-    """If indexing fails, the host starts no triggers, so messages stay in their queues."""
+    """Failing at start-up is safe, because the host then starts no triggers, and messages stay in their queues."""
     shutil.copytree(ROOT / "shared", tmp_path / "shared")
     shutil.copy(ROOT / "function_app.py", tmp_path)
     shutil.copy(ROOT / "topology.json", tmp_path)

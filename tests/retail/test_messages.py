@@ -123,7 +123,7 @@ def test_error_does_not_quote_dictionary_keys() -> None:
     "members", [{"x" * 200_000: 1}, {f"{n}" * 1000: 1 for n in range(90)}, {"lines": [{"y" * 9000: 1}] * 90}]
 )
 def test_error_description_is_short_for_any_input(members: dict[str, Any]) -> None:
-    """The description must be short, because it is written to the logs and to the dead-lettered message."""
+    """The error text must be short, because it is written to the logs and to the dead-lettered message."""
     with pytest.raises(Malformed) as refusal:
         PlaceOrder.read(json.dumps(examples.place_order_members() | members).encode())
     assert len(refusal.value.description) < 1024

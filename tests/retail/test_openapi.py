@@ -1,5 +1,3 @@
-"""Checks the sample's OpenAPI document."""
-
 import json
 
 from shared import openapi

@@ -109,7 +109,7 @@ async def test_order_is_charged_once_and_the_result_is_published(
 async def test_order_is_charged_once_if_the_provider_fails_before_or_after_charging(
     provider: Provider, consumer: IdempotentConsumer[Any], when: When, effect: dict[str, Any]
 ) -> None:
-    """This provider ignores idempotency keys, so the app must ask it about the first charge before it retries."""
+    """This provider ignores idempotency keys, so the app must check whether a charge succeeded before retrying it."""
     provider.switches.honours_keys = False
     provider.faults.add(Fault(call="charge", when=when, **effect))
     assert isinstance(await consumer.consume(DELIVERY), Processed)
@@ -149,7 +149,7 @@ async def test_charge_request_has_idempotency_key_and_traceparent() -> None:
 
 @pytest.mark.parametrize("status", [400, 422])
 async def test_permanent_failure_status_raises_refused(status: int) -> None:
-    """The description contains the status but not the response body."""
+    """The exception's description contains the HTTP status, but not the response body."""
     async with stub_provider(status, b"secret") as (payments, _):
         with pytest.raises(Refused, match=str(status)) as refusal:
             await payments.charge(ORDER, "k1", CAUSE)

@@ -24,7 +24,7 @@ from tests import examples
 
 
 def work(partition: str = examples.ORDER_ID) -> UnitOfWork:
-    """Build a unit of work for the example delivery."""
+    """Build the `UnitOfWork` that a handler would receive for the example order message."""
     cause = examples.delivery()
     key = DeduplicationKey.of("test", cause.source, cause.message_id)
     return UnitOfWork(
@@ -119,7 +119,7 @@ def test_malformed_order_error_names_the_field_but_not_its_value(place: str, cha
     [b"", b"\xff", b"\x1f\x8b\x08", b"{", b"[" * 100_000, b'{"orderId": "1", "orderId": "2"}', b'{"orderId": NaN}'],
 )
 def test_invalid_json_is_malformed(body: bytes) -> None:
-    """Parsing must raise `Malformed`. With any other exception, the message would be delivered ten times."""
+    """`Malformed` dead-letters the message at once. Any other exception would have it delivered ten times first."""
     with pytest.raises(Malformed, match="Invalid JSON at line 1, column"):
         PlaceOrder.read(body)
 
@@ -160,7 +160,10 @@ def test_an_order_is_read_from_its_delivery() -> None:
 
 
 def test_order_id_that_differs_from_the_message_id_is_rejected() -> None:
-    """The ids must match, because the message id selects the marker's partition and the order id the documents'."""
+    """The marker's partition key comes from the message id, and the documents' partition key is the order id.
+
+    The two must match, because one transactional batch writes both the marker and the documents.
+    """
     with pytest.raises(IdentityMismatch):
         PlaceOrder.from_delivery(examples.delivery(examples.place_order_body("1002")))
 

@@ -88,7 +88,10 @@ def test_body_that_differs_from_the_message_id_or_partition_key_is_rejected(chan
 
 @pytest.mark.parametrize("key", [None, ""])
 def test_movement_without_a_partition_key_raises_no_stable_key(key: str | None) -> None:
-    """The SKU in the body is not used instead, because a copy with a changed body must find the same marker."""
+    """The consumer must not fall back to the SKU in the body as the partition key.
+
+    A duplicate whose body had changed could then look for its marker in a different partition.
+    """
     with pytest.raises(NoStableKey):
         sku_of(delivery(partition_key=key))
 

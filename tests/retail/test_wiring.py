@@ -80,8 +80,8 @@ async def test_consumer_has_its_handlers_name_and_its_sources_retention(name: st
             retention = TOPOLOGY.event_hub(hub).retention()
         case WebhookConsumer():
             retention = WEBHOOK_RETENTION
-        # These use the created document as the marker. The TTL applies only to the record that is left when that
-        # document is deleted (its tombstone).
+        # For these consumers, the document that the handler creates is also the deduplication marker. It does not
+        # expire, so the TTL applies only to the tombstone that replaces it when it is deleted.
         case HttpConsumer() | CatchUpConsumer():
             retention = DEFAULT_RETENTION
     consumer = declared.consumer
@@ -129,19 +129,22 @@ def test_failed_lookup_lists_the_declared_names() -> None:
 
 
 class HourBehindClock(SystemClock):
-    """The clock for a worker that crashed an hour ago."""
+    """A clock that is an hour behind, so that a worker that uses it appears to have crashed an hour ago."""
 
     def now(self) -> datetime:
         return super().now() - timedelta(hours=1)
 
 
 async def test_reconciliation_records_the_charge_of_a_crashed_worker(cosmos: Cosmos) -> None:
-    """A timer fetches the charge's result from the provider, so the redelivery succeeds while the provider is down."""
+    """A worker crashes after charging an order. A timer then fetches the result from the provider and stores it.
+
+    The redelivered message uses that stored result, so it succeeds even though the provider is down by then.
+    """
     async with Provider.serving() as provider, started(settings(cosmos) | {"PaymentsUrl": provider.endpoint}) as app:
         charging = app.subscription_consumer("charge_payment").consumer
         provider.faults.add(Fault(when="after", hold=True))
         dying = asyncio.create_task(replace(charging, clock=HourBehindClock()).consume(examples.order_placed()))
-        while not provider.faults.holds():  # noqa: ASYNC110 - the provider has no event for it
+        while not provider.faults.holds():  # noqa: ASYNC110 - the fake provider has no event to wait for
             await asyncio.sleep(0.01)
         dying.cancel()
         await asyncio.gather(dying, return_exceptions=True)
@@ -171,7 +174,7 @@ async def test_batch_of_movements_takes_one_commit_per_article(cosmos: Cosmos) -
 async def test_invalid_storage_setting_is_a_transient_failure_at_the_first_delivery(
     cosmos: Cosmos, storage: str
 ) -> None:
-    """The health check and the first message report the bad setting, long before the app first needs storage."""
+    """An invalid setting fails the health check and the first message, even though that message needs no storage."""
     async with started(settings(cosmos) | {"AzureWebJobsStorage": storage}) as app:
         assert await app.ailment() == "SettingsError"
         with pytest.raises(TransientFailure, match="AzureWebJobsStorage"):

@@ -81,7 +81,7 @@ def test_queue_sessions_are_deployed_from_the_topology_and_default_to_off():
 def test_trigger_enables_sessions_if_its_queue_requires_them():
     """A trigger whose session setting differs from its queue's receives nothing.
 
-    Each session also allows only one call at a time, because concurrent calls would break its ordering.
+    host.json must also allow only one call at a time per session, because concurrent calls would break its ordering.
     """
     with_sessions = {trigger["queueName"]: trigger.get("isSessionsEnabled", False) for trigger in queue_triggers()}
     assert with_sessions == {name: TOPOLOGY.queue(name).requires_session for name in topology()["queues"]}
@@ -105,7 +105,7 @@ def test_namespace_tier_supports_duplicate_detection():
 
 @pytest.mark.parametrize("hub", topology()["eventHubs"])
 def test_hub_settings_are_within_event_hubs_limits(hub):
-    """Retention must be in whole days, because the template parses no other duration."""
+    """The event hub's retention must be a whole number of days, because the Bicep template can parse only days."""
     limits = TOPOLOGY.event_hub(hub)
     assert topology()["eventHubs"][hub]["messageRetention"] == f"P{limits.message_retention.days}D"
     assert timedelta(days=1) <= limits.message_retention <= LONGEST_EVENT_RETENTION
@@ -154,7 +154,7 @@ def test_lease_container_meets_the_change_feed_triggers_requirements():
 
 
 def test_every_container_with_an_outbox_has_an_always_ready_relay():
-    """Each container's outbox is sent by its own change feed function (relay), with its own lease prefix.
+    """A relay is a change feed function that sends one container's outbox messages. Each has its own lease prefix.
 
     The hosting plan keeps an always-ready instance for each function in `deployment.relays` of topology.json.
     """
@@ -211,7 +211,11 @@ def test_auto_complete_is_off_in_host_json_and_on_every_trigger():
 
 
 def test_lock_renewal_outlasts_the_retry_budget():
-    """`LOCK_RENEWAL` must match host.json. Prefetch must be off, because locks expire while messages are buffered."""
+    """The host must keep renewing a message's lock for as long as the library retries the message.
+
+    The library's `LOCK_RENEWAL` must therefore equal `maxAutoLockRenewalDuration` in host.json. Prefetch must be off,
+    because locks expire while messages are buffered.
+    """
     renewal = DURATION.validate_python(HOST["serviceBus"]["maxAutoLockRenewalDuration"])
     assert renewal.total_seconds() == service_bus.LOCK_RENEWAL
     assert service_bus.PATIENCE < service_bus.LOCK_RENEWAL
