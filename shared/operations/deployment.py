@@ -37,9 +37,9 @@ class _UserEntries(_Section):
 
 
 def deployment_section(declarations: Declarations, written: dict[str, Any] | None = None) -> dict[str, Any]:
-    """Return an updated copy of `written`, the current `deployment` section.
+    """Return an updated copy of `written`, which is the current `deployment` section of topology.json.
 
-    Entries that are derived from the declarations are recomputed, and the user's entries are kept.
+    Entries that are derived from the app's code are recomputed, and entries that the user wrote are kept.
     Raises `InvalidRequest` if the result could not be deployed.
     """
     written = declarations.topology.deployment if written is None else written

@@ -27,7 +27,10 @@ class Result:
 
 
 class DevDeliveries:
-    """Reads the broker counters and the app's delivery log of the `dev` command that wrote `settings_file`."""
+    """Reads the Service Bus counters and the log of message deliveries from a running `dev` command.
+
+    `settings_file` is written by that command and says where to find both.
+    """
 
     def __init__(self, settings_file: Path) -> None:
         content: Mapping[str, Any] = read_object(settings_file)

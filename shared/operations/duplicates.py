@@ -17,7 +17,10 @@ _MAX_CLOCK_SKEW = timedelta(minutes=1)
 
 
 async def duplicates(services: Services) -> Mapping[str, str]:
-    """Return each consumer's share of duplicates in the last 15 minutes as text, or the reason why it is unknown."""
+    """Return, for each consumer, the percentage of deliveries in the last 15 minutes that were duplicates, as text.
+
+    If the percentage is unknown, the text gives the reason.
+    """
     try:
         rows = await ask(services, "duplicates")
     except NoTelemetry as why:

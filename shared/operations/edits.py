@@ -15,7 +15,7 @@ from .errors import InvalidRequest
 from .identification import deliveries_of, reads_of, trusts_original_id
 
 _MAX_DIFF_LINES = 5_000
-"""The maximum number of lines per body in a diff. It is limited because a diff takes quadratic time."""
+"""The maximum number of lines to compare from each message body, because computing a diff takes quadratic time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,7 +68,7 @@ class Edit:
             )
         if not message.meaning and (events := deliveries_in(message, len(message.body))) and events[0].meaning:
             return in_binary(replace(events[0], message_id=self.new_id))
-        if trusts_original_id(declared):  # `originalMessageId` would override the new id
+        if trusts_original_id(declared):  # the consumer would use the `originalMessageId` property, not the new id
             kept = {name: value for name, value in message.properties.items() if name not in LEGACY.values()}
             message = replace(message, properties=kept)
         return replace(message, message_id=self.new_id)
@@ -83,9 +83,10 @@ def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:
 
 
 def options_for(declared: Declared, message: Delivery, function: Callable[[Delivery], object]) -> tuple[str, ...]:
-    """Return the options of the `resubmit` command that change the message fields that `function` reads.
+    """Return the `resubmit` command options that an operator needs to change the message's identity or partition.
 
-    `function` is the consumer's `identity` or `partition` function. Option values are placeholders, such as `FILE`.
+    `function` is the consumer's `identity` or `partition` function. The options, such as `--body FILE`, edit the
+    message fields that it reads. Their values are placeholders.
     """
     deliveries = deliveries_of(declared, message)
     reads = reads_of(function, deliveries[0] if deliveries else message)

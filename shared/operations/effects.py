@@ -1,7 +1,7 @@
-"""Lists and resolves external calls (effects) whose message did not commit.
+"""Lists and resolves external calls (effects) that a handler made without then committing its database changes.
 
-Such a call either completed or has an unknown outcome (is in doubt). A message's calls are recorded in its claim: a
-marker that is written before the first call.
+Such a call either completed or has an unknown outcome, which is called "in doubt". A message's calls are recorded in
+its claim, which is a deduplication marker that is written before the first call.
 """
 
 import json
@@ -60,19 +60,26 @@ def parse_result(text: str) -> Done:
 async def resolve(
     services: Services, name: str, audit: Audit | None, *, effect: str, result: Done | None, correct: bool = False
 ) -> Pending:
-    """Record the `result` of an external call, or None if it did not happen. `correct` replaces an earlier entry."""
+    """Record whether an external call happened, and its result if it did.
+
+    `result` is None if the call did not happen. If `correct` is true, an outcome that is already recorded is replaced.
+    """
     parameters = {"effect": effect, "done": result is not None, **({"result": result.result} if result else {})}
     change = partial(resolve_effect, step=effect, answer=result, correct=correct)
     return await _change(services, name, audit, "correct" if correct else "resolve", change, parameters)
 
 
 async def lift(services: Services, name: str, audit: Audit | None) -> Pending:
-    """Let a refused or unaccounted message run again. Completed calls are not repeated."""
+    """Allow a message rejected as `Refused` or `Unaccounted` to be processed again, without repeating completed calls.
+
+    `Refused` means that an external service declined a call. `Unaccounted` means that a call completed, but the
+    handler's changes were not committed.
+    """
     return await _change(services, name, audit, "lift", lift_refusal)
 
 
 async def close(services: Services, name: str, audit: Audit | None) -> Pending:
-    """Record that the calls were reversed or completed by hand. Copies of the message are then refused."""
+    """Record that you reversed or completed a message's external calls by hand. Later copies of it are rejected."""
     return await _change(services, name, audit, "close", close_claim)
 
 
@@ -127,7 +134,10 @@ async def _change(
     change: Callable[..., Awaitable[None]],
     parameters: Mapping[str, Any] | None = None,
 ) -> Pending:
-    """Validate with a dry run first, so that an invalid request leaves no audit record, and then make the change."""
+    """Apply `change` to the record of a message's external calls.
+
+    A dry run validates the change first, so that an invalid request leaves no audit record.
+    """
     item = await _by_name(services, name)
     change = partial(change, _consumer(services, item), item.partition, item.stored.id)
     try:
@@ -160,10 +170,10 @@ async def _by_name(services: Services, name: str) -> Pending:
 
 
 def _consumer(services: Services, item: Pending) -> IdempotentConsumer[Any]:
-    """Return the consumer that owns the item.
+    """Return the consumer that made the external calls in `item`.
 
-    If it no longer exists, return a renamed copy of another consumer of the same container, which supplies the store
-    and the marker TTL.
+    If that consumer was removed from the app, return a copy of another consumer of the same container under the removed
+    consumer's name. Changing the record needs only a consumer's store and marker TTL.
     """
     for declared in sorted(services.consumers.values(), key=lambda each: each.consumer.name != item.owner):
         consumer, container = declared.consumer, services.runtime.container_of(declared)

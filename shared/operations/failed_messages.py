@@ -17,7 +17,7 @@ class FailedMessage:
     name: str
     """The name that operators pass to commands to select this message, such as `orders:17`."""
     consumer: str
-    """The name of the consumer, which may no longer exist, or the path of a queue or subscription that has none."""
+    """The consumer's name, even if it was removed from the app. For a queue or subscription without one, its path."""
     source: str
     """Where the message arrived: the name of a queue, topic or event hub, or `http/<route>`."""
     reason: str
@@ -25,10 +25,10 @@ class FailedMessage:
     message_id: str | None
     """The id that the producer gave the message."""
     since: datetime
-    """When the message was enqueued or, for a parked event, saved to the table."""
+    """When the message was enqueued or, if it is a failed event that was parked in a storage table, saved there."""
     body_bytes: int
     state: str | None = None
-    """What an operator did with a parked event, such as `Discarded`. None if no operator has handled it yet."""
+    """For a failed event saved (parked) in the table, the operator's action, such as `Discarded`, if any."""
     aliases: frozenset[str] = field(default=frozenset(), repr=False)
     """Other ids of this message: those of the CloudEvents in it, or the result of a custom `identity` function."""
 
@@ -39,16 +39,22 @@ class OpenMessage:
 
     failed: FailedMessage
     delivery: Delivery = field(repr=False)
-    """The content, under the producer's original id. A CloudEvent has its envelope only if it was dead-lettered."""
+    """The message's body and properties. Its id is the one that the producer set, even if it was resubmitted since.
+
+    A dead-lettered CloudEvent still has its envelope. One that was saved to the table of parked events does not.
+    """
     remove: Callable[[str], Awaitable[None]] = field(repr=False)
-    """Removes a dead-lettered message, or sets the state of a parked event. Requires `open(..., lock=True)`."""
+    """Deletes a dead-lettered message, or gives a parked event's table row the state passed in, such as `Discarded`.
+
+    The message must have been opened with `lock=True`.
+    """
     broker_properties: Mapping[str, Any] = field(default_factory=dict)
     """Service Bus properties that `Delivery` has no field for, keyed by their `ServiceBusMessage` attribute names."""
     delivery_count: int | None = None
     was_resubmitted: bool = False
 
     def details(self) -> dict[str, Any]:
-        """Return the message's metadata for display. The body and property values are omitted: they may be personal."""
+        """Return metadata for display, without the body and property values, which may contain personal data."""
         failed, delivery = self.failed, self.delivery
         details = {
             "name": failed.name,
@@ -116,7 +122,10 @@ class FailedMessages(Protocol):
         ...
 
     def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
-        """Yield one consumer's messages with their content, in batches. Skips those that are gone or locked."""
+        """Read the content of `messages`, which must belong to one consumer, and yield them in batches.
+
+        Messages that no longer exist or are locked by another receiver are skipped.
+        """
         ...
 
 

@@ -26,7 +26,10 @@ from .text import moment
 
 UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
 _MAX_DEAD_LETTERS = 2_000
-"""The most messages searched in each dead-letter queue. At the Service Bus rate limit, this takes four seconds."""
+"""The maximum number of messages to search in each dead-letter queue.
+
+Reading this many takes four seconds at the Service Bus rate limit.
+"""
 _MAX_ID = 2_048
 _MAX_PARKED = 10_000
 _MAX_AUDIT_ROWS = 1_000
@@ -53,13 +56,13 @@ class History:
     events: Sequence[Event]
     """The events, oldest first."""
     documents: Sequence[str]
-    """One line of text for each partition found, naming the newest of the app's own documents in it."""
+    """One line of text for each partition found, listing the newest documents that handlers wrote there."""
 
 
 async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
     """Collect the history of `id`: a message id, an HTTP idempotency key, a partition key value or a marker's key.
 
-    `source` is the source of a CloudEvent with this id.
+    If `id` is the id of a CloudEvent, `source` is that event's `source` attribute.
     """
     if not 0 < len(id) <= _MAX_ID or any("\ud800" <= each <= "\udfff" for each in id + (source or "")):
         raise InvalidRequest(f"An id must be valid Unicode, with 1 to {_MAX_ID:,} characters.")

@@ -1,4 +1,4 @@
-"""Computes the deduplication key and partition that a consumer would give a failed message, and the fields it uses."""
+"""Computes a failed message's deduplication key and partition, and finds the message fields that they depend on."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -72,7 +72,10 @@ def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str |
 
 
 def aliases_of(declared: Declared | None, message: Delivery) -> frozenset[str]:
-    """Return every id under which the consumer may have recorded this message, in a marker or a blocked session."""
+    """Return the message ids and deduplication keys of this message and of the events in it.
+
+    A marker, or the record of a session that is waiting for this message, may refer to it by any of them.
+    """
     if declared is None or not isinstance(consumer := declared.consumer, IdempotentConsumer):
         return frozenset()
     deliveries = deliveries_of(declared, message)

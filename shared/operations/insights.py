@@ -15,8 +15,10 @@ from .services import Services
 
 _QUERIES = Path(__file__).with_name("queries")
 _PUBLIC_CLOUD = "https://api.applicationinsights.io"
-"""The query endpoint, unless the connection string has a `QueryEndpoint`. That key is this project's own extension:
-Microsoft's connection strings have no endpoint for queries."""
+"""The default endpoint for queries. A `QueryEndpoint` key in the connection string overrides it.
+
+This project defines that key, because Microsoft's connection strings have no endpoint for queries.
+"""
 _TIMEOUT = 8.0
 """The timeout in seconds for one query, including the one to three seconds needed to get the user's token."""
 _ACCESS_DENIED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
@@ -53,7 +55,8 @@ async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
 async def _rows(endpoint: str, id: str, credential: AsyncTokenCredential | None, query: str) -> Sequence[Row]:
     """Send the query and return its rows.
 
-    `credential` is the one used for the storage account. If that uses an account key, it is None and no token is sent.
+    `credential` is the same credential that is used for the storage account. It is None if the storage account is
+    accessed with an account key, and the query is then sent without a token.
     """
     headers = {}
     if credential:

@@ -1,4 +1,7 @@
-"""Finds the markers for a message id or a partition, then follows the messages that their handlers published."""
+"""Finds the deduplication markers for a message id or a partition.
+
+If the handler of a message published further messages, the search also finds the markers of those messages.
+"""
 
 import re
 from collections import defaultdict
@@ -16,7 +19,10 @@ from .identification import entity_of, marker_id_of
 from .services import Services
 
 _MAX_DOCUMENTS = 100
-"""The most documents read from one partition, and the most related messages followed at each level of the search."""
+"""The maximum number of documents to read from one partition.
+
+When the search goes on to the messages that handlers published, this also limits how many it looks up at a time.
+"""
 _MAX_UNINDEXED = 1_000
 _MAX_DEPTH = 4
 """How many levels the search follows: a message, the messages that its handler published, and so on."""
@@ -30,7 +36,7 @@ Apps may also use the prefixes `line-` and `version-`, as in `line-1`, so these 
 
 @dataclass(frozen=True, slots=True)
 class Processing:
-    """The record of one consumer processing one message: its marker, the marker's document and its outbox documents."""
+    """What a consumer stored for one message: the marker, the document that holds it, and the outgoing messages."""
 
     marker: Marker
     stored: Stored
@@ -47,7 +53,7 @@ class MarkerSearch:
 
     def __init__(self, services: Services, gaps: Gaps) -> None:
         self.documents: list[str] = []
-        """One line of text for each partition found, naming the newest of the app's own documents in it."""
+        """One line of text for each partition found, listing the newest documents that handlers wrote there."""
         self._services = services
         self._queries = services.queries
         self._containers = list(services.runtime.stores)
@@ -104,8 +110,8 @@ class MarkerSearch:
     async def _from_any_source(self, id: str, *, scan: bool) -> list[Stored]:
         """Find markers by their stored message id. With `scan`, also search containers that do not index it.
 
-        A marker's key cannot always be computed from the id: for HTTP it includes the caller, and for a CloudEvent the
-        source.
+        This query is needed because a marker's key cannot always be computed from the message id alone. The key of an
+        HTTP request also includes the caller, and the key of a CloudEvent also includes the event's source.
         """
         indexed = [name for name in self._containers if self._queries.indexes_message_ids(name)]
         others = [name for name in self._containers if name not in indexed]

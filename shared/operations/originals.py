@@ -27,7 +27,10 @@ def snapshot(message: OpenMessage) -> dict[str, Any]:
 
 
 async def save(services: Services, key: str, originals: Mapping[str, Mapping[str, Any]]) -> None:
-    """Store the original content of the items in one audit row, keyed by item name, as compressed JSON."""
+    """Store `originals`, which maps item names to their content before an operator changed them, as compressed JSON.
+
+    `key` links the content to the audit trail's record of the change.
+    """
     data = zlib.compress(json.dumps(originals, default=plain).encode())
     for start in range(0, len(data), _CHUNK_BYTES):
         row = {"PartitionKey": key, "RowKey": f"{start:012d}", "Schema": 1, "Data": data[start : start + _CHUNK_BYTES]}

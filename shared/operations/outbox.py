@@ -27,7 +27,10 @@ _NEVER_SENDABLE = (SendRefusal.TOO_LARGE, SendRefusal.UNSENDABLE)
 
 
 async def find(services: Services) -> list[Pending]:
-    """List late and parked (no longer retried) outbox messages, even if their consumer stopped publishing."""
+    """List the outbox messages that are overdue or parked (no longer retried).
+
+    Containers whose consumers no longer publish messages are searched too.
+    """
     found: list[Stored] = []
     for name in services.runtime.stores:
         if services.topology.indexes(name, "/unsent/?"):
@@ -44,7 +47,7 @@ async def oldest_unsent(services: Services) -> datetime | None:
 
 
 async def send(services: Services, name: str, audit: Audit | None) -> Pending:
-    """Queue a parked message, so that the relay tries to send it again."""
+    """Make the app try again to send a parked outbox message (one that it had stopped retrying)."""
     item, document = await _read(services, name, "parked", "is not parked: the relay still retries it")
     if audit:
         async with changing(services, audit, "send", item) as store:
@@ -53,7 +56,7 @@ async def send(services: Services, name: str, audit: Audit | None) -> Pending:
 
 
 async def give_up(services: Services, name: str, audit: Audit | None) -> Pending:
-    """Park a message, so that those behind it are sent."""
+    """Stop retrying an outbox message (park it), so that the messages queued after it can be sent."""
     item, document = await _read(services, name, "unsent", "is already parked: send or discard it")
     if audit:
         at = datetime.now(UTC).isoformat()
@@ -64,7 +67,7 @@ async def give_up(services: Services, name: str, audit: Audit | None) -> Pending
 
 
 async def discard(services: Services, name: str, audit: Audit | None) -> Pending:
-    """Delete a parked message. The audit trail keeps its document."""
+    """Delete an outbox message that is parked (no longer retried). A copy is kept in the audit trail."""
     item, document = await _read(services, name, "parked", "is not parked: run `outbox give-up` first")
     if audit:
         async with changing(services, audit, "Discarded", item, original={"document": document.body}) as store:

@@ -33,7 +33,7 @@ class Pending:
     name: str
     """The name that operators pass to commands to select this item."""
     owner: str
-    """The consumer, or the destination of an outbox message."""
+    """The name of the consumer that the item belongs to or, for an outbox message, the name of its destination."""
     message_id: str
     partition: str
     since: datetime
@@ -67,7 +67,7 @@ async def changing(
     parameters: Mapping[str, Any] | None = None,
     original: Mapping[str, Any] | None = None,
 ) -> AsyncIterator[Store]:
-    """Yield the item's store, and record the `async with` block's change in the audit trail.
+    """Yield the store that holds `item`, and record in the audit trail the change that the caller makes through it.
 
     Raises `InvalidRequest` if the item's document was updated concurrently.
     """

@@ -1,4 +1,7 @@
-"""Predicts what resubmitting a message would do, with the consumer's own parser and markers. No handler runs."""
+"""Predicts what resubmitting a message would do, without running its handler.
+
+It parses the message with the consumer's parser and reads the message's deduplication marker.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -74,10 +77,10 @@ async def predict(
 def read_only(consumer: IdempotentConsumer[Any]) -> IdempotentConsumer[Any]:
     """Return a copy of the consumer that parses messages and reads markers, but never writes.
 
-    The copy reports a message that has not been processed yet with the outcome `Stale`.
+    The copy's handler only raises `Superseded`, so the outcome `Stale` means that a message has not been processed yet.
     """
 
-    async def unprocessed(message: object, work: UnitOfWork) -> None:  # noqa: ARG001 - a handler's signature
+    async def unprocessed(message: object, work: UnitOfWork) -> None:  # noqa: ARG001 - handlers must take both
         raise Superseded("Not previously processed.")
 
     store = _ReadOnlyStore(consumer.store, {})
@@ -184,6 +187,6 @@ class _ReadOnlyStore:
     async def commit(self, partition: str, operations: Sequence[Operation]) -> NoReturn:  # noqa: ARG002
         """Write nothing, and report the message as not processed.
 
-        The consumer gets here only when it tries to update the marker of a message with unfinished external calls.
+        The consumer calls this only to update the marker of a message whose external calls were left unfinished.
         """
         raise Superseded("Not previously processed.")

@@ -81,8 +81,8 @@ class _ServiceBus:
         if copy.has_grown:
             async with self._calling():
                 batch = await self._services.throttle.call(self._link().create_message_batch)
-            # Apply the batch size limit only if the original was within it: the Premium tier accepts larger single
-            # messages.
+            # Adding the edited message to a batch checks its size. Skip this if the original was already too large for
+            # a batch, because the Premium tier accepts single messages above the batch size limit.
             if len(copy.original.delivery.body) < batch.max_size_in_bytes:
                 batch.add_message(self._message(copy))
 
@@ -155,8 +155,8 @@ class _EventHub:
 class _InProcess:
     """Redelivers a webhook event by running its handler in this process.
 
-    The sender already got a 204 response and will not retry. The request cannot be repeated over HTTP either, because
-    only the sender can sign it.
+    The webhook's sender already received a 204 response and will not retry. This tool cannot repeat the HTTP request
+    either, because only the sender can sign it.
     """
 
     services: Services

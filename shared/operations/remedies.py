@@ -30,7 +30,7 @@ REMEDIES: Mapping[str, Step] = {
     "MaxDeliveryCountExceeded": Step("Wait for the outage to end, or fix the deployment.", ("resubmit",)),
     "TTLExpiredException": Step("Check that the app is running.", ("resubmit",)),
 }
-"""The default advice and subcommand for each failure reason. The command itself is `dead-letters` or `parked`."""
+"""For each failure reason, the default advice and the subcommand of `dead-letters` or `parked` to suggest."""
 _OTHER = Step("Remove the cause that the description names.", ("resubmit",))
 _IN_BULK = frozenset({"Failed", "Blocked", "MaxDeliveryCountExceeded", "TTLExpiredException"})
 """Messages with one of these reasons usually have a common cause, so one command resubmits them all."""
@@ -75,7 +75,8 @@ async def _claim(
 ) -> StoredClaim | None:
     """Read the record of the message's external calls (its claim), if it has one.
 
-    If a call was refused, the consumer rejects every copy of the message, although `effects list` does not show it.
+    If an external service refused a call, resubmitting does not help, because the consumer rejects every copy of the
+    message. `effects list` omits such messages, so the record is read directly.
     """
     consumer = declared.consumer
     if not isinstance(consumer, IdempotentConsumer) or not consumer.effects:
@@ -92,7 +93,10 @@ async def _claim(
 
 
 def _successor(services: Services, source: FailedMessages, message: FailedMessage) -> Declared | None:
-    """Guess the new name of a renamed consumer: the only consumer that reads the parked event's hub or route."""
+    """Guess which consumer replaced the removed or renamed consumer that parked this event.
+
+    Returns the consumer that now reads the event's hub or HTTP route, or None if there is not exactly one.
+    """
     readers = [
         each
         for each in services.consumers.values()

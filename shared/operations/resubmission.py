@@ -27,7 +27,7 @@ from .services import Services
 from .sessions import SessionOrder
 
 RESUBMITTED, FOUND_DONE, DISCARDED = "Resubmitted", "Done", "Discarded"
-"""The action names written to the audit trail. They are also stored as the state of an event in the parked table."""
+"""The action names written to the audit trail. They also become a failed event's state in the parked events table."""
 
 
 class Disposition(StrEnum):
@@ -67,7 +67,7 @@ class Result:
 
 
 type Report = Callable[[Result], None]
-"""A callback that receives each message's result. A result remains valid even if the command fails afterwards."""
+"""A callback that receives each message's result. A reported change is not undone if the command fails later."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,8 +128,8 @@ class Resubmission:
 
     def _copy(self, declared: Declared, message: OpenMessage) -> Copy:
         delivery = self.edit.apply(declared, message.delivery)
-        # An edit can change the message's id. Record the old id, so that a blocked session recognizes the copy as the
-        # message it is waiting for.
+        # An ordered consumer pauses a session until its failed message arrives again. An edit can change the message's
+        # id, so record the old id, which lets the consumer recognize the edited copy as that message.
         if self.edit and getattr(declared.consumer, "line", None):
             first, *_ = deliveries_of(declared, message.delivery) or [message.delivery]
             delivery = replace(delivery, properties={**delivery.properties, REPLACES: first.message_id or ""})
@@ -138,7 +138,10 @@ class Resubmission:
     async def _carry_out(
         self, audit: Audit, declared: Declared, redelivery: Redelivery, planned: Sequence[tuple[Copy, Prediction]]
     ) -> dict[str, str]:
-        """Audit, send and remove the messages. Returns the reason, by message name, for each that failed again."""
+        """Write the audit records, send the copies, and remove the originals from the failed messages.
+
+        Returns the failure reason of each message that failed again, keyed by message name.
+        """
         options = {"beyond_retention": self.beyond_retention, "to": self.to}
         parameters = self.edit.parameters() | {name: value for name, value in options.items() if value}
         failures: dict[str, str] = {}
@@ -206,7 +209,8 @@ async def _in_batches(
 ) -> None:
     """Process the messages in batches.
 
-    On cancellation the current batch is finished, so that Ctrl-C leaves no message both sent and dead-lettered.
+    If the task is cancelled, the current batch is finished first. Otherwise Ctrl-C could leave a message in the
+    dead-letter queue after its copy was sent.
     """
     remaining = dict.fromkeys(message.name for message in messages)
 

@@ -1,6 +1,6 @@
-"""Supplies the sample app's `deployment` entries for a topology.json from version 0.1.
+"""Supplies the sample app's `deployment` entries when topology.json was written by version 0.1 of this library.
 
-That version had these values built into its deployment templates instead.
+Such a file lacks these entries, because version 0.1 hard-coded their values in its deployment templates.
 """
 
 from pathlib import Path

@@ -16,7 +16,10 @@ _DISTRIBUTION = "idempotent-consumers"
 _STARTER = Path(__file__).with_name("starter")
 _PACKAGE = Path(__file__).resolve().parents[1]
 _DEPLOYMENT = _PACKAGE if (_PACKAGE / "infra").is_dir() else _PACKAGE.parent
-"""The folder with infra/, azure.yaml and host.json: the package in a wheel, or the repository root in a checkout."""
+"""The folder that contains infra/, azure.yaml and host.json.
+
+This is the package's folder if it was installed from a wheel, and the repository root in a git checkout.
+"""
 _EXAMPLE = (APP_FILE, "test_function_app.py", "order.json", "README.md", "pytest.ini")
 _PYTEST_CONFIGURATION = ("pyproject.toml", "setup.cfg", "tox.ini")
 """Files that may hold a project's pytest settings. If one exists, no pytest.ini is created: it would override them."""
@@ -46,7 +49,8 @@ def package_source(given: str | None = None) -> str:
 
 def source_from(direct_url: str | None) -> str:
     """Convert pip's direct_url.json (PEP 610) to an installable URL. A git URL is pinned to the installed commit."""
-    if not direct_url:  # a bare package name could install an unrelated package from PyPI
+    # Do not fall back to the package name, because pip could then install an unrelated package from PyPI.
+    if not direct_url:
         raise InvalidRequest(f"pip did not record where {_DISTRIBUTION} came from. Pass --source WHEEL or a git+ URL.")
     record = json.loads(direct_url)
     url: str = record["url"]

@@ -44,8 +44,8 @@ async def send_copies(
     sender = runtime.clients.brokers.sender(destination)
     try:
         for _ in range(times):
-            # The correlation id tells the copies apart in the log. It does not affect deduplication or the content
-            # check.
+            # The correlation id distinguishes the copies in the log. The consumer ignores it, both when it detects a
+            # duplicate and when it compares the duplicate's content with the original's.
             copy = replace(message, correlation_id=message.correlation_id or str(uuid4()))
             if bypass_detection:
                 identity = {MESSAGE_ID: message.message_id}

@@ -1,4 +1,4 @@
-"""Gives operations access to the app's consumers and Azure services. Clients connect on first use."""
+"""Gives the operator commands access to the app's consumers and Azure services. Clients connect on first use."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Mapping
@@ -59,7 +59,7 @@ class Services:
         return cls(Runtime(app, target.settings), target)
 
     def service_bus(self) -> ServiceBusClient:
-        """Return the Service Bus client. Its own retries are off, so make calls through `self.throttle`."""
+        """Return the Service Bus client. SDK retries are disabled, so call it through `self.throttle`."""
         return self.runtime.clients.brokers.service_bus().client()
 
     @property
@@ -81,7 +81,7 @@ class Services:
         return self.storage.identity
 
     async def write_row(self, table: str, row: Mapping[str, Any]) -> None:
-        """Insert or merge a row in the app's storage account. The first row creates its table."""
+        """Insert or merge a row in the app's storage account. Creates the table if it does not exist."""
         async with self.calling(Service.STORAGE):
             try:
                 await self._table(table).upsert_entity(row)
@@ -111,16 +111,17 @@ class Services:
     async def calling(
         self, service: Service, subject: str = "", *, timeout: float | None = TIMEOUT
     ) -> AsyncIterator[None]:
-        """Apply a deadline to the block, and raise service errors as `InvalidRequest` or `ServiceUnavailable`.
+        """Apply a timeout to the enclosed code, and raise service errors as `InvalidRequest` or `ServiceUnavailable`.
 
-        `subject` names the queue or hub in the error message. `Service.COSMOS` stands for any store, including a
-        table.
+        `subject` names the queue or hub in the error message. Pass `Service.COSMOS` for any call to the app's
+        database, even if that is Table storage.
         """
         try:
             async with asyncio.timeout(timeout):
                 yield
         except Exception as error:
-            # Event Hubs has an exception hierarchy of its own, and is imported only by apps that use it.
+            # Event Hubs exceptions do not derive from `AzureError`. Recognize them by module name, so that apps that do
+            # not use Event Hubs need not import its SDK.
             from_sdk = isinstance(error, AzureError) or type(error).__module__.startswith("azure.")
             if from_sdk or isinstance(
                 error, TransientFailure | SettingsError | SendingRefused | ContainerUnusable | OSError
@@ -166,7 +167,7 @@ class Services:
         )
         if isinstance(error, TimeoutError):
             return ServiceUnavailable(f"{name} did not respond in time. {advice}.")
-        # Drop the advice at the end of the store's error, because `advice` is specific to this environment.
+        # A database error ends with generic advice ("Check ..."). Replace it with the advice for this environment.
         failure = first_line(error).partition(". Check ")[0]
         return ServiceUnavailable(f"{name} is unavailable: {failure}. {advice}.")
 

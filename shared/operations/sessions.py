@@ -18,7 +18,10 @@ from .services import Services
 
 
 async def find(services: Services) -> list[Pending]:
-    """List the blocked sessions. Each suggests `unblock`; `status.with_next_steps` may replace that suggestion."""
+    """List the sessions that cannot continue until a failed message is resubmitted.
+
+    The suggested next step for each is `sessions unblock`. `status.with_next_steps` may replace that suggestion.
+    """
     found = []
     for name, declared in services.consumers.items():
         if not getattr(declared.consumer, "line", None):
@@ -55,7 +58,7 @@ async def unblock(services: Services, name: str, audit: Audit | None) -> Pending
 
 
 class SessionOrder:
-    """Tracks blocked sessions during one resubmission, so that each gets its messages in the order it expects."""
+    """Sorts the messages to resubmit, so that each session's failed messages are resent in their original order."""
 
     def __init__(self, declared: Declared) -> None:
         self._consumer = declared.consumer
@@ -64,9 +67,9 @@ class SessionOrder:
     async def plan(
         self, messages: Sequence[Sequence[Delivery]], predictions: Sequence[Prediction]
     ) -> list[tuple[int, Prediction]]:
-        """Put the messages in the order in which their sessions expect them. Returns (index, prediction) pairs.
+        """Return an (index, prediction) pair for each message, in the order in which the messages must be resent.
 
-        If a message's session would still be waiting for another message, its prediction is changed to SKIP.
+        A message's prediction is changed to SKIP if an earlier failed message would still block its session.
         """
         consumer = self._consumer
         if not isinstance(consumer, IdempotentConsumer) or not consumer.line:

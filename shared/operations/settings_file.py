@@ -56,7 +56,8 @@ def _string(path: Path, name: str, value: object) -> str:
     if isinstance(value, dict | list):
         raise InvalidRequest(f"Setting {name} in {path} must be a string, not an object or array.")
     text = value if isinstance(value, str) else json.dumps(value)
-    text = text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")  # json5 keeps surrogate pairs split
+    # json5 decodes an escaped surrogate pair as two separate characters. Converting to UTF-16 and back joins them.
+    text = text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
     if "\ufffd" in name + text:
         raise InvalidRequest(f"Setting {name} in {path} is not valid UTF-8. Save the file as UTF-8.")
     if "=" in name or "\0" in name + text:

@@ -25,7 +25,7 @@ type _Failed = Mapping[FailedMessages, Sequence[FailedMessage]]
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A summary of the items that have the same owner and failure reason.
+    """A summary of the items that have the same failure reason and the same consumer or outbox destination.
 
     `since`, `description` and `next_step` come from the oldest item.
     """
@@ -42,7 +42,7 @@ class Group:
 
 
 async def status(services: Services, gaps: Gaps) -> list[Group]:
-    """Return everything that needs an operator, grouped by owner and reason.
+    """Return everything that needs an operator's attention, grouped by consumer (or outbox destination) and reason.
 
     Unfinished external calls and blocked sessions come first, because they must be dealt with before their messages can
     be resubmitted.
@@ -88,8 +88,9 @@ def _awaits_message(command: str, item: Pending) -> bool:
 async def _step(services: Services, command: str, item: Pending, failed: _Failed, gaps: Gaps) -> Step:
     """Choose the next step to suggest for an item.
 
-    For a blocked session or an uncommitted message, the default step gives up on the message. If the failed message can
-    be found, the step for that message, usually a resubmission, is suggested instead.
+    Some items are waiting for a failed message: a blocked session, or external calls whose handler did not commit. The
+    default suggestion is to continue without that message. If the message is found among the dead-lettered or parked
+    messages, its own next step, usually a resubmission, is suggested instead.
     """
     if not _awaits_message(command, item):
         return item.next_step

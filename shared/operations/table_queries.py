@@ -15,14 +15,18 @@ from .errors import ServiceUnavailable
 _IDS_IN_A_FILTER = 14
 """The most ids in one query filter.
 
-A filter allows 15 comparisons (Microsoft Learn, "Querying tables and entities"), and the schema check uses one.
+A filter allows 15 comparisons (Microsoft Learn, "Querying tables and entities"), and every query already uses one to
+check the row's schema version.
 """
 _RATE_SECONDS = 5.0
 """The timeout in seconds for the table scan that measures throughput for the console's overview page."""
 
 
 class Queries(CosmosQueries):
-    """Queries a table or a container, whichever the name refers to. Each page of a scan has its own deadline."""
+    """Queries a storage table or a Cosmos DB container, depending on which of them the `container` argument names.
+
+    When a table is scanned, the timeout applies to each page of results separately.
+    """
 
     async def by_id(self, container: str, ids: Collection[str]) -> list[Stored]:
         if not self._is_table(container):
@@ -33,7 +37,7 @@ class Queries(CosmosQueries):
         return found
 
     def indexes_message_ids(self, container: str) -> bool:
-        """Whether `by_message_id` searches all markers."""
+        """Whether `by_message_id` can search all markers, not only recent ones. For a table it can, by scanning."""
         return self._is_table(container) or super().indexes_message_ids(container)
 
     async def by_message_id(self, container: str, message_id: str, limit: int) -> list[Stored]:

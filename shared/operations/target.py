@@ -52,8 +52,8 @@ def find_target(
     """Choose the source of the settings. `settings_file` or `from_env` selects one explicitly.
 
     Otherwise the first of these that exists is used: a running `dev`, the selected azd environment, connections in
-    environment variables, local.settings.json. Raises `InvalidRequest` if the source is unusable, or if exported
-    connections point to other accounts than the selected azd environment.
+    environment variables, local.settings.json. Raises `InvalidRequest` if the source is unusable, or if the connections
+    in environment variables point to different accounts than those of the selected azd environment.
     """
     if from_env:
         if settings_file:
@@ -76,7 +76,8 @@ def find_target(
             )
         return target
     if not connections_in(environment):
-        if selected:  # local.settings.json may point to another environment
+        # Do not fall back to local.settings.json, because it may point to an environment other than the selected one.
+        if selected:
             raise InvalidRequest(
                 f"The selected azd environment has no .azure/{selected}/settings.json."
                 " Run `azd provision`, start `idempotent-consumers dev`, or pass --settings FILE."
@@ -97,7 +98,7 @@ def connections_in(settings: Mapping[str, str]) -> set[str]:
 
 
 def _conflicts(exported: Mapping[str, str], azd: Mapping[str, str]) -> list[str]:
-    """The names of the exported settings that point to another account or namespace than the azd environment.
+    """Return the environment variable names whose account or namespace differs from that of the azd environment.
 
     A connection with a custom name that the azd environment does not define is ignored: the app does not use it.
     """
@@ -114,7 +115,7 @@ def _conflicts(exported: Mapping[str, str], azd: Mapping[str, str]) -> list[str]
 
 
 def _addresses(name: str, value: str) -> set[str]:
-    """The endpoints that a connection setting selects, in the same form for a connection string and a keyless setting.
+    """Return a setting's endpoints, normalized so that connection strings and identity-based settings can be compared.
 
     A connection string without an endpoint, such as `UseDevelopmentStorage=true`, is returned whole. The result can
     therefore contain a secret, and must not be printed.

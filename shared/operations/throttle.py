@@ -12,7 +12,10 @@ from azure.servicebus.exceptions import ServiceBusServerBusyError
 _CREDITS_PER_SECOND = 500
 """The rate limit for one command: half of a Standard namespace's 1,000 credits a second. The rest is for the app."""
 _RETRY_DELAYS = (2.0, 2.0, 4.0, 8.0, 8.0)
-"""The delays in seconds between retries. Service Bus asks for at least two; the total is well below a lock duration."""
+"""The delays in seconds between retries.
+
+A throttled client must wait at least two seconds. The total is short enough that message locks do not expire meanwhile.
+"""
 _TIMEOUT = 20.0
 """The timeout in seconds for one attempt."""
 

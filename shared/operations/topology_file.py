@@ -1,4 +1,4 @@
-"""Brings topology.json up to date with an app's declarations, keeping what the user wrote."""
+"""Updates topology.json with the resources that an app's code declares, and keeps the values that the user wrote."""
 
 import json
 import re
@@ -55,8 +55,8 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
     content = json.loads(before)
     written = kept = content.get("deployment", {})
     if declarations.topology_file == OLD_FILE:
-        # This app reads shared/topology.json, as in version 0.1, and computes its marker TTLs from that file.
-        # The brokers must therefore be provisioned with exactly that file's settings.
+        # This app still computes its marker TTLs from shared/topology.json, where version 0.1 kept the file. Copy that
+        # file's settings, so that the brokers are provisioned with the values that the TTLs are based on.
         previous, content = content, json.loads(OLD_FILE.read_bytes())
         _complete_content(content, declarations.topology)
         sections = sorted((previous.keys() | content.keys()) - {"deployment"})

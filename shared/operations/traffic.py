@@ -1,7 +1,7 @@
 """Measures the throughput and backlog of each consumer.
 
 The figures come from the database and the brokers, so they are correct while the app is down, and need no extra Azure
-role. Duplicates leave no trace there; the module `duplicates` gets them from Application Insights.
+role. Neither source records duplicates, so the `duplicates` module counts those from Application Insights.
 """
 
 from collections.abc import Sequence
@@ -37,12 +37,15 @@ class Traffic:
     a_minute: float | None
     """Messages processed per minute, or None if the consumer has no markers or they could not be read."""
     waiting: str
-    """The backlog as text: the age of the oldest message, or the number of unread events. Empty without a broker."""
+    """The backlog as text: the age of the oldest message, or the number of unread events.
+
+    It is empty if the consumer does not read from a broker, as with an HTTP consumer.
+    """
     can_peek: bool = False
     """Whether the consumer's queue or subscription has waiting messages that can be peeked."""
     since: datetime | None = None
     processed: Sequence[datetime] = ()
-    """The processing time of each message that the consumer processed after `since`."""
+    """The time at which each message was processed, for the messages processed after `since`."""
 
 
 async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic]:

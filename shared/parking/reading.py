@@ -89,15 +89,15 @@ def _kept(entity: TableEntity) -> Kept:
 def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
     """Rebuild a delivery from the JSON that `rows.py` wrote.
 
-    Properties that were bytes are restored. Those of any other type that JSON lacks are left out, because only their
-    text was stored.
+    Property values of type `bytes` are restored from base64. Values of other types that JSON cannot represent, such as
+    UUIDs, are left out, because only their string form was stored.
     """
     enqueued_at = message["enqueuedAt"]
     return Delivery(
         source=message["source"],
         message_id=message["messageId"],
         body=body,
-        attempt=2,  # a redelivery, so the consumer checks for its marker first
+        attempt=2,  # An attempt above 1 makes the consumer check for a deduplication marker before running the handler.
         properties=_properties(message["properties"]),
         system_properties=_properties(message.get("systemProperties", {})),
         headers=message.get("headers", {}),

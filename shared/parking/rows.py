@@ -26,7 +26,10 @@ rows it also lacks `meaning`.
 MAX_BODY_BYTES = 64 * 1024
 """The size limit of a binary property. A larger body is stored in a blob."""
 MAX_MESSAGE_CHARACTERS = 32 * 1024
-"""Table storage's limit for a string, in UTF-16 code units. The `Message` column is ASCII: one unit per character."""
+"""The maximum length of the `Message` column. Longer JSON is stored in a blob.
+
+Table storage limits a string to this many UTF-16 code units. The column is ASCII, so each character is one unit.
+"""
 _LONGEST_TEXT = 1024
 """The length at which display columns, such as `Description`, are cut. The `Message` column is never cut.
 
@@ -34,7 +37,10 @@ Seven display columns at four bytes per character, plus the largest `Message` an
 1 MiB that a row can hold.
 """
 _LONGEST_NAME = 100
-"""The most characters in each of the three parts of a partition key, which keeps the key well below 1 KiB."""
+"""The maximum length of the consumer name, hub name and partition id that together form a row's `PartitionKey`.
+
+It applies to each of the three, and keeps the key well below the 1 KiB limit.
+"""
 _UNSAFE = re.compile(r"[^A-Za-z0-9_-]")
 _DIGEST_DIGITS = 40
 """How many hex digits of the SHA-256 hash go into a row key. Marker ids use the same length (160 bits)."""
@@ -59,7 +65,7 @@ def row_of(event: ParkedEvent) -> Row:
     The keys are derived from the consumer, the position in the hub, and the event's id and body. So each consumer gets
     its own row. If a hub is recreated, a different event at the same position also gets its own row.
     """
-    from azure.data.tables import EdmType  # imported on first use; see storage_account.py
+    from azure.data.tables import EdmType  # Imported here to speed up startup, as most instances never need it.
 
     partition_key, row_key = _keys(event)
     delivery, position = event.delivery, event.position
@@ -80,7 +86,7 @@ def row_of(event: ParkedEvent) -> Row:
     if delivery.message_id is not None:
         entity["MessageId"] = _readable(delivery.message_id)
     if delivery.enqueued_at:
-        # Stored as a string, because Table storage has no dates before 1601.
+        # The time is stored as a string, because Table storage rejects a `DateTime` value before the year 1601.
         entity["EnqueuedAt"] = delivery.enqueued_at.isoformat()
     blobs: dict[str, bytes] = {}
     message = _message(delivery)

@@ -28,8 +28,8 @@ _SECONDS = 10.0
 _REFUSED = frozenset({400, 405, 411, 412, 413, 414, 416})
 """Status codes for an invalid request. They indicate a bug, and a retry would fail again.
 
-Every other failure is treated as transient, because it either clears up or an operator can fix it while the events
-wait. Examples are a missing role assignment, a firewall rule and a table that is being deleted.
+Every other failure is treated as transient, because it either clears up or an operator can fix it while the trigger
+keeps retrying. Examples are a missing role assignment, a firewall rule and a table that is being deleted.
 """
 
 
@@ -45,7 +45,7 @@ class TableParkingLot:
         """`connect` creates the clients. `seconds` is the timeout for each write.
 
         If `connect` raises any exception, `park` raises `TransientFailure`, because the event is not at fault. The next
-        call to `park` connects again. For an unexpected exception, only the class name is reported.
+        call to `park` connects again. The `TransientFailure` reports only the class name of an unexpected exception.
         """
         self._connect = connect
         self._seconds = seconds

@@ -22,7 +22,8 @@ _TABLES = Role(Service.STORAGE, "Storage Table Data Contributor")
 _SKEW_SECONDS = 5.0
 """The largest accepted clock skew between this machine and the database.
 
-Workers hold timed leases on messages that make external calls, so their clocks must agree.
+While a handler makes an external call, its worker holds a lease on the message. Other workers compare the lease's
+expiry time with their own clocks, so the clocks must agree.
 """
 
 
@@ -46,7 +47,7 @@ def checks(services: Services) -> Iterator[Check]:
 
 
 async def _check_settings(store: Store) -> None:
-    """Check the container's settings by reading from it, because a store validates them on its first read."""
+    """Read one document from the container. The first read makes `store` validate the container's settings."""
     await store.read(PartitionKey.parse(store.partition_property).placeholder("doctor"), "doctor")
 
 

@@ -26,7 +26,7 @@ _OWNERSHIP_EXPIRY = timedelta(minutes=2)
 _STALLED_AFTER = timedelta(minutes=10)
 """The time without a checkpoint after which a partition with unread events is reported as stalled.
 
-It is longer than any batch takes.
+It is longer than the time needed to process a batch of events, so a slow batch is not reported.
 """
 
 

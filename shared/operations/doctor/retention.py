@@ -1,4 +1,4 @@
-"""Checks that markers are kept for as long as a duplicate of their message can arrive."""
+"""Checks that deduplication markers are kept for as long as a duplicate of their message can arrive."""
 
 from collections.abc import Iterator
 from functools import partial

@@ -136,7 +136,7 @@ def _display(value: object) -> str:
             return "unset"
         case bool():
             return "on" if value else "off"
-    return str(value).removesuffix(", 0:00:00")  # shorten a duration of whole days
+    return str(value).removesuffix(", 0:00:00")  # for example, "14 days, 0:00:00" becomes "14 days"
 
 
 async def _check_dead_letter_queue(services: Services, declared: Declared) -> None:

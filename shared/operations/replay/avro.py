@@ -1,7 +1,8 @@
 """Reads an Avro container file in bounded memory.
 
-`fastavro.reader` allocates whatever size a block declares or expands to, so blocks are framed here and fastavro decodes
-only their records. Source: Apache Avro specification, "Object Container Files".
+`fastavro.reader` has no limit on the memory that it allocates to read or decompress a block. This module therefore
+reads and decompresses the blocks itself, and uses fastavro only to decode the records in them.
+Source: Apache Avro specification, "Object Container Files".
 """
 
 import bz2
@@ -17,12 +18,16 @@ import fastavro
 from .records import Damaged
 
 _MAX_BLOCK = 64 * 2**20
-"""The largest block in bytes, compressed or not: three times the largest event of any Event Hubs tier."""
+"""The maximum size of an Avro block in bytes, both before and after decompression.
+
+It is about three times the largest event that any Event Hubs tier accepts.
+"""
 _MAX_HEADER = 2**20
 _MAX_READS = 100_000
 """The maximum number of `read` calls while decoding one record.
 
-This limits the number of properties, which take far more space in memory than in the file. Each needs about five reads.
+This limits the number of properties that an event can have, because they take far more space in memory than in the
+file. Decoding one property takes about five reads.
 """
 _MAGIC, _SYNC_BYTES = b"Obj\x01", 16
 _PRIMITIVES = ("boolean", "int", "long", "float", "double", "bytes", "string")
@@ -63,7 +68,7 @@ def records_in(file: BinaryIO, fields: Collection[str]) -> Iterator[tuple[int, M
 
 def _records(file: BinaryIO, fields: Collection[str]) -> Iterator[Mapping[str, Any]]:
     end = file.seek(0, io.SEEK_END)
-    if not end:  # Capture can write an empty file for a window without events
+    if not end:  # Event Hubs Capture can write an empty file for a time window without events.
         return
     file.seek(0)
     header = _Buffer(file.read(_MAX_HEADER))

@@ -39,7 +39,7 @@ class Window:
     hub: str
     partition: str
     began_at: datetime
-    """The start of the window. No event in the file was enqueued much earlier."""
+    """The start of the capture time window. It approximates the earliest enqueue time of the events in the file."""
 
     @classmethod
     def of(cls, name: str) -> Self | None:

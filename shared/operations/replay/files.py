@@ -18,7 +18,7 @@ from ..services import Services
 from .records import Damaged
 
 _READ_SECONDS = 60
-"""The longest time that a download may receive no data."""
+"""A blob download times out if it receives no data for this many seconds."""
 
 
 @dataclass(frozen=True, slots=True)

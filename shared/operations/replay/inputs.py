@@ -1,4 +1,4 @@
-"""Finds the consumer, the files and their readers for a replay. All functions raise `InvalidRequest`."""
+"""Finds the consumer, the files and their readers for a replay. Invalid arguments raise `InvalidRequest`."""
 
 import asyncio
 from collections.abc import Sequence

@@ -26,7 +26,7 @@ _MAX_HEADER = 4_096
 class _Batch:
     entries: int
     report: Report
-    """The counts of the entries that succeeded."""
+    """The outcome counts for the entries of this batch that were replayed successfully."""
     retry: Sequence[int] = ()
     """The indexes of the entries that did not succeed."""
     digest: str | None = None
@@ -35,7 +35,7 @@ class _Batch:
 class Journal:
     """Reads and writes the progress of one replay. If `path` is None, it records nothing.
 
-    Methods raise `InvalidRequest`.
+    Methods raise `InvalidRequest` if the journal file cannot be read or written, or belongs to another replay.
     """
 
     def __init__(self, path: Path | None, consumer: str, *, dry_run: bool, target: str = "") -> None:
@@ -62,7 +62,10 @@ class Journal:
         return batch.entries if batch else None
 
     def resume(self, file: File, start: int, records: Sequence[Record]) -> tuple[Report, Sequence[int]]:
-        """Return the counts of a batch's records that succeeded in an earlier run, and the indexes of the others."""
+        """Look up an earlier run's results for this batch.
+
+        Returns a report of the records that already succeeded, and the indexes of those that must still be replayed.
+        """
         batch = self._batches.pop((file.name, start), None)
         if batch and batch.entries == len(records):
             unchanged = file.changed_at.timestamp() <= self._unversioned_at
@@ -103,7 +106,8 @@ class Journal:
                 self._load_line(line, positions)
         self._separator = "" if text.endswith(b"\n") else "\n"
         if positions and not self._unversioned_at:
-            self._unversioned_at = path.stat().st_mtime + 1e-6  # `changed_at` is rounded to microseconds
+            # Add a microsecond, because this time is compared with `File.changed_at`, which may have been rounded up.
+            self._unversioned_at = path.stat().st_mtime + 1e-6
             self._append({"version": _VERSION, "unversionedAt": self._unversioned_at})
 
     def _load_line(self, line: Any, positions: Counter[str]) -> None:

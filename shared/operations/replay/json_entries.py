@@ -61,7 +61,7 @@ class _Values:
     def __init__(self, text: TextIO, limit: int, newline: str) -> None:
         self._text, self._limit, self._newline = text, limit, newline
         self._buffer, self._at, self._line = "", 0, 1
-        # The decoder is used only to find where a value ends, so these hooks keep the unused result cheap.
+        # The decoder is used only to find where a value ends. These hooks avoid building large integers and dicts.
         self._decoder = json.JSONDecoder(parse_int=float, object_pairs_hook=len)
 
     def __iter__(self) -> Iterator[tuple[int, str]]:

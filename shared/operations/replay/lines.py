@@ -18,9 +18,9 @@ from .records import Record
 
 SUFFIXES = (".jsonl", ".ndjson", ".json")
 _MAX_ENTRY = 4 * 2**20
-"""The maximum length of an entry in characters. It is raised for a consumer that accepts larger bodies.
+"""The maximum length of one message's JSON in characters, unless the consumer accepts bodies that need more.
 
-Parsing can use 30 bytes of memory per character.
+The length is limited because parsing can use 30 bytes of memory per character.
 """
 _MAX_METADATA = 2**18
 """The maximum total length of the fields other than the body, in characters: four times the Service Bus limit."""

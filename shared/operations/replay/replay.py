@@ -1,7 +1,8 @@
 """Reads files in batches and passes each message to the consumer, as its trigger would.
 
-The app may keep running during a replay: if both process a message, the second to commit finds the marker and treats it
-as a duplicate. Messages are not sent through a broker, because an event would get a new sequence number there.
+The app may keep running during a replay. If the app and the replay process the same message, the second to commit finds
+the marker and treats the message as a duplicate. Messages are not sent through a broker, because Event Hubs would give
+an event a new sequence number, and some consumers recognize duplicates by that number.
 """
 
 import asyncio
@@ -32,7 +33,10 @@ from .records import Damaged, Read, Record
 from .report import Failure, Failures, Report
 
 _BATCH = 100
-"""The number of entries processed together, which may share commits. It equals the trigger's batch size."""
+"""The number of file entries processed together. It equals the trigger's batch size.
+
+Several of these messages may be committed in one database transaction.
+"""
 _BATCH_BYTES = 16 * 2**20
 """A batch ends early once its messages total this many bytes."""
 _RETRY_BUDGET = 60.0
@@ -60,7 +64,10 @@ class Replay:
     past_retention: bool = False
     """Include messages whose markers may have expired. They may be processed twice."""
     report: Report = field(default_factory=Report)
-    """The running totals, including earlier runs in the journal. Like `failures`, they stay valid if `run` raises."""
+    """The totals so far, including those that the journal recorded in earlier runs.
+
+    If `run` raises, the caller can still read the results up to that point from this field and `failures`.
+    """
     failures: Failures = field(default_factory=Failures)
 
     async def run(self, files: Sequence[File], progress: Progress) -> Report:
@@ -124,7 +131,7 @@ class Replay:
     async def _consume(self, deliveries: Sequence[Delivery]) -> tuple[dict[int, _End], Exception | None]:
         """Process the deliveries. Returns their results, keyed by `id(delivery)`, and any exception that occurred.
 
-        If `consume_all` raises, it returns no outcomes, so they are also collected through the consumer's event hook.
+        The consumer's event hook also records each outcome, because `consume_all` returns none of them if it raises.
         """
         consumer = comparing(self.consumer) if self.dry_run else self.consumer
         ends: dict[int, _End] = {}
@@ -134,13 +141,14 @@ class Replay:
                 ends[id(event.delivery)] = event.outcome or event.error
             consumer.hook(event)
 
-        # Do not retry unexpected exceptions. The consumer normally does so to avoid using up the broker's maximum
-        # delivery count, but a file has no such limit.
+        # Do not retry after an unexpected exception. The consumer normally retries in process to avoid using up the
+        # broker's maximum delivery count, but a message from a file has no delivery count.
         observed = replace(consumer, hook=hook, holding=replace(consumer.holding, seconds=0))
 
         try:
             outcomes = await observed.consume_all(deliveries, patience=_RETRY_BUDGET)
-        except Exception as error:  # noqa: BLE001 - raised after the batch is counted
+        except Exception as error:  # noqa: BLE001
+            # The error is returned to the caller, which records the batch's results and then raises.
             return {id(each): ends.get(id(each)) or error for each in deliveries}, error
         return dict(zip(map(id, deliveries), outcomes, strict=True)), None
 
@@ -157,7 +165,7 @@ class Replay:
         return report
 
     def _problem(self, delivery: Delivery, end: _End) -> tuple[str, str] | None:
-        """The reason and cause of a failure, or None if the message needs no attention."""
+        """Return a failure's reason code and description, or None if the message needs no attention."""
         match end:
             case None:
                 return "TooOld", "Skipped, because its marker may have expired. --past-retention includes it."

@@ -13,7 +13,7 @@ _LISTED = 20
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """An entry that was not processed."""
+    """Describes a message or file that could not be replayed, and why."""
 
     file: str
     line: int | None
@@ -59,13 +59,13 @@ class Report:
     mismatches: int = 0
     """Messages whose id was already processed with different content."""
     rejected: dict[str, int] = field(default_factory=dict)
-    """The number of other rejected messages, by reason."""
+    """The number of rejected messages for each reason, except those counted in `mismatches`."""
     failed: int = 0
     """Messages that failed because of an exception or an outage."""
     too_old: int = 0
     """Messages that were skipped because their markers may have expired."""
     unreadable: int = 0
-    """Entries that are not messages."""
+    """Entries in the input files that could not be parsed as messages."""
     damaged: int = 0
     """Files that could not be read to the end."""
 
