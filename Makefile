@@ -5,7 +5,7 @@ DUPLICATES ?= 0.3
 CRASHES ?= 2
 EVENTS ?= 2000
 SEED ?= 1
-MINUTES ?= 5
+MINUTES := 5
 JOBS := 4
 
 BIN := .venv/bin
