@@ -9,18 +9,16 @@ from typing import Any
 
 import azure.functions as func
 from azure.functions.decorators.function_app import DecoratorApi, Function, FunctionBuilder
-from pydantic import ValidationError
 
 from ..telemetry import quiet_sdks
 from .declarations import Declarations
 from .decorators import ConsumerApi
-from .discovery import GENERATED, default_topology_file
+from .discovery import GENERATED, default_topology_file, read_topology
 from .errors import DeclarationError
 from .old_topology import old_file_conflict
 from .runtime import Runtime
 from .settings import Connections, Service
 from .topology import Topology
-from .topology_merge import describe_faults
 from .triggers import functions_for
 from .validation import check_distinct
 
@@ -41,7 +39,7 @@ class _Registry(ConsumerApi):
         self.declarations = Declarations(
             database=database,
             connections=connections or Connections(),
-            configured=topology if isinstance(topology, Topology) else _read_topology(file),
+            configured=topology if isinstance(topology, Topology) else read_topology(file) if file else None,
             topology_file=file,
         )
 
@@ -165,7 +163,7 @@ class IdempotentBlueprint(_Registry, func.Blueprint):
     def _standalone_functions(self) -> list[FunctionBuilder]:
         if self.declarations.configured is None and (file := default_topology_file()):
             self.declarations = self.declarations.merged(
-                Declarations(configured=_read_topology(file), topology_file=file)
+                Declarations(configured=read_topology(file), topology_file=file)
             )
         self._closed_reason = _ALREADY_REGISTERED
         return self._generate(qualify_timers=True)
@@ -189,15 +187,6 @@ class _Builders(list[Any]):
 
     def __iter__(self) -> Iterator[FunctionBuilder]:
         return iter(self.copy() + self._generate())
-
-
-def _read_topology(file: Path | None) -> Topology | None:
-    try:
-        return Topology.read(file) if file else None
-    except ValidationError as error:
-        raise DeclarationError(f"Cannot load {file}: {describe_faults(error)}") from None
-    except (OSError, ValueError) as error:
-        raise DeclarationError(f"Cannot load {file}: {str(error).removeprefix(f'{file}: ')}") from None
 
 
 def _check_complete(declarations: Declarations) -> None:

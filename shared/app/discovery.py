@@ -5,8 +5,12 @@ from functools import reduce
 from pathlib import Path
 from weakref import WeakKeyDictionary
 
+from pydantic import ValidationError
+
 from .declarations import Declarations
 from .errors import DeclarationError
+from .topology import Topology
+from .topology_merge import describe_faults
 
 GENERATED: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
 """Maps each generated Azure function to the consumers and resources that were declared on its app or blueprint.
@@ -43,3 +47,13 @@ def default_topology_file() -> Path | None:
     script = Path(next((name for name in callers if Path(name).name == "function_app.py"), callers[0]))
     file = script.absolute().with_name("topology.json")
     return file if script.suffix == ".py" and file.is_file() else None
+
+
+def read_topology(file: Path) -> Topology:
+    """Read a topology file. Raises `DeclarationError`, which names the file and each invalid setting."""
+    try:
+        return Topology.read(file)
+    except ValidationError as error:
+        raise DeclarationError(f"Cannot load {file}: {describe_faults(error)}") from None
+    except (OSError, ValueError) as error:
+        raise DeclarationError(f"Cannot load {file}: {str(error).removeprefix(f'{file}: ')}") from None

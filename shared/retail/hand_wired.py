@@ -9,8 +9,9 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NoReturn
 
-from ..app import ConsumerDeclaration, Container, Declarations, Declared, Topology, Trigger
+from ..app import ConsumerDeclaration, Container, Declarations, Declared, Trigger
 from ..app.context import Scope
+from ..app.discovery import read_topology
 from ..app.old_topology import OLD_FILE
 from ..parking.table import TableParkingLot
 from ..stores.late import LateStore
@@ -22,7 +23,7 @@ from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..transports.webhooks import WebhookConsumer
 
 TOPOLOGY_FILE: Path = OLD_FILE if OLD_FILE.exists() else OLD_FILE.parents[1] / OLD_FILE.name
-TOPOLOGY = Topology.read(TOPOLOGY_FILE)
+TOPOLOGY = read_topology(TOPOLOGY_FILE)
 
 
 def declarations_behind(wiring: ModuleType) -> Declarations:

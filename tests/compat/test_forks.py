@@ -183,6 +183,12 @@ async def accept_return(message: dict, work): ...
     assert "accept_return" in await python(fork, "-c", names)
 
 
+async def test_an_invalid_setting_in_the_old_topology_is_named(fork):
+    files = second_recipe()
+    write_files(fork, files | {OLD_TOPOLOGY: files[OLD_TOPOLOGY].replace("PT1M", "PT9M", 1)})
+    assert "shared/topology.json: queues.orders.lockDuration" in await python(fork, "-m", "ops", "topology", code=2)
+
+
 async def test_the_unchanged_entry_point_passes_the_provisioning_check(fork):
     write_files(fork, {"function_app.py": files_of("69464a0")["function_app.py"]})
     assert "up to date" in await python(fork, "-c", HOOK)
