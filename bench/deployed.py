@@ -65,7 +65,10 @@ type Send = Callable[[str, int], Awaitable[None]]
 
 
 def topology() -> dict[str, Any]:
-    """Return the sample's `topology.json`, plus a queue and an event hub for each of `STAGES` and the memory test."""
+    """Return the sample's `topology.json` with the extra queues and event hubs that this benchmark needs.
+
+    There is one queue and one event hub for each entry in `STAGES`, and one of each for the memory test.
+    """
     deployed: dict[str, Any] = json.loads((ROOT / "topology.json").read_text())
     for stage in (*STAGES, "memory"):
         deployed["queues"][f"orders-{stage}"] = deployed["queues"]["orders"]
@@ -86,7 +89,7 @@ def movement(movement_id: str, sku: str) -> AmqpAnnotatedMessage:
     return AmqpAnnotatedMessage(
         data_body=json.dumps(body | {"occurredAt": "2026-01-31T12:00:00Z"}).encode(),
         properties={"message_id": movement_id},
-        annotations={},  # the SDK stores the partition key here
+        annotations={},  # must not be None, because the SDK adds the partition key to it
     )
 
 
@@ -155,7 +158,10 @@ async def measure_memory(instance: Instance, producer: Producer, orders: int, ev
 
 
 async def measure(instance: Instance, send: Send, kind: str, count: int, rounds: int) -> None:
-    """Print a table of the CPU time per message for each entry in `STAGES`. Every round reverses their order."""
+    """Print a table of the CPU time per message for each entry in `STAGES`.
+
+    The stages are measured `rounds` times, alternately in forward and reverse order.
+    """
     samples: dict[str, list[tuple[float, float]]] = {stage: [] for stage in STAGES}
     for number in range(rounds + 1):
         for stage in list(STAGES)[:: -1 if number % 2 else 1]:

@@ -22,8 +22,8 @@ from shared.idempotency import Fingerprint
 
 KIB = 1024
 _SECONDS = 0.01
-"""The approximate duration of one measurement."""
-_random = Random(1)  # noqa: S311 - seeded, so that every run uses the same bodies
+"""The approximate duration of one measurement, in seconds."""
+_random = Random(1)  # noqa: S311 - not used for security; the seed gives every run the same bodies
 
 
 def order(lines: int) -> dict[str, Any]:

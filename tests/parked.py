@@ -1,4 +1,4 @@
-"""Builds records of rejected events that were saved for an operator (parked)."""
+"""Builds test records of parked events, which are events that were rejected and saved for an operator to review."""
 
 from typing import Any
 

@@ -1,7 +1,7 @@
 // Creates the Flex Consumption plan and the function app.
 param name string
 param planName string
-@description('If true, instances are spread over availability zones.')
+@description('If true, instances are spread over availability zones, so the app keeps running if one zone fails.')
 param zoneRedundant bool
 param identityId string
 param identityClientId string
@@ -37,9 +37,8 @@ var maximumInstanceCount = 40
 // request. Handlers are async, so this uses the same concurrency as for queue messages.
 var httpConcurrency = 16
 
-// Always-ready instances for each relay, which is the change feed function that sends the app's outgoing messages. The
-// change feed may not wake an app that has scaled to zero, and a fallback timer would then send the messages minutes
-// late.
+// The number of always-ready instances for each change feed function that sends outbox messages (a relay). The change
+// feed may not wake an app that has scaled to zero. The messages would then wait minutes for a fallback timer.
 var relayInstances = 1
 
 // hooks/package.py also reads .python-version, so the wheels that it installs match this runtime version.
@@ -94,7 +93,7 @@ resource plan 'Microsoft.Web/serverfarms@2025-03-01' = {
 resource app 'Microsoft.Web/sites@2025-03-01' = {
   name: name
   location: location
-  // azd finds the app of a service by this tag; the value is the service's name in azure.yaml.
+  // azd uses this tag to find the function app to deploy to. The value is the name of the service in azure.yaml.
   tags: union(tags, { 'azd-service-name': 'api' })
   kind: 'functionapp,linux'
   identity: {

@@ -1,6 +1,7 @@
 """Validates the decorator options `identity`, `fingerprint`, `verify` and `caller`.
 
-It also converts options into arguments for the constructors of the consumer and its HTTP adapter.
+It also converts these options into constructor arguments for the consumer and, for an HTTP trigger, for the adapter
+that passes requests to the consumer.
 """
 
 import inspect

@@ -190,9 +190,10 @@ type ConsumerGroups = Annotated[
 
 
 def _check_default_rule[M: Mapping[str, Any]](rules: M) -> M:
-    """Require a rule named `$Default`, if there are any rules.
+    """If a subscription has rules, require one of them to be named `$Default`.
 
-    Service Bus creates a `$Default` rule that accepts every message. Unless it is replaced, other rules filter nothing.
+    Service Bus creates a `$Default` rule that accepts every message. Unless it is replaced, the subscription receives
+    every message, whatever the other rules say.
     """
     if rules and _DEFAULT not in rules:
         raise PydanticCustomError(
@@ -205,7 +206,10 @@ type Rules[R] = Annotated[ByName[RuleName, R], AfterValidator(_check_default_rul
 
 
 def covered[T](retention: Callable[[T], object]) -> AfterValidator:
-    """Return a validator that checks that the marker TTL computed for a queue, topic or event hub is valid."""
+    """Return a validator that rejects a queue, topic or event hub whose settings give an invalid marker TTL.
+
+    `retention` computes from those settings how long deduplication markers must be kept.
+    """
 
     def check(value: T) -> T:
         try:

@@ -24,17 +24,20 @@ from .runtime import Runtime
 FEED_POLL_MILLISECONDS = 500
 """How often the change feed is polled. At this interval, a published message is sent within a second of its commit."""
 FEED_PAGE = 100
-"""The maximum number of change feed documents per invocation. A broker accepts about this many messages per request."""
+"""The maximum number of change feed documents per invocation.
+
+Service Bus and Event Hubs accept about this many outbox messages in one send request.
+"""
 SWEEP_SCHEDULE = "0 * * * * *"
 RECONCILE_SCHEDULE = "30 * * * * *"
 PURGE_SCHEDULE = "45 */15 * * * *"
 
 
 def functions_for(runtime: Runtime, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
-    """Generate every function of an app.
+    """Generate every Azure function of an app.
 
-    `qualify_timers` appends a consumer's function name to the names of the maintenance timers, so that they stay
-    unique when independent blueprints share a plain `FunctionApp`.
+    If `qualify_timers` is true, a consumer's function name is appended to the name of each maintenance timer. This
+    keeps timer names unique when several independent blueprints are registered on one `FunctionApp`.
     """
     declarations, functions = runtime.declarations, _Functions(runtime)
     consumers = declarations.consumers.values()

@@ -1,4 +1,4 @@
-"""Finds duplicate deliveries. They change nothing in the database, so only Application Insights records them."""
+"""Finds duplicate deliveries in Application Insights. They leave no trace in the database, so it is not searched."""
 
 import json
 import re
@@ -44,7 +44,10 @@ class Duplicate:
 
 
 async def duplicate_deliveries(services: Services, markers: Sequence[Marker]) -> Sequence[Duplicate]:
-    """Query Application Insights for duplicates of the messages that these markers record. Raises `NoTelemetry`."""
+    """Query Application Insights for duplicates of the messages that these deduplication markers record.
+
+    Raises `NoTelemetry` if Application Insights cannot be queried.
+    """
     known = {marker.key: marker for marker in markers if _KEY.fullmatch(marker.key)}
     if not known:
         return []

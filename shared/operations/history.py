@@ -60,9 +60,10 @@ class History:
 
 
 async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
-    """Collect the history of `id`: a message id, an HTTP idempotency key, a partition key value or a marker's key.
+    """Collect the history of the message or partition that `id` identifies.
 
-    If `id` is the id of a CloudEvent, `source` is that event's `source` attribute.
+    `id` is a message id, an HTTP idempotency key, a partition key value or the key of a deduplication marker. If it is
+    the id of a CloudEvent, `source` is that event's `source` attribute.
     """
     if not 0 < len(id) <= _MAX_ID or any("\ud800" <= each <= "\udfff" for each in id + (source or "")):
         raise InvalidRequest(f"An id must be valid Unicode, with 1 to {_MAX_ID:,} characters.")

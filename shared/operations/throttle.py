@@ -10,7 +10,10 @@ from collections.abc import Awaitable, Callable, Sized
 from azure.servicebus.exceptions import ServiceBusServerBusyError
 
 _CREDITS_PER_SECOND = 500
-"""The rate limit for one command: half of a Standard namespace's 1,000 credits a second. The rest is for the app."""
+"""The rate limit for one CLI command, in Service Bus throttling credits (one per message).
+
+This is half of a Standard namespace's 1,000 credits a second, which leaves the other half for the function app.
+"""
 _RETRY_DELAYS = (2.0, 2.0, 4.0, 8.0, 8.0)
 """The delays in seconds between retries.
 

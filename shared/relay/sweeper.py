@@ -14,11 +14,15 @@ from .rounds import Rounds
 from .sender import SendingRefused
 
 _SWEEP_SECONDS = 30.0
-"""The time limit in seconds for one run, after which no more pages are read. The next run starts within a minute."""
+"""The time limit in seconds for one search for unsent messages. After that, no more query results are read.
+
+The next search starts within a minute.
+"""
 _SETTLED = timedelta(minutes=1)
 """How long a commit may take to appear in queries, allowing for clock skew.
 
-The commit time from which the next run resumes is kept at least this far in the past, so that no slow commit is missed.
+Each search for unsent messages resumes from a saved commit time. That time is kept at least this far in the past, so
+that a commit that appears late is not missed.
 """
 
 
@@ -33,7 +37,10 @@ class Sweep:
 
 
 class Sweeper:
-    """Finds and sends unsent messages. Each run resumes where the last stopped, to get through a long backlog."""
+    """Finds and sends unsent outbox messages.
+
+    Each run resumes where the previous one stopped, so a long backlog is cleared over several runs.
+    """
 
     def __init__(self, rounds: Rounds, age: timedelta) -> None:
         """Only messages older than `age` are sent."""
@@ -54,7 +61,10 @@ class Sweeper:
         self._position, self._behind = EPOCH, {}
 
     async def run(self, skip: Collection[str] = ()) -> Sweep:
-        """Try once to send each message, except those for the destinations in `skip`. Raises `TransientFailure`."""
+        """Try once to send each unsent outbox message, except those for the destinations in `skip`.
+
+        Raises `TransientFailure` if the database query fails temporarily.
+        """
         clock, result = self._rounds.clock, Sweep()
         now, deadline = clock.now(), clock.monotonic() + _SWEEP_SECONDS
         self._started = clock.monotonic()

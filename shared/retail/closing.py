@@ -15,10 +15,15 @@ from .entities import stock, warehouses
 from .messages import ID
 
 WAREHOUSE_DAY = "warehouseDay"
-"""The indexed field for querying movements and summaries across partitions. Its value is `<day>/<warehouse>`."""
+"""The name of an indexed field, used to find a day's stock movements and summaries across partitions.
+
+The field's value is `<day>/<warehouse>`.
+"""
 SCHEDULE = "end-of-day"
-"""The name of the schedule for daily summaries. One is due at midnight UTC for each warehouse that had movements on the
-day before."""
+"""The name of the schedule for daily summaries.
+
+A summary is due at midnight UTC for each warehouse that had stock movements on the day before.
+"""
 CORRECTION = "correction"
 """The indexed field that is set on a stock movement that was recorded too late to be included in its daily summary.
 
@@ -64,7 +69,7 @@ class WarehouseDay:
 
     @property
     def correction(self) -> str | None:
-        """The value of the `correction` field, or None if the summary is computed for the first time.
+        """The value of the `correction` index field, or None if the summary is being computed for the first time.
 
         The value starts with the hour at which the summary is to be recomputed, so that values sort by that time.
         """
@@ -97,7 +102,10 @@ class WarehouseDay:
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """Return the summary or correction that a timer delivery asks for. Raises a `Rejection` for other messages."""
+        """Return the warehouse and day that a timer run must summarize or correct.
+
+        Raises a `Rejection` if `delivery` does not come from a timer.
+        """
         occurrence = Occurrence.of(delivery)
         if occurrence.schedule == _CORRECTION_SCHEDULE:
             return replace(cls.read(occurrence.step), corrected_at=occurrence.due)
@@ -117,9 +125,9 @@ def warehouse_of(delivery: Delivery) -> str:
 
 
 def summary_id(delivery: Delivery) -> str:
-    """Return the id of the daily summary or, if the summary is being recomputed, of the document that records this.
+    """Return the id of the document that serves as the deduplication marker. That document never expires.
 
-    That document also serves as the deduplication marker, and it never expires.
+    It is the daily summary or, if the summary is being recomputed, the document that records the recomputation.
     """
     return WarehouseDay.from_delivery(delivery).proof_id
 
@@ -151,7 +159,7 @@ class Days:
     async def close_of_day(self, closed: WarehouseDay, work: UnitOfWork) -> dict[str, Any]:
         """Add up the day's incoming and outgoing quantities, and write the summary.
 
-        A correction also writes a record with the figures before and after the change.
+        If the summary is being recomputed, also write a document with the old and new totals.
         """
         before = await work.get(closed.summary_id) if closed.correction else None
         count, incoming, outgoing = 0, Decimal(0), Decimal(0)

@@ -1,7 +1,8 @@
 """Supports apps from version 0.1, which build their consumer objects by hand instead of using decorators.
 
-This module builds from those objects the `Declarations` that the decorators would record, so that the runtime and the
-CLI can treat both kinds of app alike. It imports nothing from the sample, whose files the user may have replaced.
+This module inspects those objects and builds the `Declarations` that decorators would have recorded. The runtime and
+the CLI can then treat both kinds of app alike. The module imports nothing from the sample app, because the user may
+have replaced the sample's files.
 """
 
 from collections.abc import Callable, Iterable, Iterator

@@ -16,8 +16,8 @@ CHARGE = "charge"
 _CLAIMS = Claims(lease=timedelta(seconds=10), skew=timedelta(seconds=5))
 """Settings for the lease that stops two workers from charging for the same message at the same time.
 
-The lease is short so that, after a crash, it has expired when the one-minute Service Bus lock ends and the message is
-redelivered. `skew` allows for differences between the workers' clocks, which are far below five seconds.
+After a crash, Service Bus redelivers the message when its one-minute lock ends. The lease is short so that it has
+expired by then. `skew` allows for differences between the workers' clocks, which are far below five seconds.
 """
 
 blueprint = IdempotentBlueprint()

@@ -16,7 +16,7 @@ blueprint = IdempotentBlueprint()
 
 
 class AdvanceOrder(Message):
-    """The message that the warehouse has completed a step of an order."""
+    """A message reporting that the warehouse has completed one step of an order."""
 
     order_id: Id
     """The order id is also the session id."""
@@ -25,9 +25,9 @@ class AdvanceOrder(Message):
 
     @classmethod
     def from_delivery(cls, delivery: Delivery) -> Self:
-        """Parse the body.
+        """Parse the message body. Raises `Malformed` if it is invalid.
 
-        Raises `Malformed`, or `IdentityMismatch` if the body does not match the session id or the message id.
+        Raises `IdentityMismatch` if the body does not match the session id or the message id.
         """
         advance = cls.read(delivery.body)
         if advance.order_id != order_in_session(delivery):
@@ -40,8 +40,8 @@ class AdvanceOrder(Message):
 def order_in_session(delivery: Delivery) -> str:
     """Return the order id, which producers send as the session id.
 
-    A session-enabled queue accepts no message without a session id, so duplicates of a message have one too. Raises
-    `NoStableKey` if it is missing all the same, and `IdentityMismatch` if it is not a valid order id.
+    A session-enabled queue requires a session id, so every copy of a message should have one. Raises `NoStableKey` if
+    it is missing, and `IdentityMismatch` if it is not a valid order id.
     """
     if not delivery.session_id:
         raise NoStableKey("The message has no session id. Set it to the order id.")

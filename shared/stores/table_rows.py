@@ -25,11 +25,11 @@ VERSION = 1
 LIMITS = Limits(item_bytes=480 * 1024, request_bytes=1024 * 1024)
 """The size limits for a document and a commit, measured as UTF-8 JSON.
 
-They are well below Table storage's limits (1 MiB for a row, 4 MiB for a transaction), because rows are stored as
-UTF-16, and escaping can triple a document's size in a request.
+They are well below Table storage's limits of 1 MiB for a row and 4 MiB for a transaction. Rows are stored as UTF-16,
+which can double a document's size, and escaping can triple its size in a request.
 """
 FIRST_MARKER = "~" + MARKER_PREFIX
-"""The prefix of markers' row keys. It sorts after all other row keys, so a range query can skip the markers."""
+"""The row key prefix of deduplication markers. It sorts after all other keys, so a range query can skip the markers."""
 
 _CHUNK = 16_000
 """How many characters of JSON go into one property. A property holds 64 KiB, and a character takes up to four bytes."""

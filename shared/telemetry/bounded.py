@@ -12,7 +12,10 @@ type Fields = Mapping[str, str | int | float | None]
 _MAX_ID_LENGTH = 256
 """The longest id in telemetry, in characters. It is twice the Service Bus limit for a message id."""
 _MAX_TEXT_LENGTH = 1024
-"""The maximum characters logged from an error message or a rejection's description (up to ten validation errors)."""
+"""The maximum number of characters logged from an error message, or from the reason for rejecting a message.
+
+Such a reason can list up to ten validation errors.
+"""
 _ELLIPSIS = "…"
 _MAX_NAMES = 50
 """The limit on distinct values of one metric attribute.

@@ -27,7 +27,7 @@ class Traces:
     """Creates a span for each invocation, with a child span for each database request and external call (effect)."""
 
     def __init__(self, tracer: trace.Tracer, on_end: Callable[[Sequence[DeliveryEnded]], None] | None = None) -> None:
-        """When an invocation returns or raises, `on_end` is called with the result of each message that it handled."""
+        """`on_end` is called when an invocation returns or raises. It receives the result of each message handled."""
         self._tracer = tracer
         self._on_end = on_end
 
@@ -44,9 +44,9 @@ class Traces:
         return self._in_span(partial(self._start_request, consumer, route, deliveries), Underway(consumer, deliveries))
 
     def page(self, container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:
-        """Trace the sending of the outbox messages in a change feed page, with links to the spans that published them.
+        """Create a span for sending the outbox messages found in one page of the change feed.
 
-        Most pages contain no outbox messages, and those get no span.
+        The span links to the spans that published those messages. Most pages have no outbox messages and get no span.
         """
         return self._in_span(partial(self._start_page, container, entries)) if entries else nullcontext()
 
@@ -112,7 +112,10 @@ class Traces:
 
     @contextmanager
     def _in_span(self, start: Callable[[], Span], invocation: Underway | None = None) -> Iterator[None]:
-        """Run the block in a new span, with `invocation` as the current invocation."""
+        """Run the `with` block in the span that `start` creates.
+
+        During the block, the context variable `UNDERWAY` holds `invocation`, which tracks the messages being handled.
+        """
         before = UNDERWAY.set(invocation)
         span = harmless(start) or trace.get_current_span()
         here = context.attach(trace.set_span_in_context(span))

@@ -1,4 +1,7 @@
-"""Records function invocations, and the outgoing calls at which `verify` can pause them or inject a fault."""
+"""Records function invocations and their outgoing calls, such as database requests.
+
+The `verify` test helper can pause an invocation or inject a fault at each of these calls.
+"""
 
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
@@ -52,11 +55,11 @@ class Invocation:
     retrying: bool = False
     """Whether the invocation has waited to retry after a transient failure."""
     skipped_steps: set[str] = field(default_factory=set)
-    """The external calls (effects) that an earlier run of the handler had made, as found by `work.completed_effect`."""
+    """The names of the external calls that the handler found, with `work.completed_effect`, to be already made."""
     compensating_steps: set[str] = field(default_factory=set)
-    """The external calls that the handler made after `work.completed_effect` found a call from an earlier attempt.
+    """The external calls that are assumed to undo an earlier call, such as a refund for a charge.
 
-    They are treated as compensation for that call, such as a refund for an earlier charge.
+    A call is counted if the handler makes it after `work.completed_effect` has found a call from an earlier attempt.
     """
     partitions: set[Partition] = field(default_factory=set)
 

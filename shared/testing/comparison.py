@@ -42,7 +42,8 @@ def document_fact(container: str, partition: str, document: Mapping[str, Any], i
 def message_fact(message: PublishedMessage, ignore: Collection[str]) -> Fact:
     """Convert a published message to the form in which test runs are compared.
 
-    The values that the library sets are left out: its id, the id of the message that caused it, and its scheduled time.
+    Three values that the library sets are left out: the message's id, its scheduled time, and the id of the message
+    that caused it.
     """
     try:
         body = message.json()

@@ -36,9 +36,12 @@ from .store import GatedStore, GatedTable
 from .triggers import http_request, trigger
 
 START = datetime(2026, 1, 1, 12, tzinfo=UTC)
-"""Where virtual time starts by default. It is fixed so that tests give the same result every day."""
+"""The default start time of the simulated clock. It is fixed so that tests give the same result every day."""
 _FAIL_FAST = Holding(seconds=0, tries=sys.maxsize, longest=timedelta.max)
-"""A retry policy that raises a handler's unexpected exception at once and never rejects the message for it."""
+"""A retry policy that raises a handler's unexpected exception to the test at once.
+
+It never rejects the message, however often the handler fails.
+"""
 
 
 class Sandbox:
@@ -98,7 +101,7 @@ class Sandbox:
         self.reset()
 
     def reset(self) -> None:
-        """Return to the state before the first message."""
+        """Restore the initial documents, and clear everything recorded since, so that a new test run can start."""
         self.rejected: list[RejectedMessage] = []
         self._published: list[tuple[Invocation, PublishedMessage]] = []
         self._jitter.seed(0)
@@ -118,7 +121,7 @@ class Sandbox:
         return taken
 
     async def invoke(self, envelope: Envelope, count: int, invocation: Invocation) -> None:
-        """Run the function that `envelope` is addressed to, and record its result in `invocation`.
+        """Deliver a test message or request (`envelope`) to its function, and record the result in `invocation`.
 
         Call this from a task on `self.loop`.
         """
@@ -200,7 +203,7 @@ class _Sink:
     It discards everything, because the sandbox keeps its own records.
     """
 
-    async def park(self, event: object) -> bool:  # noqa: ARG002 - required by the interface
+    async def park(self, event: object) -> bool:  # noqa: ARG002 - the interface requires the unused `event` argument
         return True
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:

@@ -16,7 +16,10 @@ _REQUIRED = frozenset({"id", "eventType", "eventTime"})
 
 
 def validation_code(body: bytes) -> str:
-    """Return the code that a webhook must echo to validate an Event Grid subscription. Raises `Malformed`."""
+    """Return the code that a webhook must echo to validate an Event Grid subscription.
+
+    Raises `Malformed` if the request body contains no code.
+    """
     match json_of(body):
         case [{"data": {"validationCode": str(code)}}]:
             return code
@@ -24,7 +27,11 @@ def validation_code(body: bytes) -> str:
 
 
 def deliveries_in(carrier: Delivery) -> tuple[Delivery, ...]:
-    """Return one delivery per event, identified by topic and id. A body in another schema is returned unchanged."""
+    """Split `carrier`, a message or request with Event Grid events, into one `Delivery` object for each event.
+
+    Each event is identified by its topic and id. If the body is not in the Event Grid schema, the result contains only
+    `carrier`, unchanged.
+    """
     try:
         elements = elements_in(carrier.body)
         if not any(each.values.keys() >= _REQUIRED for each in elements):

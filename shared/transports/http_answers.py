@@ -18,7 +18,7 @@ import azure.functions as func
 from ..idempotency import Json, Reason, Rejection, TransientFailure
 
 ANSWER_SECONDS = 25.0
-"""The time limit for responding to a request.
+"""The time limit in seconds for responding to a request.
 
 It is below the 30 seconds after which Event Grid and many clients give up (Microsoft Learn, "Event Grid message
 delivery and retry"). If a request commits but then times out, its retry is detected as a duplicate.
@@ -90,7 +90,10 @@ class Answer:
     status: int
     """A status from 200 to 299."""
     body: Json
-    """The body, sent as JSON with sorted fields. Use strings for amounts, because the database may reformat numbers."""
+    """The body, sent as JSON with sorted fields.
+
+    Use strings for amounts. A retry's response is built from the stored result, and the database may reformat numbers.
+    """
     headers: Mapping[str, str] = field(default_factory=dict)
     """Headers in addition to `Content-Type`."""
 
@@ -102,8 +105,8 @@ type Respond = Callable[[Json], Answer]
 def created(location: str) -> Respond:
     """Return a function that builds a 201 response with the handler's result as its body.
 
-    `location` is the template for the `Location` header. It is relative to the request URL and has result fields in
-    braces, such as `orders/{orderId}`.
+    `location` is a template for the `Location` header, relative to the request URL. Names in braces, as in
+    `orders/{orderId}`, are replaced with fields of the result.
     """
 
     def respond(result: Json) -> Answer:
@@ -140,8 +143,8 @@ def refused(problem: Problem, detail: str | None = None, *, retry_after: float |
 def rejected(reason: Reason, description: str) -> func.HttpResponse:
     """Build the error response for a rejected request.
 
-    `description` is normally sent to the client. For a reused idempotency key, that text is written for operators, so
-    it is replaced with advice for the client.
+    `description` is normally sent to the client. If an idempotency key was reused for a different request, the
+    description is meant for operators, so the client gets advice on what to do instead.
     """
     if reason is Reason.FINGERPRINT_MISMATCH:
         description = "Use a new key for a new request. To retry, send the original request unchanged."

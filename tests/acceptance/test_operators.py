@@ -93,7 +93,7 @@ class Dying(DeadLetters):
 
 
 async def test_resubmit_that_fails_between_send_and_remove_can_be_repeated(desk, operator, tmp_path, monkeypatch):
-    """The message stays in the dead-letter queue. Repeating the command removes it without doubling the order."""
+    """The message stays in the dead-letter queue. Repeating the command removes it and creates no second order."""
     await send_rejected_order(desk, place_order_body("OP3", lines=0), "OP3/placed")
     (fixed := tmp_path / "body").write_bytes(place_order_body("OP3"))
     selection = ("dead-letters", "resubmit", "--consumer", "place_order", "--message-id", "OP3/placed")
@@ -205,7 +205,10 @@ async def test_parked_outbox_message_can_be_sent_again(desk, operator):
 
 
 async def test_operator_resolves_an_uncertain_charge_as_not_done(desk, operator):
-    """The `claims resolve` command updates the marker so that the message can be retried. It does not charge."""
+    """The outcome of a payment is unknown, so the operator runs `claims resolve` to record that it was not made.
+
+    The command only updates the deduplication marker so that the message can be retried. It makes no payment.
+    """
     now = datetime.now(UTC) - timedelta(minutes=1)
     key = DeduplicationKey.of("charge_payment", "order-events", "news-OP9")
     marker = Marker(

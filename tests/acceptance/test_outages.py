@@ -65,7 +65,10 @@ def site(shared_site: ProxiedApp) -> ProxiedApp:
 
 
 async def test_storage_outage_holds_the_checkpoint_until_the_event_is_parked(site):
-    """The batch also has a valid event, which is committed during the outage and applied only once."""
+    """An invalid event cannot be saved for an operator (parked) while storage is down, so its batch is retried.
+
+    The batch also has a valid event, which is committed during the outage and applied only once.
+    """
     await site.stream.send("A1", movements("A1", 1))
     await site.until_read()
     for cable in site.storage:

@@ -1,7 +1,7 @@
-"""An app written with the decorators of release cd1b625.
+"""A test app for checking that data stored by an earlier release (commit cd1b625) can still be used.
 
 It uses each kind of partition key and the default consumer names, because both affect the IDs of stored documents. It
-must import nothing from the tests, because it also runs on that release's code to record the fixtures.
+must import nothing from the tests, because it is also run with that release's code to record the test data.
 """
 
 import json

@@ -51,9 +51,9 @@ def either(request):
 
 @pytest.fixture(params=["second", "third"])
 def later(request):
-    """Run the test for each recorded release except the first.
+    """Run the test with the stored data of each earlier release except the first.
 
-    The first release lacks external calls (`Effect`), the outbox, sessions, HTTP and operator commands.
+    The first release did not support external calls (`Effect`), the outbox, sessions, HTTP or operator commands.
     """
     return request.getfixturevalue(request.param)
 

@@ -33,7 +33,7 @@ async def refused(database: Database, path: str, default_ttl: int | None) -> str
 
 
 async def test_another_partition_key_is_refused(database: Database) -> None:
-    """If the container's partition key is not the declared one, a duplicate may not conflict with the first marker."""
+    """Markers are unique only within a partition. With another partition key, a duplicate could go undetected."""
     text = await refused(database, "/id", -1)
     assert "partitioned by /id" in text
     assert "app declares /orderId" in text
@@ -62,7 +62,7 @@ async def test_all_problems_are_reported_in_one_error(database: Database) -> Non
 
 
 async def test_several_write_regions_are_refused() -> None:
-    """Two regions could each accept a copy of the same message."""
+    """With several write regions, two regions could each commit a copy of the same message without a conflict."""
     account = DatabaseAccount()
     properties = {"partitionKey": {"paths": ["/orderId"]}, "defaultTtl": -1}
     account._WritableLocations = [{"name": "West Europe", "databaseAccountEndpoint": "https://w"}]
@@ -74,9 +74,10 @@ async def test_several_write_regions_are_refused() -> None:
 
 
 async def test_consistency_levels_below_session_are_refused() -> None:
-    """Below Session consistency, a duplicate could be rejected as invalid instead of being recognized.
+    """Below Session consistency, a duplicate could be rejected as an invalid message instead of being skipped.
 
-    Its handler could read the documents that the first copy wrote, while a stale replica reports no marker.
+    The handler could see the documents that the first copy wrote, and reject the message because of them. A stale
+    replica could then report that the message has no deduplication marker.
     """
     account = DatabaseAccount()
     properties = {"partitionKey": {"paths": ["/orderId"]}, "defaultTtl": -1}

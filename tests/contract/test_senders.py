@@ -13,8 +13,8 @@ from .destinations import Target, event_hub, service_bus
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-# Encoding adds 33 bytes to a message that is sent alone, and 41 to one in a batch. So a body that is this many bytes
-# below the broker's size limit fits only when it is sent alone.
+# Encoding adds 33 bytes to a message that is sent alone, and 41 to one in a batch. This value is between the two. A
+# body that is this many bytes below the broker's size limit therefore fits only when it is sent alone.
 OVERHEAD = 37
 
 
@@ -88,7 +88,10 @@ async def test_an_oversized_message_is_permanently_refused(target: Target) -> No
 
 
 async def test_a_missing_destination_is_a_possibly_temporary_refusal(target: Target) -> None:
-    """Brokers do not say whether a name is unknown or forbidden. An operator can fix either while the messages wait."""
+    """The broker's error can mean that the queue or hub is missing, or that access is denied.
+
+    An operator can fix either problem while the messages wait, so the error is not treated as permanent.
+    """
     sender = target.elsewhere("missing")
     with pytest.raises(SendingRefused) as refused:
         await sender.send([outgoing()])

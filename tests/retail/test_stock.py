@@ -81,7 +81,7 @@ def test_a_movement_is_read_from_its_delivery() -> None:
 
 @pytest.mark.parametrize("changes", [{"message_id": "m-2"}, {"message_id": None}, {"partition_key": "sku-2"}])
 def test_body_that_differs_from_the_message_id_or_partition_key_is_rejected(changes: dict[str, Any]) -> None:
-    """If such an event were processed, a copy with the correct id and key would miss its marker and count again."""
+    """The deduplication marker would be stored under the wrong id or key, so a correct copy would be counted again."""
     with pytest.raises(IdentityMismatch):
         StockMovement.from_delivery(delivery(**changes))
 

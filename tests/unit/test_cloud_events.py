@@ -60,7 +60,7 @@ def test_a_structured_event_is_recognised_whatever_the_content_type(content_type
     ],
 )
 def test_data_keeps_its_original_text(data: str) -> None:
-    """Decimals, spacing and escapes are preserved, because the data is sliced from the body."""
+    """Decimals, spacing and escapes are preserved, because the event's `data` is copied from the body as text."""
     attributes = json.dumps(BINARY)[1:-1]
     assert only(f' {{"data" : {data} , {attributes} }} '.encode()).data == data.encode()
 
@@ -97,7 +97,7 @@ def test_a_batch_is_split_into_one_delivery_per_event() -> None:
 
 @pytest.mark.parametrize("prefix", ["cloudEvents:", "cloudEvents_", "ce-", "ce_", "CE-", "Ce-", "CLOUDEVENTS:"])
 def test_a_binary_event_is_recognised_under_every_prefix(prefix: str) -> None:
-    """The prefixes come from the AMQP binding and from HTTP and Kafka headers. Case is ignored."""
+    """Binary-mode attribute names can use the prefix for AMQP, HTTP or Kafka, in any letter case."""
     properties = {f"{prefix}{name.title()}": value for name, value in BINARY.items()}
     event = only(b"\x1f\x8b", properties)
     assert (event.source, event.id, event.data) == ("/shop", "1001/placed", b"\x1f\x8b")

@@ -35,7 +35,7 @@ from tests.settlement_service import SettlementService, client_of, serving
 
 @dataclass
 class Shop:
-    """An order consumer whose store, clock and settlement service the test controls."""
+    """Runs the order consumer with a fake store, a fake clock and a fake of the host's message settlement service."""
 
     service: SettlementService
     settlement: Settlement
@@ -143,7 +143,7 @@ async def test_an_order_whose_message_id_names_another_order_is_dead_lettered(sh
 
 
 async def test_a_handler_exception_is_raised_without_settling(shop: Shop) -> None:
-    """The Functions host abandons the message when the function raises."""
+    """The function does not settle the message itself, because the host abandons it when the function raises."""
 
     async def broken(order: PlaceOrder, work: Any) -> None:
         raise ZeroDivisionError

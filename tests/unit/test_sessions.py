@@ -17,7 +17,7 @@ LOCK = timedelta(seconds=0.03)
 
 async def until_renewed(service: SettlementService, times: int) -> None:
     """Wait until the fake host has received `times` requests to renew the session lock."""
-    while len(service.renewed) < times:  # noqa: ASYNC110 - the gRPC service has no event to await
+    while len(service.renewed) < times:  # noqa: ASYNC110 - polls, because the fake host sends no signal
         await asyncio.sleep(0.001)
 
 

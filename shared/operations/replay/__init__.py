@@ -1,1 +1,4 @@
-"""Replays messages from files under their original ids, so that duplicates are skipped. Start with `replay.py`."""
+"""Replays messages from files. They keep their original ids, so those that were already processed are skipped.
+
+The entry point is `replay.py`.
+"""

@@ -1,6 +1,6 @@
-"""Reads the Avro files of Event Hubs Capture. An event's partition is not in the file, only in its path.
+"""Reads the Avro files of Event Hubs Capture. An event's partition is not in the file, only in the file's path.
 
-The schema and the path are from Microsoft Learn, "Capture events through Azure Event Hubs". The keys of
+The schema and the path format are from Microsoft Learn, "Capture events through Azure Event Hubs". The keys of
 `SystemProperties` are the names that AMQP clients see.
 """
 
@@ -56,7 +56,7 @@ class Window:
 
 @dataclass(frozen=True, slots=True)
 class CaptureReader:
-    """Converts captured events to the same deliveries that the consumer's trigger would produce."""
+    """Converts captured events to the `Delivery` objects that the consumer's Event Hubs trigger would produce."""
 
     subscribed: StreamConsumer[Any]
     """The consumer of the captured hub."""
@@ -85,13 +85,14 @@ class CaptureReader:
 
 
 def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
-    """Convert an event to a delivery with the fields that the Functions host would provide."""
+    """Convert a captured event to a `Delivery` object with the fields that the Functions host would provide."""
     system = event["SystemProperties"] or {}
     return Delivery(
         source=hub,
         message_id=_text(system.get("message-id")),
         body=event["Body"] or b"",
-        # A replayed event is probably a duplicate. An attempt above 1 makes the consumer check for a marker first.
+        # A replayed event is probably a duplicate. Marking it as a redelivery makes the consumer look for a
+        # deduplication marker before it runs the handler.
         attempt=2,
         properties=MappingProxyType(event["Properties"] or {}),
         system_properties=MappingProxyType(system),

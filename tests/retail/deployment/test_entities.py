@@ -79,9 +79,9 @@ def test_queue_sessions_are_deployed_from_the_topology_and_default_to_off():
 
 
 def test_trigger_enables_sessions_if_its_queue_requires_them():
-    """A trigger whose session setting differs from its queue's receives nothing.
+    """A trigger receives no messages if its `isSessionsEnabled` differs from its queue's `requiresSession`.
 
-    host.json must also allow only one call at a time per session, because concurrent calls would break its ordering.
+    host.json must also allow only one call at a time per session, so that its messages are processed in order.
     """
     with_sessions = {trigger["queueName"]: trigger.get("isSessionsEnabled", False) for trigger in queue_triggers()}
     assert with_sessions == {name: TOPOLOGY.queue(name).requires_session for name in topology()["queues"]}
@@ -172,7 +172,7 @@ def test_every_container_with_an_outbox_has_an_always_ready_relay():
 
 
 def test_cosmos_account_has_one_write_region():
-    """Two write regions could each accept a copy of the same message."""
+    """With two write regions, each could commit a copy of the same message, and the duplicate would go undetected."""
     account = FILES["cosmos"].the("Microsoft.DocumentDB/databaseAccounts").body["properties"]
     assert account["enableMultipleWriteLocations"] is False
     assert len(account["locations"]) == 1

@@ -9,7 +9,7 @@ FILES = {
     str(path.relative_to(ROOT)): path for top in ("infra", "shared") for path in sorted((ROOT / top).rglob("*.kql"))
 }
 PARAMETERS = {"came-again": "let since = datetime(2026-01-01); let keys = dynamic(['a']); "}
-"""By query name, sample `let` statements for the variables that a query uses but expects its caller to define."""
+"""Maps a query's name to sample `let` statements. They define the variables that its caller normally supplies."""
 MISTAKES = {
     "KS006": "traces | summarize latest = max(timestamp) | order by latest desc",
     "KS142": "customMetrics | project valueSun",

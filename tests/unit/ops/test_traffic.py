@@ -75,7 +75,10 @@ def markers(number: int, over: timedelta) -> list[tuple[str, datetime]]:
 async def test_the_rate_is_correct_below_and_above_the_marker_limit(
     number: int, over: timedelta, a_minute: float
 ) -> None:
-    """The console measures throughput by counting deduplication markers. Above a limit, it reads only the newest."""
+    """The console measures throughput by counting deduplication markers.
+
+    If there are more markers than it reads in one query, it estimates the rate from the newest ones.
+    """
     app = FakeServices()
     app.done["rooms"] = markers(number, over)
     rates = await rates_and_backlogs(app)
@@ -89,7 +92,10 @@ def test_the_chart_counts_each_message_in_its_interval():
 
 
 async def test_the_backlog_is_the_oldest_active_message_or_the_events_after_the_checkpoint() -> None:
-    """Scheduled messages and expired events are not counted."""
+    """A queue's backlog is the age of its oldest active message, so scheduled messages are ignored.
+
+    An event hub's backlog is the number of events after the checkpoint, not counting those that have expired.
+    """
     app = FakeServices()
     later, waiting = ServiceBusMessageState.SCHEDULED, ServiceBusMessageState.ACTIVE
     app.messages["bookings"] = [
@@ -97,7 +103,7 @@ async def test_the_backlog_is_the_oldest_active_message_or_the_events_after_the_
         SimpleNamespace(state=waiting, enqueued_time_utc=NOON - timedelta(hours=3)),
     ]
     app.checkpoints["host/doors/$default/checkpoint/0"] = 4
-    app.checkpoints["host/doors/$default/checkpoint/1"] = 7  # older than the oldest retained event
+    app.checkpoints["host/doors/$default/checkpoint/1"] = 7  # this checkpoint is before the oldest retained event
     rates = await rates_and_backlogs(app)
     assert (rates["bookings"][1], rates["news/billing"][1]) == ("waiting for 3 h", "none")
     assert (rates["doors/$Default"][1], rates["rates/$Default"][1]) == ("25 events", "30 events")
