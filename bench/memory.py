@@ -34,7 +34,7 @@ RESULTS = (0, 1_000, 10_000)
 STOPS = (0, 1_000, 10_000, 30_000, 100_000, 300_000, 1_000_000)
 """The message counts at which memory is measured."""
 _CACHE_SIZE = 10_000
-"""The number of cached markers, as in `shared/app/consumers.py`."""
+"""The capacity of the marker cache. It is the same as in a real app (`shared/app/consumers.py`)."""
 _MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
 """One MiB in the unit of `ru_maxrss`, which is bytes on macOS and KiB on Linux."""
 

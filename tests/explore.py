@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[1]
 
 
 def searches():
-    """Return the Python arguments for each randomized test run. The caller appends a seed to each list."""
+    """Return the `python` command-line arguments for each randomized test run. The caller appends a seed to each."""
     files = [path for path in sorted(ROOT.glob("tests/**/test_*.py")) if "\nfrom hypothesis" in path.read_text()]
     return [
         ["-m", "pytest", "-m", "hypothesis", *(str(path.relative_to(ROOT)) for path in files), "--hypothesis-seed"],

@@ -21,7 +21,8 @@ class ByHand:
     async def transactional_batch(self, delivery: Delivery) -> None:
         """Create the marker and the document atomically. If the marker already exists, the message is a duplicate.
 
-        A redelivered message has usually been committed already, so its marker is read first to avoid the batch.
+        A redelivered message has usually been committed already, so its marker is read first. If the marker exists,
+        no batch is sent.
         """
         order_id = order_id_of(delivery)
         if delivery.attempt > 1 and await self._has_marker(order_id):

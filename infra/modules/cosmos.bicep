@@ -10,9 +10,9 @@ param leaseContainer string
 param withLeases bool
 @description('Autoscale maximum in RU/s, shared by all containers, or 0 for serverless.')
 param maxThroughput int
-@description('If true, the account uses availability zones.')
+@description('If true, replicas are spread across availability zones, so the account survives an outage of one zone.')
 param zoneRedundant bool
-@description('If true, a delete lock protects the account.')
+@description('If true, the account cannot be deleted until its resource lock is removed.')
 param lock bool
 @description('Resource id of the Log Analytics workspace for control plane logs and RU consumption by partition key. Individual requests are not logged, because that log would be as large as the documents.')
 param workspaceId string

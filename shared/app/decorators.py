@@ -24,7 +24,10 @@ class Decorator(Protocol):
 
 
 class ConsumerApi(ABC):
-    """Declares containers, entities and consumers. An invalid declaration raises `DeclarationError`."""
+    """The methods with which an app declares its containers, queues, topics, event hubs and consumers.
+
+    An invalid declaration raises `DeclarationError`.
+    """
 
     @abstractmethod
     def _declare(self, addition: Declarations) -> None: ...
@@ -44,8 +47,8 @@ class ConsumerApi(ABC):
     def table(self, name: str, *, partition_key: str | Sequence[str]) -> Table:
         """Declare a table in the app's storage account, which consumers can use as their `container=`.
 
-        `partition_key` takes the same forms as in `container`. Consumers of a table cannot use `publishes` or
-        `effects`.
+        `partition_key` takes the same forms as in `container`. A consumer that stores its data in a table cannot
+        publish messages (`publishes`) or declare external calls (`effects`).
         """
         table = Table(name, partition_key if isinstance(partition_key, str) else ",".join(partition_key))
         self._declare(Declarations(containers={name: table}))
@@ -165,7 +168,7 @@ class ConsumerApi(ABC):
 
         * `model`: the response contains only the fields of this model.
         * `writable`: add a PUT function named `put_<name>`, which uses ETags for optimistic concurrency.
-        * `read`: a function that builds the document from the id and the body of a PUT. It implies `writable`.
+        * `read`: a function that builds the document from a PUT's id and body. Setting it also enables `writable`.
         * `is_name`: a function that returns whether an id is valid. An invalid id gets a 404 response.
         * `created_by`: the name of the queue or subscription consumer that creates these documents. A PUT that creates
           a document then runs that consumer's handler, instead of writing the document directly.

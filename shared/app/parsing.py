@@ -30,7 +30,10 @@ _SAFE_MESSAGES = {
 
 
 class _Number(float):
-    """A float that keeps its exact digits from the JSON text, because pydantic builds a `Decimal` from `str(value)`."""
+    """A float whose `str()` keeps all the digits that the number had in the JSON text.
+
+    pydantic builds a `Decimal` from `str(value)`, so an ordinary float would lose digits.
+    """
 
     text: str
 
@@ -46,7 +49,10 @@ class _Number(float):
 
 @cache
 def body_parser(message_type: Any) -> Callable[[bytes], Any]:
-    """Return the parser for `bytes`, `str` or any type that pydantic validates. The parser raises `Malformed`."""
+    """Return a function that parses a message body as `message_type`, and raises `Malformed` if the body is invalid.
+
+    The type can be `bytes`, `str` or any type that pydantic validates.
+    """
     if message_type is bytes:
         return bytes
     if message_type is str:
@@ -129,7 +135,7 @@ def _nodes(schema: object) -> Iterator[dict[str, Any]]:
 
 
 def _lossless(value: object) -> object:
-    """Replace numbers that a float would round with strings, because pydantic's JSON mode reads numbers as floats."""
+    """Convert a number to a string if a float would round it, because pydantic's JSON mode reads numbers as floats."""
     match value:
         case _Number() if Decimal(value.text) != Decimal(repr(value)):
             return value.text

@@ -68,7 +68,8 @@ class Runtime:
         """`app` is a function app, a blueprint or a `Declarations` object. `environment` holds the app settings.
 
         With `check_all`, all settings are validated when the first message arrives, so a bad deployment fails at once.
-        The functions that send outbox messages, and the library's timers, still need only the connection settings.
+        Even then, the library's own functions (those that send outbox messages, and its timers) require only the
+        connection settings, not those declared with `app.setting`.
         """
         self.declarations = declarations = declarations_of(app)
         self.topology = declarations.topology
@@ -145,11 +146,14 @@ class Runtime:
         )
 
     async def sweep(self) -> None:
-        """Send the outbox messages that the change feed missed. A failing container does not stop the others."""
+        """Find and send the outbox messages that the change feed trigger did not send.
+
+        An error in one container does not prevent the others from being processed.
+        """
         await _run_all(relay.sweep() for relay in self.relays.values())
 
     async def reconcile(self) -> None:
-        """Ask the external services about calls whose outcome is unknown, and record the results.
+        """Resolve external calls (such as payments) whose outcome is unknown: query the service and record the result.
 
         An error in one container does not prevent the others from being processed.
         """
@@ -198,8 +202,8 @@ class Runtime:
     def _with_settings_check(self, store: SearchedStore) -> SearchedStore:
         """Wrap a consumer's store so that all settings are validated before its first use.
 
-        Otherwise a missing setting could raise an error inside an external call, and the outcome of that call would be
-        recorded as unknown.
+        Otherwise a missing setting could raise an error during a handler's external call, such as a payment. The
+        library would then be unable to tell whether the call took effect.
         """
 
         async def checked() -> SearchedStore:

@@ -120,7 +120,7 @@ class Subscription:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topic:
-    """A Service Bus topic."""
+    """The settings of a Service Bus topic and its subscriptions in topology.json."""
 
     __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
@@ -165,7 +165,7 @@ class EventHub:
     """The consumer groups that the app reads from. Empty if the app only publishes to this event hub."""
 
     def retention(self) -> RetentionWindow:
-        """Return how long to keep markers: for as long as an event can be read again or resubmitted."""
+        """Return the TTL of deduplication markers. It lasts as long as an event can be reread or resubmitted."""
         return RetentionWindow.covering_stream(
             event_retention=self.message_retention, resubmission_allowance=self.parked_event_resubmission_allowance
         )
@@ -173,7 +173,7 @@ class EventHub:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Container:
-    """A Cosmos DB container."""
+    """The partition key and index settings of a Cosmos DB container in topology.json."""
 
     __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
 
@@ -181,7 +181,10 @@ class Container:
     """The partition key path, such as `/orderId`, `/hotel/code`, `/hotelId:number` (a numeric key) or
     `/tenantId,/userId` (a hierarchical key)."""
     indexed_paths: tuple[IndexedPath, ...] = ()
-    """Index paths such as `/unsent/?`. Each adds to the cost of a write. Ids and partition keys are always indexed."""
+    """The document paths that Cosmos DB indexes, such as `/unsent/?`.
+
+    Each one makes writes cost more request units. Ids and partition keys are always indexed.
+    """
 
     @property
     def partition_property(self) -> str:
@@ -210,7 +213,7 @@ class Topology:
     """The Service Bus topics. A topic cannot have the same name as a queue."""
     event_hubs: ByName[HubName, Annotated[EventHub, covered(EventHub.retention)]] = field(default_factory=dict)
     database: DatabaseName = ""
-    """The Cosmos DB database of all containers. Empty if it is set only by `database=` in the code."""
+    """The Cosmos DB database of all containers. Empty if the name is given only in `IdempotentApp(database=...)`."""
     containers: dict[DatabaseName, Container] = field(default_factory=dict)
     tables: ByName[TableName, Table] = field(default_factory=dict)
     lease_container: DatabaseName = "leases"

@@ -34,7 +34,7 @@ name: `dead-letters` is the `command` attribute of dead_letters.py."""
 class _LazyGroup(click.Group):
     aliases: Mapping[str, str] = {"needs-a-person": "status", "lines": "sessions", "claims": "effects"}
 
-    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
+    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click requires `ctx`, unused here
         return list(COMMANDS)
 
     def resolve_command(
@@ -55,7 +55,8 @@ def _version() -> str:
 
 @click.group(
     cls=_LazyGroup,
-    # These placeholders give click the names and summaries for help, completion and suggestions, without any import.
+    # These placeholders give click the names and summaries that it needs for help, shell completion and suggestions.
+    # The real commands' modules then do not have to be imported.
     commands=[click.Command(name, short_help=summary) for name, summary in COMMANDS.items()],
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )

@@ -14,7 +14,7 @@ from ..operations.history import Event
 _LEFT, _LANE, _TOP, _ROW = 210, 190, 30, 30
 """In pixels: the left margin, the width of a lane, the top margin and the height of an event."""
 _LONGEST_GAP = 60
-"""The maximum extra space between two events, in pixels. It grows with the logarithm of the time between them."""
+"""The extra space between two events grows with the logarithm of the time between them, up to this many pixels."""
 _MAX_LABEL = 22
 """The maximum length of a label, in characters."""
 
@@ -63,7 +63,7 @@ class Diagram:
 
 
 def _receptions(start: Point, points: Sequence[Point]) -> list[Point]:
-    """Find where the message published at `start` was received: its first event in each of the other lanes."""
+    """Return the points at which each other consumer or operator first handled the message published at `start`."""
     first: dict[int, Point] = {}
     for point in points:
         if point.event.message_id == start.event.sends and point.x != start.x:

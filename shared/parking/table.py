@@ -1,6 +1,6 @@
 """Stores each parked event (a rejected event saved for an operator) as a row in Azure Table storage.
 
-Parts that do not fit in the row are first written to blobs.
+If the event's body or metadata is too large for the row, it is written to a blob before the row is written.
 
 docs/decisions/0004-parking.md explains the design. Errors are classified by status code and exception class, never by
 their text.

@@ -7,7 +7,7 @@ from ..idempotency import Document, OutboxStore, Unsent
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 _PAGE = 100
-"""The most documents that `OutboxStore.unsent` returns. One commit always fits: it has at most 99 messages."""
+"""The page size of `OutboxStore.unsent`. A commit has at most 99 outbox messages, so they always fit on one page."""
 
 
 class Backlog:

@@ -1,4 +1,8 @@
-"""Supports code that imports names which function_app.py had in version 0.1, and warns if a fork's edits are unused."""
+"""Backward compatibility with version 0.1 of function_app.py.
+
+The names that it defined can still be imported. If a fork of this repository still declares consumers or resources in
+files that the app no longer uses, a warning is logged.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -11,7 +15,8 @@ from .shop import shop
 _HAND_WIRED = {"consumers.py": b"def declared(", "resources.py": b"def resources(", "wiring.py": b"def _consumers("}
 """The files in shared/ that users of version 0.1 edited to declare their consumers and resources.
 
-Each name maps to text that only the old version of that file contains, which shows that a fork has kept that version.
+Each file name maps to text that occurs only in the old version of the file. Finding that text shows that a fork of this
+repository still has the old version.
 """
 
 

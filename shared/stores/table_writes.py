@@ -1,4 +1,4 @@
-"""Turns a commit's operations into an entity group transaction, which may name each row only once."""
+"""Converts a commit's operations to a Table storage transaction, which allows only one operation per row."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -21,7 +21,7 @@ Table storage needs no such token, because its reads are strongly consistent.
 class Write:
     """A commit's operations on one document, merged into a single write.
 
-    The first operation gives the precondition, and the last gives the content.
+    The write has the precondition (such as an ETag) of the first operation and the content of the last.
     """
 
     index: int
@@ -34,7 +34,7 @@ class Write:
         `expired` is the ETag of an expired row that a create must overwrite, if there is one.
         """
         row = properties_of(partition_key, self.first.id, self.body, now)
-        whole = {"mode": "replace"}  # The default mode, merge, would keep parts of the old JSON and the old expiry.
+        whole = {"mode": "replace"}  # The default mode, merge, would keep properties of the old row, such as expiry.
         match self.first:
             case Create():
                 return ("update", row, whole | _if_match(expired)) if expired else ("create", row, {})
@@ -45,7 +45,7 @@ class Write:
                 return ("delete", row, condition) if self.body is None else ("update", row, whole | condition)
 
     def check(self, row: Row | None, now: datetime) -> None:
-        """Raise `CommitConflict` if the stored row does not meet the condition."""
+        """Raise `CommitConflict` if the stored row does not meet this write's precondition, such as its ETag."""
         document = row.document(now) if row else None
         if not _allowed(self.first, document.etag if document else None):
             raise conflict(self.index, self.first)
@@ -57,7 +57,7 @@ def fold(
     """Merge the operations into one write for each document.
 
     If an operation cannot succeed after an earlier one, such as a second create of the same id, merging stops there.
-    The writes so far are returned with that operation's conflict.
+    Returns the writes merged so far, and the conflict error for that operation (None if all operations were merged).
     """
     writes: dict[str, Write] = {}
     for index, (operation, body) in enumerate(zip(operations, bodies, strict=True)):

@@ -47,7 +47,8 @@ async def trigger(declared: Declared, envelope: Envelope, count: int) -> func.Ht
             with suppress(timer.OccurrenceRejected):
                 await timer.consume(declared, TimerRequest(past_due=count > 1, schedule_status=status))
         case timer.CatchUpConsumer(due=due) if isinstance(sent, Tick):
-            # Do not use the current time: a repeated run must find the same occurrences due as the first run did.
+            # Use the simulated timer event's time instead of the current time. If the event is repeated, `due` then
+            # returns the same scheduled runs as it did the first time.
             moment = sent.due or envelope.sent_at
             with suppress(timer.OccurrenceRejected):
                 await timer.catch_up(replace(declared, due=lambda _: due(moment)))

@@ -43,9 +43,10 @@ class _EventMetadata:
 def arrivals_in(
     events: Sequence[func.EventHubEvent], *, hub: str, attempt: int, keyless: bool, max_body_bytes: int | None = None
 ) -> tuple[Arrival, ...]:
-    """Convert a batch of events to `Arrival` objects, in order. An event that contains CloudEvents gives one for each.
+    """Convert a batch of events to `Arrival` objects, in order.
 
-    `arrivals_of` describes how each delivery gets its id. Raises `MetadataMismatch`.
+    Usually there is one per event. If an event's body is a batch of CloudEvents, there is one per CloudEvent.
+    `arrivals_of` describes how each gets its message id. Raises `MetadataMismatch`.
     """
     if not events:
         return ()
@@ -82,7 +83,7 @@ def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_bod
 
 
 def _delivery(event: func.EventHubEvent, event_metadata: _EventMetadata, *, hub: str, attempt: int) -> Delivery:
-    """Convert an event to a delivery, without looking for CloudEvents in it."""
+    """Convert an event to one `Delivery` object, without unpacking any CloudEvents in its body."""
     system = event_metadata.system
     enqueued_at = event.enqueued_time
     return Delivery(

@@ -42,7 +42,7 @@ policy (WebJobs SDK, `FunctionExecutorExtensions`; Functions host, `SetRetryCont
 
 
 class EventsAreLost(Exception):
-    """The trigger has no unlimited retry policy, so the checkpoint would move past a batch that fails."""
+    """Raised if the trigger lacks an unlimited retry policy, without which the events of a failed batch are lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,15 +52,15 @@ class StreamConsumer[C: Consumes]:
     hub: str
     """The hub's name as the trigger declares it.
 
-    It is part of the deduplication key, because ids are unique per hub.
+    It is part of the deduplication key, because a message id is unique only within one hub.
     """
     consumer: C
     parking: ParkingLot
     """Stores rejected events for an operator."""
     keyless: bool = False
-    """If true, an event without a message id is identified by its partition and sequence number, not rejected.
+    """If true, an event without a message id is accepted, and is identified by its partition and sequence number.
 
-    This detects an event that is read twice, but not one that was sent twice.
+    This detects an event that is read twice, but not one that was sent twice. If false, such an event is rejected.
     """
     observe: Observe = unobserved
     """Wraps each invocation, for example in a tracing span."""
@@ -75,8 +75,8 @@ async def consume[C: Consumes](
     must then be retried, and the events that were already processed are skipped as duplicates. Rejected events are
     parked (saved for an operator) only after every outcome is known.
 
-    Raises `EventsAreLost` for every batch if the trigger has no unlimited retry policy. The batch is processed first,
-    because it will not be retried.
+    Raises `EventsAreLost` for every batch if the trigger has no unlimited retry policy. The batch is processed
+    before that is raised, because the host might not retry it.
     """
     await _consume(subscribed, events, context)
     if context.retry_context.max_retry_count != _UNLIMITED_RETRIES:

@@ -1,8 +1,9 @@
 """Serves GET and PUT requests for whole documents.
 
 PUT is idempotent by itself, so it needs no idempotency key and no deduplication marker. To prevent lost updates, a
-client sends the ETag that it read (RFC 9110, section 13, "Conditional Requests"). If the document already holds a
-message's marker, PUT preserves it. Replacing a document publishes no messages; use an `HttpConsumer` for that.
+client sends the ETag that it read (RFC 9110, section 13, "Conditional Requests"). If the document also serves as the
+deduplication marker of the message that created it, PUT preserves the marker's fields. Replacing a document publishes
+no messages; use an `HttpConsumer` for that.
 """
 
 import json
@@ -41,7 +42,7 @@ class HttpResource:
     """Documents served at a route. The route's `{id}` is both the document id and the partition key value."""
 
     route: str
-    """The route template of the triggers, with the parameter `id`."""
+    """The route template of the GET and PUT triggers. It must contain the parameter `{id}`."""
     store: Store
     is_name: Callable[[str], object]
     """Returns whether an id is valid. A request for any other id gets 404."""
@@ -120,7 +121,10 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
 async def _create(
     resource: HttpResource, creator: Subscribed[IdempotentConsumer[Any]], request: func.HttpRequest, shown: Json
 ) -> func.HttpResponse:
-    """Create the document by passing the request body to `creator` as a message, with the id as its partition key."""
+    """Create the document by passing the request body to the `creator` consumer as a message.
+
+    The `{id}` in the route is used as the message id and as the partition key value.
+    """
     name, body, field = request.route_params["id"], request.get_body(), resource.store.partition_property
     # Add the partition key field by editing the JSON text, because parsing and serializing it could change its numbers.
     if field not in (fields := json_of(body)):
@@ -161,7 +165,8 @@ def _write(name: str, stored: Document | None, members: Body) -> Operation:
         return Create(name, members)
     if existing(stored) is None:
         return recreate(stored, members)
-    # Keep the fields that the client does not send, such as the deduplication marker, the TTL and handlers' fields.
+    # Keep the stored fields that the client does not send, such as the deduplication marker, the TTL and any fields
+    # that message handlers have added.
     return Replace(name, {**stored.whole, **members}, stored.etag)
 
 

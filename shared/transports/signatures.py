@@ -18,7 +18,8 @@ from ..idempotency import Clock, SystemClock, TransientFailure
 SIGNATURE_CLOCK: ContextVar[Clock] = ContextVar("signature_clock")
 """The clock against which signature timestamps are checked in tests. The testing tools `Harness` and `verify` set it.
 
-It is a context variable so that the clock also applies when an app calls a signature check from its own function.
+An app may call a signature check from inside its own function, where those tools cannot replace the check's `clock`.
+A context variable reaches that check too.
 """
 _logger = logging.getLogger(__name__)
 
@@ -50,7 +51,10 @@ class StripeSignature:
 
     secret: Secret | str = field(repr=False)
     tolerance: timedelta = timedelta(minutes=5)
-    """The maximum age of a signature. The default matches Stripe's libraries. Stripe signs each retry again."""
+    """The maximum age of a signature. The default matches Stripe's libraries.
+
+    Late retries are still accepted, because Stripe signs each retry with a new timestamp.
+    """
     clock: Clock | None = None
     """The clock for checking a signature's age. It defaults to the system clock, or to virtual time in tests."""
 

@@ -1,4 +1,6 @@
-"""Receives events over HTTP: CloudEvents, Event Grid events, or any body if the consumer declares how to find its id.
+"""Receives CloudEvents, Event Grid events and other webhook requests over HTTP.
+
+For a body in any other format, the consumer must declare how to find the event's id.
 
 Event Grid drops an event after a 400, 401, 403 or 413 instead of retrying it. So a rejected event is parked (saved for
 an operator) and acknowledged, and a transient failure gets 503. After a 503 the sender retries the whole batch, and the
@@ -104,7 +106,7 @@ def _handshake(allowed_origins: Collection[str], headers: Mapping[str, str]) -> 
 
 
 def parked_deliveries[M](exposed: WebhookConsumer[M], parked: Delivery) -> tuple[Delivery, ...]:
-    """Return the deliveries with which to retry an event that was saved for an operator (parked).
+    """Return the `Delivery` objects to process when an operator retries a rejected event that was saved (parked).
 
     The request's signature is not checked again, because it was checked before the event was saved.
     """
@@ -125,8 +127,8 @@ async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) ->
         _logger.warning("Webhook %s refused a request: %s", consumer.name, error)
         raise
     context = [dict(request.route_params), received[0].query, received[0].headers] if received else []
-    # Two events without an id may differ only in their `ce-` headers. Include those headers, so that two such events
-    # are not saved as one if they are rejected.
+    # `context` becomes part of the key under which a rejected event is saved. Two events without an id may differ only
+    # in their CloudEvents (`ce-`) headers, so include those headers. Otherwise only one of the two would be saved.
     if received and received[0].message_id is None:
         context.append(_attributes(request))
     discriminator = json.dumps(context, sort_keys=True) if any(context) else ""
@@ -158,9 +160,9 @@ def _validation(allowed_origins: Collection[str], body: bytes) -> func.HttpRespo
 
 
 def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[Delivery, ...]:
-    """Return one delivery for each event in the request.
+    """Return one `Delivery` object for each event in the request.
 
-    A body in no known event format becomes one delivery without an id, so its consumer must declare `identity`.
+    A body in no known event format becomes one `Delivery` without an id, so its consumer must declare `identity`.
     """
     attributes = _attributes(request)
     undecoded = Delivery(
@@ -207,8 +209,8 @@ def _decoded(header: str) -> Property:
 def _events[M](exposed: WebhookConsumer[M], carrier: Delivery) -> tuple[Delivery, ...]:
     received = deliveries_in(carrier)
     is_plain = received == (carrier,) and not received[0].rejection
-    # Split a body in the Event Grid schema only if the consumer uses the default id. A consumer that declares its own
-    # `identity` gets the body unchanged.
+    # A body in the Event Grid schema is split into its events only if the consumer identifies events by message id,
+    # which is the default. A consumer that declares its own `identity` gets the body unchanged.
     if is_plain and b'"eventTime"' in carrier.body and getattr(exposed.consumer, "identity", None) is message_id:
         return event_grid.deliveries_in(carrier)
     return received
@@ -238,7 +240,8 @@ def _parked[M](
         case Busy(description=description):
             raise TransientFailure(description)
         case Rejected(reason=reason, description=description):
-            # A webhook event has no stream position. Use a constant one, so that all copies are stored in the same row.
+            # The record needs an Event Hubs partition and sequence number, which a webhook event does not have. Use
+            # constants, so that all copies of the event are saved in the same table row.
             position = Position(hub=f"http/{exposed.route}", partition="webhook", sequence_number=0)
             return ParkedEvent(
                 consumer=exposed.consumer.name,

@@ -37,7 +37,7 @@ async def until_looked_up(desk: Desk) -> int:
 
 
 async def claim_of(desk: Desk, order_id: str) -> dict[str, Any] | None:
-    """Return the marker document that holds a worker's lock on the order during the charge, or None if not locked."""
+    """Return the marker document with which a worker locks the order while charging it, or None if there is none."""
     markers = (await desk.documents("orders", order_id)).get("marker", [])
     return next((each for each in markers if "claimedUntil" in each), None)
 

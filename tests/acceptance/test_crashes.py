@@ -70,7 +70,10 @@ async def test_lost_commit_response_needs_no_redelivery(desk):
 
 
 async def test_a_lock_expires_while_a_second_copy_runs(desk):
-    """Two deliveries run at once. The first fails to complete the message, but nothing is doubled or dead-lettered."""
+    """Two deliveries of one message run at once. The first has lost its lock, so it cannot complete the message.
+
+    The order must still take effect only once, and the message must not be dead-lettered.
+    """
     # Make only the first delivery's commit hang. The test also passes if that commit times out before the second
     # delivery commits.
     await desk.stack.cosmos.fault(operation="Batch", partition_key="K5", when="before", hold=True, times=1)

@@ -44,10 +44,11 @@ async def test_killed_between_commit_and_relay(desk):
 async def test_killed_between_send_and_marking_as_sent(desk, order_id, dropped):
     """The message is resent with the same id. Either the broker drops it, or each subscriber skips the duplicate."""
     before = await counts(desk)
-    await desk.stack.cosmos.fault(operation="Batch", partition_key=order_id, delay_ms=1)  # let the first commit pass
+    # The order's own commit uses up this harmless 1 ms delay, so only the commits after it are blocked.
+    await desk.stack.cosmos.fault(operation="Batch", partition_key=order_id, delay_ms=1)
     await desk.hold_commits(order_id, drop=True)
     await place(desk, order_id)
-    # Three commits hang: one marks the outbox message as sent, and one comes from each subscriber.
+    # Wait until three commits are blocked: one that marks the outbox message as sent, and one for each subscriber.
     await desk.until_held(order_id, 3)
     if not dropped:
         await desk.stack.service_bus.advance_clock(WINDOW_SECONDS)

@@ -303,7 +303,10 @@ def test_a_namespace_accepts_the_forms_that_azure_issues(text: str) -> None:
 
 @pytest.mark.parametrize("text", [text for text in corrupted(NAMESPACE) if "hunter2!" not in text])
 def test_a_damaged_namespace_string_is_reported_under_its_own_name(text: str) -> None:
-    """The variant with a corrupted access key is left out: keys are not validated, as the emulator's is not base64."""
+    """The connection string with a corrupted access key is not tested, because keys are not validated.
+
+    A key cannot be checked for valid base64, because the Service Bus emulator's key is not base64.
+    """
     with pytest.raises(SettingsError, match=r"\ABus: Expected Endpoint"):
         ServiceBusSettings.read({"Bus": text}, "Bus")
 

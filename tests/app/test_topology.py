@@ -24,7 +24,8 @@ def test_queues_are_read_with_their_limits() -> None:
 def test_markers_outlive_a_message_that_is_resubmitted_at_the_last_moment(queue: str) -> None:
     """A duplicate can arrive 28 days late, so markers must last that long.
 
-    It can spend 7 days in the queue, 14 in the dead-letter queue until an operator resubmits it, and 7 more queued.
+    It can spend 7 days in the queue and 14 days in the dead-letter queue. After an operator resubmits it, it can spend
+    another 7 days in the queue.
     """
     assert Topology.read(FILE).queue(queue).retention().duration >= timedelta(days=28)
 

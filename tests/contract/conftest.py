@@ -1,4 +1,4 @@
-"""Fixtures for the store contract tests. The package shares one local Cosmos DB emulator and one Azurite."""
+"""Fixtures for the store contract tests. All these tests share one local Cosmos DB emulator and one Azurite server."""
 
 import os
 from collections.abc import AsyncIterator, Callable
@@ -74,7 +74,7 @@ class Subject:
     events: list[Event]
     advance: Callable[[float], None]
     charges: bool
-    """Whether the store reports request charges."""
+    """Whether the store reports the cost of each request in Cosmos DB request units (RU)."""
     partition: str = field(default_factory=lambda: uuid4().hex)
     document_bytes: int = 2 * 1024 * 1024
 
@@ -149,7 +149,7 @@ def subject(request: pytest.FixtureRequest) -> Subject:
 
 @pytest.fixture(params=["memory", "cosmos"])
 def indexed(request: pytest.FixtureRequest, memory: Subject, cosmos: Subject) -> Subject:
-    """The stores that can query across partitions."""
+    """Run a test once for each store that can query across partitions. Table storage is left out."""
     return memory if request.param == "memory" else cosmos
 
 

@@ -66,10 +66,10 @@ async def test_a_new_message_costs_one_commit(database: Database, cosmos: Subjec
 
 
 async def test_the_requests_that_a_duplicate_costs(database: Database, cosmos: Subject) -> None:
-    """A cached duplicate needs no request.
+    """A duplicate needs no Cosmos DB request if its marker is cached in memory.
 
-    Without the cache, a redelivery needs one read. A duplicate with a delivery count of 1 needs a failed commit and a
-    read.
+    Otherwise, a redelivered message needs one read. A copy that the producer resent (delivery count 1) needs a failed
+    commit and a read.
     """
 
     async def only_writes(message: dict[str, Any], work: Any) -> None:
@@ -88,7 +88,10 @@ async def test_the_requests_that_a_duplicate_costs(database: Database, cosmos: S
 
 
 async def test_a_second_delivery_is_a_duplicate(cosmos: Subject) -> None:
-    """A duplicate gets the first result at any delivery count. The same id with different content is rejected."""
+    """A duplicate returns the result that was stored for the first copy, whatever its delivery count.
+
+    A message with the same id but different content is rejected.
+    """
     first = await consumer(cosmos).consume(delivery())
     assert first == Processed({"total": 5})
     for attempt in (1, 2):
@@ -117,7 +120,7 @@ async def test_a_second_delivery_is_a_duplicate(cosmos: Subject) -> None:
 async def test_a_fault_before_or_after_the_commit_applies_the_message_once(
     database: Database, cosmos: Subject, effect: dict[str, Any], when: When
 ) -> None:
-    """If a commit succeeds but its response is lost, the retry finds a marker, but must not report a duplicate.
+    """If a commit succeeds but its response is lost, the retry finds the marker. It must not report a duplicate.
 
     The consumer recognizes its own marker, because each marker records which attempt wrote it.
     """
@@ -131,7 +134,10 @@ async def test_a_fault_before_or_after_the_commit_applies_the_message_once(
 async def test_a_temporarily_failing_batch_operation_is_retried(
     database: Database, cosmos: Subject, status: int
 ) -> None:
-    """A marker write that fails inside its batch, for example from throttling, does not indicate a duplicate."""
+    """If the batch fails on the marker with an error other than a conflict, such as throttling, the commit is retried.
+
+    The message must not be reported as a duplicate.
+    """
     database.server.faults.add(Fault(operation="Batch", status=status, operation_index=0, times=2))
     outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
     assert outcome == Processed({"total": 5})
@@ -174,9 +180,9 @@ async def test_an_etag_conflict_reruns_the_handler_on_the_current_document(datab
 
 
 async def test_the_bookmark_of_a_conflict_is_the_session_token(database: Database, cosmos: Subject) -> None:
-    """The read that follows a conflict needs the batch's session token to be sure of seeing the existing marker.
+    """After a conflict, a read needs the failed batch's session token to be sure of seeing the existing marker.
 
-    The SDK discards that token, so the store must put it in the exception.
+    The SDK discards that token, so the store must put it in the `bookmark` attribute of the exception.
     """
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     with pytest.raises(Conflict) as refused:

@@ -24,7 +24,7 @@ async def test_replace_and_delete_succeed_with_the_current_etag(subject: Subject
 
 
 async def test_a_commit_can_create_and_delete_the_same_document(subject: Subject) -> None:
-    """A commit uses this pair of operations to require that a document does not exist, without creating it."""
+    """The library uses a create followed by a delete to make a commit fail if a given document already exists."""
     await commit(subject, create("a"), Delete("a", None), create("b"))
     assert await body(subject, "a") is None
     assert await body(subject, "b") == {"id": "b"}
@@ -67,7 +67,7 @@ async def test_a_deleted_document_cannot_be_replaced_or_deleted(subject: Subject
 
 
 async def test_a_deleted_document_can_be_created_again(subject: Subject) -> None:
-    """The deleted document's ETag does not match the new one."""
+    """The recreated document gets a new ETag, so the ETag that was read before the delete no longer matches."""
     await commit(subject, create("a", life=1))
     old = await found(subject, "a")
     await commit(subject, Delete("a", old.etag))

@@ -111,9 +111,9 @@ async def invoke(python: Path, app: Path, function: str, *arguments: str, **sett
 async def test_rejected_message_is_never_completed_by_an_auto_completing_trigger(
     python: Path, installed: Path, tmp_path: Path
 ) -> None:
-    """The host completes a message when the function returns, so a rejection must raise an exception.
+    """A function without a `Settlement` parameter must raise to reject a message, or the host would complete it.
 
-    A function with a `Settlement` parameter can settle messages itself, so it dead-letters the message instead.
+    A function with that parameter can settle messages itself, so it dead-letters the message instead.
     """
     (tmp_path / "function_app.py").write_text(APP + SETTLING)
     # Link the installed package into the app's folder, so that the app imports it instead of the checkout. The checkout

@@ -34,7 +34,7 @@ class Shop:
         await consumer.consume(delivery(raw=body, message_id=id, account=f"sku-{id}"))
 
     async def close(self, now: str) -> int:
-        """Run the timer at `now`, and return the number of summaries and corrections that it processed."""
+        """Run the daily summary timer at `now`. Return how many summaries and summary corrections it processed."""
         self.clock.moment = datetime.fromisoformat(now)
         consumer: IdempotentConsumer[WarehouseDay] = IdempotentConsumer(
             name="close_of_day",
@@ -61,7 +61,7 @@ def shop() -> Shop:
 
 
 async def test_a_day_is_closed_an_hour_after_its_end(shop: Shop) -> None:
-    """Each warehouse gets one summary for all SKUs. Days are in UTC, wherever the warehouse is."""
+    """Each warehouse gets one daily summary that covers all its SKUs. Days are in UTC, wherever the warehouse is."""
     await shop.move("1", "10", "2026-01-30T23:59:59Z")
     await shop.move("2", "-2.50", "2026-01-31T08:00:00+09:00")
     await shop.move("3", "1", "2026-01-30T12:00:00Z", "south")

@@ -1,4 +1,7 @@
-"""Tests the change feed handler that sends outbox messages, with document batches (pages) as the worker sends them."""
+"""Tests the change feed handler that sends outbox messages.
+
+Its input is a batch of changed documents (a page), built as the Functions worker builds it.
+"""
 
 import json
 from collections.abc import Sequence
@@ -22,7 +25,7 @@ def bench() -> RelayBench:
 
 
 def page(*documents: Any) -> func.DocumentList:
-    """Decode the documents from one JSON array, which is how the host sends a page."""
+    """Build a change feed batch by decoding the documents from one JSON array, as the Functions host sends them."""
     read: func.DocumentList = CosmosDBTriggerConverter.decode(
         Datum(json.dumps(documents), "json"), trigger_metadata=None
     )
@@ -81,7 +84,10 @@ async def test_an_undecodable_message_is_parked_and_does_not_block_the_feed(benc
 
 
 async def test_a_partition_key_that_looks_like_a_date_is_still_marked(bench: RelayBench) -> None:
-    """The host reformats date-like strings, so the partition key is read from a copy inside the stored message."""
+    """The Functions host reformats strings that look like dates, which can change a document's partition key value.
+
+    To mark the message as sent, the handler therefore uses a copy of the key that is stored inside the message.
+    """
     account = "2026-01-31T12:00:00.000+00:00"
     (message,) = await documents(bench, await bench.publish("a", account=account))
     await relay(bench.relay(), message | {"account": "01/31/2026 12:00:00"})
@@ -97,7 +103,7 @@ async def test_a_retried_page_skips_messages_that_are_already_marked(bench: Rela
 
 
 async def test_a_page_that_cannot_be_sent_raises(bench: RelayBench) -> None:
-    """Raising makes the host retry the page. If the function returned, the trigger would checkpoint past it."""
+    """Raising makes the host retry the change feed batch. If the function returned, the trigger would skip it."""
     delivered = await documents(bench, await bench.publish("a"))
     bench.senders["events"].fails = down()
     with pytest.raises(TransientFailure):

@@ -109,14 +109,17 @@ def _identity(event: ParkedEvent) -> tuple[object, ...]:
 def test_changing_any_part_of_an_events_identity_changes_its_keys(change: dict[str, Any]) -> None:
     """Each rejected event needs its own table row.
 
-    This holds even if it reuses a message id, shares an Event Hubs event with another CloudEvent, or has the sequence
-    number of an earlier event because the hub was recreated.
+    This holds even if two events have the same message id, or are CloudEvents from the same Event Hubs event. It also
+    holds if they have the same sequence number because the hub was recreated.
     """
     assert keys(parked.event(**change)) != keys(parked.event())
 
 
 def test_names_that_sanitize_to_the_same_text_get_different_keys() -> None:
-    """Characters that Table storage forbids in keys are replaced, so the keys also hold a hash of the originals."""
+    """Characters that Table storage forbids in keys are replaced, which can make two names equal.
+
+    The keys therefore also contain a hash of the original names.
+    """
     assert keys(parked.event(consumer="a/b")) != keys(parked.event(consumer="a#b"))
 
 
@@ -175,7 +178,7 @@ def test_the_message_keeps_everything_but_the_body() -> None:
 
 
 def test_non_json_properties_are_stored_as_text() -> None:
-    """If a property that JSON cannot represent made saving fail, the event would be retried forever."""
+    """Saving must succeed even if JSON cannot represent a property. Otherwise the event would be retried forever."""
     properties: Any = {b"ce_id": "1", b"\xff": 1.5, "when": datetime(2026, 1, 1, tzinfo=UTC)}
     message = json.loads(row_of(parked.event(properties=properties)).entity["Message"])
     assert message["properties"] == {"ce_id": "1", "\\xff": 1.5, "when": {"datetime": "2026-01-01 00:00:00+00:00"}}
@@ -197,7 +200,7 @@ def test_a_body_that_does_not_fit_is_stored_in_a_blob_that_the_row_names() -> No
 
 
 def test_a_message_that_does_not_fit_is_a_blob() -> None:
-    """An event's properties can be as large as the event itself."""
+    """An event's application properties can be too large for a table row, so its metadata is then stored in a blob."""
     properties = {"note": "é" * MAX_MESSAGE_CHARACTERS}
     row = row_of(parked.event(properties=properties))
     assert "Message" not in row.entity

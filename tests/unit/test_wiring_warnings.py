@@ -34,7 +34,7 @@ async def test_a_host_that_completes_nothing_is_reported_once(caplog):
 async def test_copies_and_a_lost_lock_are_not_reported(caplog):
     queue = service_bus.QueueConsumer("orders", Receiver().consumer)
     for sequence_number in range(1, 5):
-        for count in (7, 8):  # the earlier deliveries failed during an outage
+        for count in (7, 8):  # high delivery counts, as if deliveries 1 to 6 had failed during an outage
             await service_bus.consume(queue, delivered(count, sequence_number))
     assert caplog.text == ""
 

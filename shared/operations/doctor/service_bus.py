@@ -1,4 +1,4 @@
-"""Checks that queues, topics and subscriptions match the topology, and that dead-letter queues can be read."""
+"""Checks that queues, topics and subscriptions have the declared settings, and that dead-letter queues can be read."""
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from datetime import timedelta
@@ -117,7 +117,7 @@ async def _check_entity(services: Services, ask: Ask, wanted: Mapping[str, Any])
     try:
         async with services.runtime.clients.brokers.service_bus().administration() as client:
             found = await ask(client)
-    except ClientAuthenticationError as error:  # Service Bus responds with 401 to a missing role
+    except ClientAuthenticationError as error:  # Service Bus returns 401, not 403, if a role assignment is missing
         raise PermissionError from error
     except (ResourceNotFoundError, AttributeError):  # the SDK raises AttributeError if the queue is really a topic
         raise CheckFailed("It does not exist. Deploy the infrastructure.") from None

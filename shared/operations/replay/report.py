@@ -50,10 +50,10 @@ class Report:
 
     processed: int = 0
     missing: int = 0
-    """Messages that a dry run found no marker for."""
+    """In a dry run, the messages that have no deduplication marker, and that a real replay would therefore process."""
     duplicates: int = 0
     stale: int = 0
-    """Messages that were superseded by a later one."""
+    """Messages that were skipped because a later message for the same entity had already been processed."""
     busy: int = 0
     """Messages that another worker was processing."""
     mismatches: int = 0
@@ -63,7 +63,7 @@ class Report:
     failed: int = 0
     """Messages that failed because of an exception or an outage."""
     too_old: int = 0
-    """Messages that were skipped because their markers may have expired."""
+    """Old messages that were skipped because their markers may have expired, so duplicates could go undetected."""
     unreadable: int = 0
     """Entries in the input files that could not be parsed as messages."""
     damaged: int = 0

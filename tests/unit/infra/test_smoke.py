@@ -39,7 +39,7 @@ def test_the_body_gets_the_message_id():
 
 
 def test_counts_are_read_from_resource_manager(resource_manager, monkeypatch):
-    """The response has the format of "Queues - Get" in the Resource Manager API reference."""
+    """The fake response has the format of the "Queues - Get" operation in the Azure Resource Manager API reference."""
     monkeypatch.setenv("AZURE_SUBSCRIPTION_ID", "s")
     monkeypatch.setenv("AZURE_RESOURCE_GROUP", "g")
     path = "/subscriptions/s/resourceGroups/g/providers/Microsoft.ServiceBus/namespaces/bus/queues/deposits"

@@ -19,7 +19,10 @@ from shared.operations.duplicates import duplicates
 
 
 def app(insights: str | None, credential: object = None) -> Any:
-    """Return a fake `Services` with two consumers. `insights` is its Application Insights connection string."""
+    """Return a fake `Services` object, through which the console reaches an app's consumers and Azure resources.
+
+    `insights` is the app's Application Insights connection string.
+    """
     consumers = ("place_order", "register_customer")
     return SimpleNamespace(consumers=consumers, insights=insights, has_storage=True, credential=credential)
 

@@ -25,7 +25,7 @@ from tests.hotel import app
 
 
 class Shop:
-    """A consumer whose store records its calls, and a folder of JSON lines files."""
+    """The test setup: a folder of JSON Lines files to replay, and a consumer whose store records every call."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -84,7 +84,7 @@ async def test_missing_messages_are_processed_and_the_others_are_counted(shop: S
 
 
 async def test_a_dry_run_writes_nothing(shop: Shop) -> None:
-    """A dry run reports how many messages are unprocessed, and how many reuse a processed id with other content."""
+    """A dry run counts the unprocessed messages, and those with the id of a processed message but other content."""
     shop.write("a.jsonl", ("1", 1))
     await shop.replay()
     shop.write("a.jsonl", ("1", 1), ("2", 2), ("1", 9), ("4", 0))
@@ -96,7 +96,7 @@ async def test_a_dry_run_writes_nothing(shop: Shop) -> None:
 
 
 async def test_a_replay_resumes_from_its_journal_after_an_outage(shop: Shop, tmp_path: Path) -> None:
-    """The second run skips the finished entries, but includes them in its report."""
+    """The second run skips the messages that the first run finished, but still counts them in its report."""
     journal = tmp_path / "journal"
     shop.write("a.jsonl", *((str(n), n) for n in range(1, 251)))
     shop.store.on_commit = [*[_succeed] * 3, *[TransientFailure("503")] * 999]
