@@ -1,7 +1,7 @@
 // Creates the Application Insights workbook. Its layout and text are in workbook.json. Each query step (type 3) gets
 // its query from the .kql file with the same name as the step.
 param componentId string
-@description('Names of the consumers that report a rejection to their HTTP client. Their rejections are left out of the failures that need an operator.')
+@description('Names of the HTTP consumers. The workbook does not ask an operator to handle their rejected requests.')
 param httpConsumers array
 param location string
 param tags object

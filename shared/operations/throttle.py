@@ -36,7 +36,7 @@ class Throttle:
         """
         now, delays = asyncio.get_running_loop().time, iter(_RETRY_DELAYS)
         while True:
-            while (wait := self._paid_until - now()) > 0:  # noqa: ASYNC110 - concurrent calls extend the wait
+            while (wait := self._paid_until - now()) > 0:  # noqa: ASYNC110 - other calls may extend the wait; recheck
                 await asyncio.sleep(wait)
             started = now()
             try:
