@@ -17,7 +17,7 @@ class Cost:
     """The cost of one message."""
 
     requests: float
-    """Database requests."""
+    """The average number of database requests."""
     request_units: float
     """The request charge in RU, as estimated by the local Cosmos DB server."""
     cpu_ratio: float

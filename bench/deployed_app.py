@@ -36,12 +36,15 @@ app = func.FunctionApp()
 DONE: Counter[str] = Counter()
 """The number of processed messages or events, by queue or hub."""
 CALLS: Counter[str] = Counter()
-"""Invocations by queue or hub."""
+"""The number of function invocations, by queue or event hub name."""
 OPEN_CLIENTS = AsyncExitStack()
 """Keeps the Cosmos DB clients open for the lifetime of the worker."""
 STAGES_WITH_TELEMETRY = ("telemetry", "logs", "memory")
 SMALL_CACHE = 100
-"""The marker cache size. The cache is full before memory is first measured, so any later growth is a leak."""
+"""How many deduplication markers are cached while the benchmark measures memory use.
+
+A cache this small is full before the first measurement, so any later growth in memory is a leak.
+"""
 MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
 """One MiB in the unit of `ru_maxrss`, which is bytes on macOS and KiB on Linux."""
 
@@ -50,7 +53,8 @@ def stages(whole: IdempotentConsumer[Any], container: str, partition_property: s
     """Return the consumers to measure, by name: copies of `whole` that differ in store, telemetry or cache."""
 
     async def open_store() -> CosmosStore:
-        account = Account.from_connection_string(os.environ["CosmosConnection"])  # noqa: SIM112 - app setting
+        # The app setting's name is mixed case, although the linter expects upper case.
+        account = Account.from_connection_string(os.environ["CosmosConnection"])  # noqa: SIM112
         client = await OPEN_CLIENTS.enter_async_context(open_client(account))
         path = f"/{partition_property}"
         proxy = await open_container(client, wiring.TOPOLOGY.database, container, partition_key_path=path)

@@ -2,8 +2,9 @@
 
     python -m bench.growth [--markers 1000 10000 100000 1000000] [--messages 100] [--rounds 10]
 
-The local database starts from a prepared file with one container for each marker count. The first marker of each
-container is written through the database's own code and then copied with SQL. `measuring.py` describes the method.
+The local Cosmos DB server starts from a prepared SQLite file, with one container for each value of `--markers`. To fill
+a container quickly, one deduplication marker is written with the server's storage code and then copied with SQL.
+`measuring.py` describes how the cost is measured.
 """
 
 import argparse

@@ -26,7 +26,7 @@ class Browser:
     _numbers: Iterator[int] = field(default_factory=itertools.count)
 
     async def goes_to(self, address: str) -> None:
-        """Navigate to a URL."""
+        """Start loading the URL `address` in the tab."""
         await self._call("Page.navigate", url=address)
 
     async def emulates(self, width: int, scheme: str = "light", height: int = 800) -> None:
@@ -42,7 +42,7 @@ class Browser:
         Polling continues even if the browser loads another page in the meantime.
         """
         async with asyncio.timeout(_TIMEOUT):
-            while not (result := await self._evaluate(script)):  # noqa: ASYNC110 - there is no event to wait for
+            while not (result := await self._evaluate(script)):  # noqa: ASYNC110 - no event signals a change, so poll
                 await asyncio.sleep(_POLL)
         return result
 
@@ -80,7 +80,7 @@ async def browser(profile: Path) -> AsyncIterator[Browser]:
     try:
         port = profile / "DevToolsActivePort"
         async with asyncio.timeout(_TIMEOUT):
-            while not (port.exists() and port.read_text()):  # noqa: ASYNC110 - there is no event to wait for
+            while not (port.exists() and port.read_text()):  # noqa: ASYNC110 - poll until Chromium writes the file
                 await asyncio.sleep(_POLL)
         async with aiohttp.ClientSession(f"http://127.0.0.1:{port.read_text().split()[0]}") as session:
             async with session.get("/json/list") as response:

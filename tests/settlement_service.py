@@ -26,7 +26,7 @@ class SettlementService:
     locked: set[str] = field(default_factory=lambda: {LOCK_TOKEN})
     settled: list[tuple[str, ...]] = field(default_factory=list)
     renewed: list[str] = field(default_factory=list)
-    """The session id of each lock renewal."""
+    """The session id from each request to renew a session lock, in the order received."""
     hangs: bool = False
     hangs_on_renewal: int = 0
     """If set to N, the first N lock renewal requests never get a response."""

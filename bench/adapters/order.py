@@ -1,4 +1,4 @@
-"""Parses an order and builds one document from it. Every approach in the comparison does this same work."""
+"""Parses an order and builds one document from it. Every implementation in the benchmark does this work."""
 
 from typing import Any
 

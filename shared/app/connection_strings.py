@@ -9,8 +9,10 @@ from urllib.parse import urlsplit
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", re.IGNORECASE)
 """One label of a host name, the text between two dots (RFC 1123, section 2.1; RFC 1035, section 2.3.4)."""
 _MAX_HOST_LENGTH = 253
-"""The longest host name, in characters. The 255 octets of RFC 1035, section 2.3.4, include a length prefix and a
-terminator."""
+"""The maximum length of a host name, in characters.
+
+RFC 1035, section 2.3.4, allows 255 bytes, but two of those are a length prefix and a terminator.
+"""
 _SCHEMES = frozenset({"https", "http"})
 
 

@@ -14,7 +14,8 @@ from .errors import DeclarationError
 def check_included(include: Include, message_type: Any) -> None:
     """Raise `DeclarationError` if `include` names a field that the message type does not have.
 
-    A misspelt field would never be compared, so two different messages with one id could be mistaken for duplicates.
+    `include` lists the fields that are compared when two messages have the same id. A misspelt field would never be
+    compared, so two different messages could be mistaken for duplicates.
     """
     for path in include.paths:
         types = [message_type]

@@ -12,7 +12,8 @@ from .services import Services
 _CONTAINER = "azure-webjobs-eventhub"
 """The blob container in which the Functions host stores Event Hubs checkpoints.
 
-In Azure/azure-sdk-for-net, `EventHubOptions` defines this name and `BlobCheckpointStoreInternal` the blob names.
+The name comes from `EventHubOptions` in the Azure/azure-sdk-for-net repository. The format of the blob names comes from
+`BlobCheckpointStoreInternal` in the same repository.
 """
 
 

@@ -28,7 +28,7 @@ class Edit:
     partition_key: str | None = None
     """A new partition key. It also replaces any session id, because Service Bus requires the two to be equal."""
     properties: Mapping[str, Property] = field(default_factory=dict, repr=False)
-    """Application properties to set."""
+    """Application properties to add or overwrite. The message's other properties are kept."""
     remove_properties: tuple[str, ...] = ()
 
     def __bool__(self) -> bool:
@@ -68,7 +68,8 @@ class Edit:
             )
         if not message.meaning and (events := deliveries_in(message, len(message.body))) and events[0].meaning:
             return in_binary(replace(events[0], message_id=self.new_id))
-        if trusts_original_id(declared):  # the consumer would use the `originalMessageId` property, not the new id
+        # Remove the `originalMessageId` property if the consumer would deduplicate by it instead of by the new id.
+        if trusts_original_id(declared):
             kept = {name: value for name, value in message.properties.items() if name not in LEGACY.values()}
             message = replace(message, properties=kept)
         return replace(message, message_id=self.new_id)
@@ -85,8 +86,8 @@ def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:
 def options_for(declared: Declared, message: Delivery, function: Callable[[Delivery], object]) -> tuple[str, ...]:
     """Return the `resubmit` command options that an operator needs to change the message's identity or partition.
 
-    `function` is the consumer's `identity` or `partition` function. The options, such as `--body FILE`, edit the
-    message fields that it reads. Their values are placeholders.
+    `function` is the consumer's `identity` or `partition` function. For example, if it reads the message body, the
+    result contains `--body FILE`. `FILE` is a placeholder for the operator to replace.
     """
     deliveries = deliveries_of(declared, message)
     reads = reads_of(function, deliveries[0] if deliveries else message)
@@ -106,7 +107,7 @@ def options_for(declared: Declared, message: Delivery, function: Callable[[Deliv
 def diff(original: Delivery, edited: Delivery) -> list[str]:
     """Return a unified diff of two messages' ids, keys, properties and bodies.
 
-    The caller must escape it for display.
+    The diff contains raw message content, so the caller must escape it before displaying it.
     """
     return list(difflib.unified_diff(_lines(original), _lines(edited), "original", "edited", lineterm="", n=1))
 

@@ -17,7 +17,10 @@ class FailedMessage:
     name: str
     """The name that operators pass to commands to select this message, such as `orders:17`."""
     consumer: str
-    """The consumer's name, even if it was removed from the app. For a queue or subscription without one, its path."""
+    """The name of the consumer that received the message, even if that consumer has since been removed from the app.
+
+    If a queue or subscription has no consumer, this is its Service Bus entity path.
+    """
     source: str
     """Where the message arrived: the name of a queue, topic or event hub, or `http/<route>`."""
     reason: str
@@ -25,10 +28,13 @@ class FailedMessage:
     message_id: str | None
     """The id that the producer gave the message."""
     since: datetime
-    """When the message was enqueued or, if it is a failed event that was parked in a storage table, saved there."""
+    """When a dead-lettered message was enqueued, or when a failed event was saved (parked) in the storage table."""
     body_bytes: int
     state: str | None = None
-    """For a failed event saved (parked) in the table, the operator's action, such as `Discarded`, if any."""
+    """What an operator did with a failed event that was saved (parked) in the storage table, such as `Discarded`.
+
+    None if no operator has handled the event yet, and for dead-lettered messages.
+    """
     aliases: frozenset[str] = field(default=frozenset(), repr=False)
     """Other ids of this message: those of the CloudEvents in it, or the result of a custom `identity` function."""
 
@@ -44,9 +50,10 @@ class OpenMessage:
     A dead-lettered CloudEvent still has its envelope. One that was saved to the table of parked events does not.
     """
     remove: Callable[[str], Awaitable[None]] = field(repr=False)
-    """Deletes a dead-lettered message, or gives a parked event's table row the state passed in, such as `Discarded`.
+    """Removes the message from the list of failed messages. The argument is the new state, such as `Discarded`.
 
-    The message must have been opened with `lock=True`.
+    A dead-lettered message is deleted. A failed event that was saved in the storage table keeps its row, which is
+    updated with the state. The message must have been opened with `lock=True`.
     """
     broker_properties: Mapping[str, Any] = field(default_factory=dict)
     """Service Bus properties that `Delivery` has no field for, keyed by their `ServiceBusMessage` attribute names."""
@@ -90,7 +97,7 @@ class Selection:
     older_than: timedelta | None = None
     younger_than: timedelta | None = None
     settled: bool = False
-    """Include parked events that were resubmitted or discarded."""
+    """If true, also select failed events in the storage table that an operator already resubmitted or discarded."""
 
     def matches(self, message: FailedMessage, now: datetime) -> bool:
         age = now - message.since

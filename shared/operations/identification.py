@@ -33,13 +33,17 @@ def trusts_original_id(declared: Declared) -> bool:
 def as_broker_message(message: Delivery) -> Delivery:
     """Return the message in the form in which it is sent to a broker.
 
-    A CloudEvent that was saved without its envelope is sent in binary mode, with its attributes as properties.
+    If the message is an already parsed CloudEvent, its body holds only the event's data. It is converted to the
+    CloudEvents binary mode, which carries attributes such as `id` and `type` in application properties.
     """
     return in_binary(message) if message.meaning else message
 
 
 def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
-    """Return the deliveries that the consumer would receive for a resubmitted message, one per event in it."""
+    """Return the `Delivery` objects that the consumer would receive if the message were resubmitted.
+
+    Usually there is one. If the body is a batch of events, there is one for each event.
+    """
     if isinstance(declared, WebhookConsumer):
         return parked_deliveries(declared, message)
     if entity_of(declared):
@@ -64,7 +68,10 @@ def partition_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str |
 
 
 def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str | None:
-    """Return the id of the document that holds, or would hold, the delivery's marker. None if it cannot be computed."""
+    """Return the id of the document for the message's deduplication marker, or None if it cannot be computed.
+
+    The document need not exist.
+    """
     with suppress(Exception):
         if key := key_of(consumer, delivery):
             return consumer.placement.marker_id(delivery, key)
@@ -72,7 +79,7 @@ def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str |
 
 
 def aliases_of(declared: Declared | None, message: Delivery) -> frozenset[str]:
-    """Return the message ids and deduplication keys of this message and of the events in it.
+    """Return the message id and deduplication key of this message, and of each event in it if it is a batch.
 
     A marker, or the record of a session that is waiting for this message, may refer to it by any of them.
     """
@@ -113,7 +120,7 @@ def _partition_in_body(definition: str, body: bytes) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Reads:
-    """The names of the `Delivery` fields and application properties that a function accessed."""
+    """The `Delivery` fields and application properties that an app's `identity` or `partition` function accessed."""
 
     fields: set[str]
     properties: set[str]

@@ -28,7 +28,7 @@ type Row = Mapping[str, Any]
 
 
 class NoTelemetry(Exception):
-    """Application Insights cannot be queried. The message is a short cause; docs/console.md explains each one."""
+    """Application Insights cannot be queried. The error message briefly states why; see docs/console.md."""
 
 
 async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:

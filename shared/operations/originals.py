@@ -27,9 +27,9 @@ def snapshot(message: OpenMessage) -> dict[str, Any]:
 
 
 async def save(services: Services, key: str, originals: Mapping[str, Mapping[str, Any]]) -> None:
-    """Store `originals`, which maps item names to their content before an operator changed them, as compressed JSON.
+    """Save the original content of messages that an operator edits or discards, as compressed JSON.
 
-    `key` links the content to the audit trail's record of the change.
+    `originals` maps each message's name in the audit record to its content. `key` links the content to that record.
     """
     data = zlib.compress(json.dumps(originals, default=plain).encode())
     for start in range(0, len(data), _CHUNK_BYTES):
@@ -38,7 +38,7 @@ async def save(services: Services, key: str, originals: Mapping[str, Mapping[str
 
 
 async def load(services: Services, key: str, subject: str) -> dict[str, Any] | None:
-    """Read the content that `save` stored for the item named `subject`. Returns None if it has been deleted."""
+    """Read the content that `save` stored for the message named `subject`. Returns None if it has been deleted."""
     rows = services.read_rows(TABLE, "PartitionKey eq @key", key=key)
     data = b"".join([row["Data"] async for row in rows])
     original: dict[str, Any] | None = json.loads(zlib.decompress(data)).get(subject) if data else None

@@ -21,7 +21,7 @@ PARKED, REFUSED, LATE = "parked outbox message", "refused outbox message", "late
 _LATE_AFTER = timedelta(minutes=5)
 """The age at which an unsent message is reported as late. Sending normally takes under a second.
 
-By this age, the app's periodic query for missed messages (the sweep) also tries to send it.
+The app also queries periodically for unsent messages, and tries to send any that have reached this age.
 """
 _NEVER_SENDABLE = (SendRefusal.TOO_LARGE, SendRefusal.UNSENDABLE)
 

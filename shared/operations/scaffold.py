@@ -1,4 +1,4 @@
-"""Creates a project, or adds the missing files to an existing one."""
+"""Creates a function app project for the `init` command, or adds the missing files to an existing project."""
 
 import json
 import re

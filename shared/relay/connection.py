@@ -11,8 +11,8 @@ from .sender import SendingRefused
 _REQUEST_SECONDS = 15.0
 """The timeout for one request to the broker, including the time to connect.
 
-Within an Azure region, connecting takes a second or two and a send takes milliseconds. A change feed invocation retries
-for 30 s, so this value leaves time for a second attempt.
+Within an Azure region, connecting takes a second or two and a send takes milliseconds. The change feed function that
+sends outbox messages retries for 30 s, so this value leaves time for a second attempt.
 """
 _CLOSE_SECONDS = 2.0
 """The timeout for closing a client, which takes the SDKs up to 1.3 s."""

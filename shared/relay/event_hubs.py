@@ -19,7 +19,10 @@ class EventHubs:
     """Creates senders for one namespace. They share a credential, but the SDK needs a separate connection for each."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
-        """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed."""
+        """`namespace` returns the connection settings.
+
+        It is not called until a client is needed, so an error in the settings is not raised before then.
+        """
         self._namespace = namespace
         self._identity: Identity | None = None
 
@@ -34,8 +37,8 @@ class EventHubs:
     async def spans(self, hub: str) -> Mapping[str, tuple[int, int]]:
         """Return each partition's range of sequence numbers. SDK exceptions are not caught.
 
-        A range is (the number before the oldest retained event, the number of the newest event). The two are equal for
-        an empty partition.
+        A range is a pair: the oldest retained event's sequence number minus one, and the newest event's sequence
+        number. The two are equal for an empty partition.
         """
         async with self._producer(hub) as producer:
             ids = await producer.get_partition_ids()

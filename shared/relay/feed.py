@@ -1,8 +1,8 @@
 """Handles a change feed invocation: finds the outbox messages in a page of documents and sends them.
 
-The change feed never splits a commit across pages, but it delivers the documents of a commit in any order, so each
-message stores its sequence number. The feed also delivers every other change in the container, including messages that
-were just marked as sent. Those documents are inspected and skipped.
+The change feed never splits a transactional batch across pages, but it delivers the batch's documents in any order.
+Each outbox message therefore stores a sequence number. The feed also delivers every other change in the container,
+including messages that were just marked as sent. Those documents are skipped.
 
 If the function raises, the trigger still checkpoints past the page, unless its retry policy is unlimited. Even
 unlimited retries end when the instance stops. A periodic query, `OutboxRelay.sweep`, finds and sends the messages that
@@ -60,7 +60,7 @@ def entries_in(documents: Sequence[func.Document], partition_property: str) -> l
 def _partition_of(body: Mapping[str, object], partition_property: str) -> str:
     try:
         return PartitionKey.parse(partition_property).of(body)
-    # A document without a valid partition key is not an error here. If it is not an outbox document, the caller skips
-    # it. If it is one, `Unsent.read` can take the partition key value from a copy in another field.
+    # A document without a valid partition key is not an error here. Outbox documents keep a copy of the value in
+    # another field, which `Unsent.read` can use instead. The caller skips all other documents.
     except ValueError:
         return ""

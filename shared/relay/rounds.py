@@ -38,7 +38,10 @@ Retrying can help during a deployment, when another running version of the app m
 
 @dataclass(frozen=True, slots=True)
 class Rounds:
-    """Sends messages and records the results, whether they come from the change feed, a query or a new commit."""
+    """Sends outbox messages to the broker and records the results in their documents.
+
+    The messages can come from the change feed, from a query for unsent messages, or from a handler's recent commit.
+    """
 
     store: OutboxStore
     outlets: Mapping[str, Outlet]
@@ -53,9 +56,10 @@ class Rounds:
     async def see_through(
         self, entries: Sequence[Unsent], patience: float, meanwhile: Callable[[Sequence[Unsent]], Awaitable[None]]
     ) -> None:
-        """Send the messages of a change feed page, retrying for up to `patience` seconds. Then raise the last error.
+        """Send the outbox messages from one change feed page, retrying for up to `patience` seconds.
 
-        `meanwhile` is called with the remaining messages after each failed attempt.
+        If time runs out, the last error is raised. `meanwhile` is called with the remaining messages after each failed
+        attempt.
         """
         deadline = self.clock.monotonic() + patience
         pause = _FIRST_PAUSE
@@ -102,8 +106,8 @@ class Rounds:
         if result.failure:
             self._report_retry(name, len(result.left), result.failure)
         left = {id(entry) for entry in (*result.left, *unmarked)}
-        # When the broker refuses a message, a document is written that makes the partition's later messages wait. If
-        # that write failed, retry those messages together with the refused one, so that they cannot overtake it.
+        # With `KEY_WAITS`, no later message in a partition may be sent before a message that the broker refused.
+        # Normally a Cosmos DB document records that they must wait. If writing it failed, retry them all together.
         unblocked = {entry.partition for entry, _ in result.refused if key_waits and id(entry) in left}
         return [
             each for each in entries if id(each) in left or each.partition in unblocked
@@ -124,7 +128,7 @@ class Rounds:
 class _UndeclaredSender:
     """Used in place of a real sender when the app does not declare a message's destination. Every send fails."""
 
-    async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:  # noqa: ARG002 - required by `Sender`
+    async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:  # noqa: ARG002 - implements `Sender`
         raise SendingRefused(
             SendRefusal.NO_SUCH_DESTINATION,
             "The app does not declare this destination. Declare it again, or discard the message.",

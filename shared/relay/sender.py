@@ -30,7 +30,7 @@ class Sender(Protocol):
     """A connection to one destination. It opens on first use, stays open, and reopens after a failure."""
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """Send the first message, and any others that can share its request. Return those that were acknowledged.
+        """Send the first message and any others that can go in the same batch. Return those that the broker accepted.
 
         Messages with the same session id or partition key must be sent in the given order.
 

@@ -1,6 +1,6 @@
-"""Provides a blueprint with all of the sample except the two consumers that function_app.py declares itself.
+"""Provides a blueprint with the sample app's functions, except the two consumers that function_app.py declares.
 
-It is derived from the `shop` blueprint, so that it includes any consumer that a user has added there.
+It is derived from the sample's full blueprint, `shop`, so that it includes any consumer that a user adds there.
 """
 
 from dataclasses import replace

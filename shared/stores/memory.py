@@ -69,7 +69,7 @@ class MemoryStore:
     clock: Clock = field(default_factory=SystemClock)
     """Used to check whether documents have expired."""
     hook: Hook = silent
-    """Receives a telemetry event (`StoreCall`) for every call that passes validation."""
+    """Receives a telemetry event (`StoreCall`) for every call to this store, unless the arguments are invalid."""
     container: str = "memory"
     """The container name to report in telemetry."""
     limits: Limits = field(default_factory=Limits)

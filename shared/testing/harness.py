@@ -18,7 +18,7 @@ _MAX_CHAIN = 1_000
 Exceeding it suggests that handlers are publishing to each other in a loop.
 """
 _MAX_WAIT = timedelta(days=1)
-"""The limit on virtual time for one invocation, far longer than any function timeout."""
+"""How long one invocation may run on the simulated clock before the test fails. Any function timeout is far shorter."""
 _STUCK_SECONDS = 5.0
 """How many real seconds a handler may stay blocked on something that the test controls, such as an `asyncio.Event`."""
 _POLL_SECONDS = 0.001
@@ -39,8 +39,8 @@ class _MessageFields(TypedDict, total=False):
 class Harness:
     """Runs the functions of an app or blueprint in memory, with virtual time and no Azure services.
 
-    Calls that are awaited together, as with `asyncio.gather`, interleave at every store call. An exception in a
-    handler is raised to the test at once.
+    To process messages concurrently, pass several `send` calls to `asyncio.gather`. Their handlers then take turns at
+    every database read or write. An exception in a handler is raised to the test at once.
     """
 
     def __init__(
@@ -58,8 +58,8 @@ class Harness:
 
         * `effects`: fakes for external calls, by effect name. Each is a result, an exception, or a function that takes
           the `EffectCall`.
-        * `real_effects`: if true, an effect without a fake runs the handler's own callable. Otherwise it returns a
-          placeholder: a string, or a value of its `result_shape`.
+        * `real_effects`: if true, an external call that has no fake is really made. Otherwise it returns a placeholder:
+          a string, or a value of the type that the handler passed as `result_shape`.
         * `dependencies`: replacement objects, keyed by the value that `app.dependency` returned.
         * `settings`: values for `app.setting`, by name.
         * `route`: whether published messages are delivered to the app's own consumers.
@@ -81,8 +81,9 @@ class Harness:
     async def send(self, source: str, body: object, **fields: Unpack[_MessageFields]) -> Outcome:
         """Deliver a `Message` with these fields, and return its outcome.
 
-        If there are several outcomes (subscriptions, or a batch of CloudEvents), returns the first rejection, or else
-        the first outcome. Raises `TransientFailure` if the broker would have to deliver the message again.
+        A message has several outcomes if it reaches several subscriptions or holds a batch of CloudEvents. The first
+        rejection is then returned, or the first outcome if nothing was rejected. Raises `TransientFailure` if the
+        broker would have to deliver the message again.
         """
         return _outcome(await self._submit(Message(source, body, **fields)))
 
@@ -107,13 +108,14 @@ class Harness:
         """Send a `Request` with these fields to an HTTP route, webhook or resource."""
         request = Request(method, path, body, idempotency_key=idempotency_key, headers=headers or {})
         (invocation,) = await self._submit(request)
-        assert invocation.response  # noqa: S101 - an HTTP function responds or raises
+        assert invocation.response  # noqa: S101 - narrows the type; an HTTP function that did not raise has a response
         return invocation.response
 
     async def run_timer(self, name: str, due: datetime | None = None) -> list[Outcome]:
-        """Run the timer function `name` as if it fired at `due`, and return an outcome for each occurrence it handles.
+        """Run the timer function `name` as if it fired at `due`. Return an outcome for each scheduled run it handles.
 
-        `due` defaults to the most recent occurrence of the timer's `every=` interval, or to now if it has no interval.
+        If the timer has an `every=` interval, `due` defaults to its most recent scheduled time. Otherwise `due`
+        defaults to now.
         """
         tick = Tick(name, due)
         if due and due > self.now:

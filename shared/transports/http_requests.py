@@ -13,8 +13,9 @@ CREDENTIAL_PARAMETERS = frozenset(
     {"code", "sig", "signature", "token", "accesstoken", "idtoken", "apikey", "subscriptionkey", "aegsaskey"}
     | {"secret", "clientsecret", "password"}
 )
-"""Query parameters that hold credentials, and so are never compared, stored or passed to a handler.
+"""Query parameters that hold credentials. They are never stored or passed to a handler.
 
+They are also ignored when a repeated request is compared with the original.
 Names are matched without regard to case, `-` and `_`.
 """
 _TRACE = ("traceparent", "tracestate")
@@ -23,8 +24,9 @@ _TRACE = ("traceparent", "tracestate")
 def body_of(request: func.HttpRequest) -> bytes:
     """Return the request body. Raises `ProblemError` (411) if the Functions host may have dropped it.
 
-    The host passes a body on only if Content-Length is above 0 (Functions host, `ToRpcHttp`), so a chunked one arrives
-    empty. A request with neither Content-Length nor Transfer-Encoding has no body (RFC 9112, section 6.3).
+    The host forwards a body to the worker only if Content-Length is above 0 (see `ToRpcHttp` in the host's source), so
+    a chunked body arrives empty. A request with neither Content-Length nor Transfer-Encoding has no body to drop
+    (RFC 9112, section 6.3).
     """
     body, headers = request.get_body(), request.headers
     if not body and (headers.get("content-length", "0").strip() != "0" or "transfer-encoding" in headers):

@@ -22,14 +22,17 @@ It is set only if that source differs from the queue, topic or event hub to whic
 CONSUMER = "idempotency.resubmittedTo"
 """The property that names the only consumer that should process the message. Without it, all consumers do."""
 SYSTEM_PROPERTIES = "idempotency.systemProperties"
-"""The property that holds IoT Hub's system properties as JSON, because a sender cannot set system properties itself."""
+"""The application property that carries an event's IoT Hub system properties, as JSON, when the event is resubmitted.
+
+It is needed because a sender cannot set system properties itself.
+"""
 
 LEGACY = {MESSAGE_ID: "originalMessageId", SOURCE: "originalSource", CONSUMER: "resubmittedTo"}
 """Maps each property name to the unprefixed name that an earlier release (commit 69464a0) reads and writes.
 
-Some producers use `originalMessageId` and `originalSource` for their own purposes. These two therefore identify a
-message in only two cases: the message also has `resubmittedTo`, which that release's tools always set, or the consumer
-sets `trust_original_message_id`.
+Some producers use `originalMessageId` and `originalSource` for their own purposes, so these are normally not used for
+deduplication. They are used if the message also has `resubmittedTo`, which the earlier release's tools always set.
+They are also used if the consumer sets `trust_original_message_id`.
 """
 _IOT_HUB = ("iothub-", "dt-")
 
@@ -77,8 +80,8 @@ def is_for(consumer: str, delivery: Delivery) -> bool:
 def sent_again(delivery: Delivery, entity: str, consumer: str) -> Mapping[str, str]:
     """Return the properties to add when a delivery is resubmitted to a queue, topic or hub (`entity`) for one consumer.
 
-    The deployed app may be older than the tool that resubmits. So the property names of release 69464a0 are set too,
-    unless the producer already uses them.
+    The deployed app may be older than the tool that resubmits. So each value is also set under the name that an earlier
+    release reads (see `LEGACY`), unless the producer already uses that name.
     """
     added = {MESSAGE_ID: delivery.message_id} if delivery.message_id else {}
     added |= {SOURCE: delivery.source} if delivery.source != entity else {}
@@ -99,7 +102,8 @@ def producer_properties(properties: Mapping[str, Property]) -> dict[str, Propert
     added = {*LEGACY, SYSTEM_PROPERTIES}
     if CONSUMER in properties:
         added |= {old for new, old in LEGACY.items() if properties.get(old) == properties.get(new)}
-        # `sent_again` adds no `originalMessageId` if the producer set `originalSource`, so in that case keep both.
+        # If the producer set `originalSource`, the resubmission did not add `originalMessageId` (see `sent_again`).
+        # In that case both properties are the producer's own, so keep them.
         if LEGACY[SOURCE] not in added:
             added.discard(LEGACY[MESSAGE_ID])
     elif LEGACY[CONSUMER] in properties:

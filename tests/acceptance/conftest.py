@@ -29,7 +29,10 @@ async def open_desk(stack: Stack) -> AsyncIterator[Desk]:
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def desk(open_desk: Desk) -> AsyncIterator[Desk]:
-    """Yield the test driver. After the test, clear the injected database faults and let all messages finish."""
+    """Yield the object through which a test sends messages to the app and inspects the results.
+
+    After the test, clear the injected database faults and wait until the app has processed all messages.
+    """
     yield open_desk
     await open_desk.release_all()
     await open_desk.until_quiet()

@@ -1,4 +1,4 @@
-"""Helpers to send events to an event hub, replay them, and read the app's checkpoints and stored rejected events."""
+"""Helpers to send events to an event hub, replay them, and read the app's checkpoints and the events it rejected."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -49,7 +49,7 @@ class Stream:
             yield cls(desk, hub, producer, blobs, tables)
 
     async def send(self, key: str | None, events: Sequence[tuple[str | None, bytes]]) -> None:
-        """Send events, given as message id and body, in one batch under a partition key."""
+        """Send `events`, which are (message id, body) pairs, in one batch with the partition key `key`."""
         batch = await self.producer.create_batch(partition_key=key)
         for message_id, body in events:
             event = EventData(body)

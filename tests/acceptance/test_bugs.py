@@ -36,8 +36,8 @@ async def test_message_that_triggers_a_bug_is_dead_lettered_after_three_deliveri
     await desk.send("orders", place_order_body("F1"), "F1/placed")
     await desk.until_empty()
     await desk.send("orders", place_order_body("F2", customerId="stumble"), "F2/placed")
-    # The worker dead-letters F2 only if a message that starts after F2's failure succeeds, which shows that the handler
-    # is not failing for every message. So wait for F2's error before sending F3.
+    # The library does not dead-letter F2 while the handler might be failing for every message. Another message must
+    # first start after F2's failure and succeed. So wait for F2's error before sending F3.
     await eventually(lambda: "KeyError" in desk.app_log())
     await desk.send("orders", place_order_body("F3"), "F3/placed")
     await desk.until_empty()

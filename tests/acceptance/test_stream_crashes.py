@@ -108,7 +108,7 @@ async def test_two_owners_of_a_partition_have_one_effect(desk, stream):
         assert await stream.delivered_again() > again
         await desk.release_all()
         await desk.until_idle(second)
-    # The first host may have overwritten the second host's checkpoint with an older one. It rereads from there only
-    # after the second host has stopped, so the wait for the final checkpoints must come here.
+    # Wait for the final checkpoints only now that the second host has stopped. The first host may have overwritten the
+    # second host's checkpoint with an older one, and cannot reread those events while the second host is running.
     await stream.until_read()
     assert [await level(desk, sku) for sku in skus] == [expected_level(5)] * len(skus)

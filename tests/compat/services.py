@@ -23,7 +23,10 @@ _MORE_CONTAINERS = {"rooms": {"partitionKeyPath": "/hotelId:number"}, "users": {
 
 @asynccontextmanager
 async def running(topology_text, folder):
-    """Start empty services and yield their app settings. The containers that decorated.py needs are created too."""
+    """Start local Cosmos DB and Azurite without data, and yield the app settings that connect to them.
+
+    The containers in `topology_text` are created, plus those that the test app in decorated.py needs.
+    """
     content, topology = json.loads(topology_text), folder / "services.json"
     topology.write_text(json.dumps(content | {"containers": content["containers"] | _MORE_CONTAINERS}))
     async with AsyncExitStack() as exits:

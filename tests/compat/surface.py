@@ -50,9 +50,10 @@ def public_names():
 
 
 def describe(qualified):
-    """Return the signature of `module:name` in a short form, such as `async (a b= * c= **)`.
+    """Return the signature of `module:name` in a short form.
 
-    `=` marks a parameter with a default. Return "" if the object has no signature, and None if it does not exist.
+    For example, `async def f(a, b=1, *, c=2, **rest)` becomes `async (a b= * c= **)`.
+    Return "" if the object has no signature, and None if it does not exist.
     """
     module, _, path = qualified.partition(":")
     try:

@@ -24,7 +24,7 @@ EXEMPT = (
     # These methods and functions may change, because only the library's own modules called them.
     *(f"*:IdempotentConsumer.{name}" for name in ("attempts", "recall", "remember", "settle")),
     *("*.work.lines:with_missing", "*.work.lines:without_done"),
-    # These have different parameters in different releases. test_programs.py checks that both forms work.
+    # Earlier releases gave these functions two different signatures. test_programs.py checks that both still work.
     *("*:CompletedMarkers.recall", "*:CompletedMarkers.remember", "shared.transports.service_bus:deliveries"),
 )
 

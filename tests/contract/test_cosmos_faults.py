@@ -171,7 +171,7 @@ async def test_a_failed_read_is_transient(database: Database, cosmos: Subject, s
 
 
 async def test_a_read_of_a_missing_container_is_transient(database: Database, cosmos: Subject) -> None:
-    """This 404 does not mean that the document is absent. Messages wait until an operator creates the container."""
+    """A 404 with substatus 1003 means that the container is missing. Messages wait until an operator creates it."""
     await cosmos.store.commit(cosmos.partition, [Create("marker", {})])
     database.server.faults.add(Fault(operation="Read", status=404, substatus=1003))
     with pytest.raises(TransientFailure):
@@ -216,10 +216,7 @@ async def test_reads_never_go_backwards(
 async def test_a_read_without_a_response_is_transient(
     database: Database, cosmos: Subject, fault: dict[str, Any]
 ) -> None:
-    """The connection drops or the read times out.
-
-    The fault is injected twice, because aiohttp retries a read once after a dropped connection.
-    """
+    """The fault is injected twice, because aiohttp retries a read once after a dropped connection."""
     store = database.store(read_seconds=_TIMEOUT_SECONDS, hook=cosmos.events.append)
     database.server.faults.add(Fault(operation="Read", times=2, **fault))
     with pytest.raises(TransientFailure) as failed:

@@ -1,7 +1,7 @@
-"""Tests how senders classify each broker error.
+"""Tests which exception the Service Bus and Event Hubs senders raise for each broker error.
 
-A refusal (`SendingRefused`) is either not retried or retried for a limited time. A `TransientFailure` is retried
-indefinitely.
+The exception decides how the message is retried. After `SendingRefused`, it is retried for a limited time or not at
+all. After `TransientFailure`, it is retried indefinitely.
 """
 
 from dataclasses import dataclass
@@ -31,7 +31,7 @@ def sender(kind: DestinationKind, connection_string: str) -> Sender:
 
 
 async def failure(kind: DestinationKind, respond: Responder) -> Exception:
-    """Return the exception that the sender raises when the broker responds in this way."""
+    """Return the exception that the sender raises when a fake broker handles the message with `respond`."""
     async with refusing(respond) as broker:
         client = sender(kind, broker.connection_string)
         with pytest.raises((SendingRefused, TransientFailure)) as raised:

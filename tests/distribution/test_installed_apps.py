@@ -25,7 +25,7 @@ def running(installed, tmp_path):
         """Run `file` as a function app, and yield the local services and a `Runtime` for reading the app's data.
 
         `topology` is a file that lists the queues, topics, event hubs and containers for the local services to create.
-        By default, the list comes from the app in `declared_in`. The running app is not given this file.
+        The running app is not given this file. By default, the list comes from the app in the file `declared_in`.
         """
         app = runpy.run_path(APPS / declared_in)["app"]
         shutil.copy(APPS / file, tmp_path / "function_app.py")

@@ -115,7 +115,7 @@ async def test_a_store_that_never_opens_raises_when_the_retry_budget_runs_out() 
 
 @pytest.mark.parametrize("failure", [UnicodeError, ValueError, KeyError, AttributeError, RuntimeError])
 async def test_any_error_while_opening_is_transient(failure: type[Exception]) -> None:
-    """The error names the exception's class but not its text, which may contain an account key."""
+    """The error includes the original exception's class name but not its text, which may contain an account key."""
     store = LateStore(Opening(failures=1, failure=failure), "orderId")
     with pytest.raises(TransientFailure, match=failure.__name__) as raised:
         await store.read("1", "a")

@@ -36,7 +36,7 @@ def test_a_description_is_truncated_to_the_service_bus_limit() -> None:
 
 
 def test_a_lone_surrogate_in_a_description_is_escaped() -> None:
-    """A field name that is not valid Unicode must not prevent dead-lettering."""
+    """The description can quote a field name from the message. Invalid Unicode in it must not fail dead-lettering."""
     settled = settlement_of([Rejected(Reason.MALFORMED, "lines.\ud800: Extra inputs are not permitted")])
     assert settled is not None
     assert settled.description == r"lines.\ud800: Extra inputs are not permitted"

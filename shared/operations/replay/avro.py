@@ -26,8 +26,8 @@ _MAX_HEADER = 2**20
 _MAX_READS = 100_000
 """The maximum number of `read` calls while decoding one record.
 
-This limits the number of properties that an event can have, because they take far more space in memory than in the
-file. Decoding one property takes about five reads.
+An event's properties take far more space in memory than in the file, so their number must be limited. Decoding one
+property takes about five reads, so this allows about 20,000 properties.
 """
 _MAGIC, _SYNC_BYTES = b"Obj\x01", 16
 _PRIMITIVES = ("boolean", "int", "long", "float", "double", "bytes", "string")

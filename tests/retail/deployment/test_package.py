@@ -97,7 +97,7 @@ def test_app_loads_from_the_package_alone(package):
 
 
 def test_the_worker_indexes_every_function_of_the_package(package, tmp_path):
-    """As in Azure, Microsoft's worker adds only its own runtime library to the path."""
+    """As in Azure, `sys.path` holds the deployment package and the Python worker's runtime, but no other library."""
     link_libraries(tmp_path, {"azure-functions-runtime"})
     (tmp_path / "local").symlink_to(ROOT / "local")
     path = [str(package), str(package / LIBRARIES), str(tmp_path)]
@@ -107,7 +107,7 @@ def test_the_worker_indexes_every_function_of_the_package(package, tmp_path):
 def test_package_without_pydantic_does_not_load(package, tmp_path):
     """Removing a dependency must break the import. Otherwise the tests that load the package would prove nothing."""
     link_libraries(tmp_path, installed_for([one for one in requirements() if one.name != "pydantic"]))
-    result = subprocess.run(  # noqa: S603 - our own interpreter and script
+    result = subprocess.run(  # noqa: S603 - the command contains no untrusted input
         command(LOAD, path=[str(package), str(tmp_path)]), cwd=package, capture_output=True, text=True, check=False
     )
     assert "No module named 'pydantic'" in result.stderr

@@ -28,7 +28,7 @@ class Loop:
     """A Bicep for-expression: `[for item in <over>: <body>]`."""
 
     over: str
-    """The source text of the collection."""
+    """The source text of the collection that the loop iterates over."""
     body: Value
 
 
@@ -44,7 +44,7 @@ class Resource:
     condition: str | None
     """The source text of the `if (…)` condition."""
     over: str | None
-    """The source text of the collection, if the declaration is a loop."""
+    """If the resource is declared with `[for item in collection: ...]`, the source text of `collection`."""
     body: Mapping[str, Value]
 
 
@@ -61,8 +61,6 @@ class Module:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BicepFile:
-    """The declarations of one Bicep file."""
-
     path: Path
     scope: str
     """The target scope, which defaults to `resourceGroup`."""

@@ -14,7 +14,8 @@ ADDRESS_PROPERTY = {
     "EventHubConnection": "fullyQualifiedNamespace",
     "CosmosConnection": "accountEndpoint",
 }
-# Flex Consumption rejects these settings or has replaced them with functionAppConfig ("App settings reference").
+# Flex Consumption rejects these settings or has replaced them with functionAppConfig.
+# The source is "App settings reference" in the Azure Functions documentation.
 NOT_ON_FLEX = re.compile(
     "FUNCTIONS_WORKER_RUNTIME|FUNCTIONS_EXTENSION_VERSION|FUNCTIONS_WORKER_PROCESS_COUNT|WEBSITE_RUN_FROM_PACKAGE"
     "|WEBSITE_CONTENT.*|SCM_DO_BUILD_DURING_DEPLOYMENT|ENABLE_ORYX_BUILD"

@@ -59,7 +59,7 @@ def test_only_environment_name_and_location_are_required():
 
 
 def test_values_have_the_types_of_their_parameters():
-    """azd converts strings to booleans and integers, so the defaults must be convertible."""
+    """The defaults in main.parameters.json are strings, which azd must be able to convert to `bool` or `int`."""
     source = (INFRA / "main.bicep").read_text()
     types = dict(re.findall(r"^param (\w+) (\w+)", source, re.MULTILINE))
     for name, one in GIVEN.items():
