@@ -1,8 +1,8 @@
 """Measures CPU time, requests, request charge and latency per message for several consumer implementations.
 
 The implementations (variants) run one after another in one process, against a local database in a separate process.
-Their order is reversed in every round. For each kind of delivery (phase), such as new or redelivered, the report shows
-the median over the rounds and the ratio to a baseline variant.
+This is repeated for several rounds, and the order is reversed each time. New messages and each kind of duplicate are
+reported separately. The report shows the median over the rounds and the ratio to a baseline implementation.
 """
 
 import asyncio
@@ -28,13 +28,13 @@ class Phase(StrEnum):
     """The kinds of delivery that are measured. Each round delivers the same messages once per phase, in this order."""
 
     NEW = "new"
-    """The first delivery."""
+    """A message that no process has handled before."""
     HOT = "hot duplicate"
     """A duplicate sent to the process that handled the original message and still has it in its cache."""
     REDELIVERED = "redelivered"
-    """A copy with a delivery count of 2, sent to a process with an empty cache."""
+    """A duplicate that the broker redelivered (delivery count 2). The receiving process has not cached the original."""
     COLD = "cold duplicate"
-    """A copy with a delivery count of 1, sent to a process with an empty cache."""
+    """A duplicate that the producer resent (delivery count 1). The receiving process has not cached the original."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,19 +42,19 @@ class Variant:
     """One implementation of message processing to be measured."""
 
     name: str
-    """The label of its table row."""
+    """The implementation's label in the tables of results."""
     handle: Callable[[Any], Any]
     """Processes one message. It is a coroutine function, or a blocking function if `threads` is set."""
     prepare: Callable[[Delivery], Any] = lambda delivery: delivery
     """Converts a delivery into the argument of `handle`. The conversion is not timed."""
     reset: Callable[[], None] = lambda: None
-    """Clears the variant's in-process cache."""
+    """Clears the implementation's in-process cache of processed messages."""
     context: Callable[[], AbstractContextManager[Any]] = nullcontext
-    """Returns a context manager that sets process-wide state, such as a log level, while this variant is measured."""
+    """Returns a context manager that sets process-wide state, such as a log level, during the measurement."""
     threads: bool = False
     """Whether `handle` is blocking and needs one thread per concurrent message."""
     baseline: str | None = None
-    """The name of the variant to compare with. None means the first variant."""
+    """The name of the implementation to compare this one's CPU time with. None means the first one in the list."""
 
 
 @dataclass(slots=True)

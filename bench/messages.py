@@ -2,9 +2,9 @@
 
     python -m bench.messages [--messages 100] [--rounds 15] [--at-once 1 32] [--new-only] [--profile]
 
-Microsoft's SDK talks to the local Cosmos DB server, which runs in a separate process. The baseline parses the message
-and sends its document and a prepared marker in one transactional batch, with no error handling. For a duplicate, it
-reads the marker. `measuring.py` describes the method.
+Microsoft's SDK talks to the local Cosmos DB server, which runs in a separate process. The bare SDK code parses the
+message, and writes its document and a prebuilt deduplication marker in one transactional batch, with no error handling.
+For a duplicate, it only reads the marker. `measuring.py` describes the method.
 """
 
 import argparse
@@ -97,7 +97,7 @@ async def keep_order(order: PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
 
 
 def as_service_bus_message(delivery: Delivery) -> ServiceBusMessage:
-    """Convert a delivery to the object that the Functions worker passes to a Service Bus trigger."""
+    """Convert a `Delivery` to the object that the Functions worker passes to a Service Bus trigger."""
     return ServiceBusMessage(
         body=delivery.body,
         message_id=str(delivery.message_id),
@@ -115,7 +115,7 @@ class Baseline:
 
     container: ContainerProxy
     marker: dict[str, Any]
-    """A prepared marker. Only its id and partition key change from message to message."""
+    """A template for the deduplication marker. Only its id and partition key change from message to message."""
     done: set[str] = field(default_factory=set)
 
     async def handle(self, delivery: Delivery) -> None:
@@ -132,7 +132,7 @@ class Baseline:
 
 
 class Library:
-    """Runs the `keep_order` consumer of this library against the given store."""
+    """Processes orders with this library, by running the `keep_order` handler against the given store."""
 
     def __init__(self, store: SearchedStore, telemetry: Telemetry | None = None) -> None:
         self._adapters = Adapters(store=lambda _: store, telemetry=telemetry, hook=None if telemetry else silent)
@@ -199,7 +199,10 @@ def info_logs(handler: logging.Handler) -> Iterator[None]:
 def with_telemetry(
     name: str, container: ContainerProxy, sampler: Sampler | None = None, *, log_every_event: bool = False
 ) -> Variant:
-    """Return a benchmark case that runs the library's trigger function with telemetry, by default as when deployed."""
+    """Return a benchmark case that runs the library's trigger function with telemetry.
+
+    The default sampling and logging settings are those of a deployed app.
+    """
     records = LoggerProvider()
     records.add_log_record_processor(BatchLogRecordProcessor(DiscardingExporter()))
     handler = LoggingHandler(logger_provider=records)

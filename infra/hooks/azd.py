@@ -40,7 +40,7 @@ def resource(group: str, path: str) -> Any:
     """Read a resource's properties from Azure Resource Manager. Raises `OSError`, or its subclass `HTTPError`."""
     token = json.loads(run("auth", "token", "--output", "json"))["token"]
     url = f"{RESOURCE_MANAGER}/subscriptions/{value('AZURE_SUBSCRIPTION_ID')}/resourceGroups/{group}/providers/{path}"
-    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})  # noqa: S310 - fixed scheme
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})  # noqa: S310 - always HTTPS
     with urllib.request.urlopen(request, timeout=_TIMEOUT) as response:  # noqa: S310
         return json.load(response)["properties"]
 

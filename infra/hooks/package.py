@@ -34,7 +34,7 @@ def install(python: str) -> None:
 
 
 def compile_app() -> bool:
-    """Compile the app's own modules. The .pyc files are hash-checked, so that later local edits take effect."""
+    """Compile the app's own modules. Python checks each .pyc file against its source, so later edits take effect."""
     ignore_file = Path(".funcignore")
     ignored = {line.strip("/") for line in ignore_file.read_text("utf-8-sig").split()} if ignore_file.exists() else ()
     packages = [path.parent for path in Path().glob("*/__init__.py")]
@@ -56,8 +56,8 @@ def main() -> None:
             builder = venv.EnvBuilder(with_pip=True, symlinks=sys.platform != "win32")
             builder.create(folder)
             install(builder.ensure_directories(folder).env_exe)
-    # Precompile, or every new instance would compile at start-up. The .pyc files are hash-based because deployment
-    # changes modification times. Like pip, ignore library files that do not compile, such as templates.
+    # Compile the libraries now, or every new instance would do so at start-up. Use hash-based .pyc files, because
+    # deployment changes modification times. Like pip, ignore library files that do not compile, such as templates.
     compileall.compile_dir(_TARGET, quiet=2, invalidation_mode=PycInvalidationMode.UNCHECKED_HASH)
     if not compile_app():
         sys.exit("The app does not compile. Fix the error above.")

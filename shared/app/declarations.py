@@ -20,7 +20,7 @@ from .topology_merge import TopologyMerge
 OUTBOX_PATHS = ("/unsent/?", "/parked/at/?")
 """The Cosmos DB index paths that are needed to query for outgoing messages that have not been sent."""
 CLAIM_PATHS = ("/claimedUntil/?",)
-"""The Cosmos DB index paths that are needed to query for external calls whose outcome is unknown."""
+"""The Cosmos DB index paths needed to find external calls, such as payments, that started but recorded no result."""
 ROUTE_PARAMETER = re.compile(r"\{\**(\w+)(?:[^{}]|\{\{|\}\})*\}")
 """Matches an ASP.NET route parameter with any constraints, such as `{id:int}`, and captures its name."""
 
@@ -53,9 +53,9 @@ class ConsumerDeclaration:
     function_name: str
     trigger: Trigger
     source: str
-    """The queue, topic, event hub, route or schedule."""
+    """The name of the queue, topic or event hub that triggers the handler, or else its HTTP route or timer schedule."""
     group: str
-    """The subscription or consumer group; empty for other triggers."""
+    """The Service Bus subscription or Event Hubs consumer group. It is empty for other triggers."""
     container: Container
     handler: Callable[..., Any]
     message_type: Any
@@ -73,7 +73,7 @@ class ConsumerDeclaration:
 
     @property
     def methods(self) -> Sequence[str]:
-        """The HTTP methods; empty for other triggers."""
+        """The HTTP methods that an HTTP or webhook consumer accepts. Other triggers have none."""
         default = {Trigger.HTTP: ("POST",), Trigger.WEBHOOK: ("POST", "OPTIONS")}.get(self.trigger, ())
         return tuple(str(method).upper() for method in self.options.get("methods", default))
 
@@ -112,7 +112,7 @@ class Endpoint:
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Declarations:
-    """Everything an app or blueprint declares. Reading it needs no settings and no network."""
+    """An app's or blueprint's consumers and Azure resources. Reading them needs no app settings or network access."""
 
     database: str | None = None
     connections: Connections = field(default_factory=Connections)
@@ -124,7 +124,7 @@ class Declarations:
     topology_file: Path | None = None
     consumers: Mapping[str, ConsumerDeclaration] = field(default_factory=dict)
     containers: Mapping[str, Container] = field(default_factory=dict)
-    """Cosmos DB containers and tables."""
+    """The Cosmos DB containers and the Azure Storage tables, by name."""
     entities: Mapping[str, Destination] = field(default_factory=dict)
     """The queues, topics and event hubs that are declared with `app.queue`, `app.topic` or `app.event_hub`.
 
@@ -164,7 +164,7 @@ class Declarations:
 
     @property
     def services(self) -> frozenset[Service]:
-        """The services that the app uses. Only their settings are required."""
+        """The Azure services that the app uses. Connection settings are required only for these."""
         triggers = {each.trigger for each in self.consumers.values()}
         kinds = {SOURCE_KINDS.get(trigger) for trigger in triggers}
         kinds |= {destination.kind for each in self.consumers.values() for destination in each.publishes}

@@ -30,18 +30,18 @@ class Container:
 
     @property
     def store(self) -> SearchedStore:
-        """A store through which a handler can read any partition. These reads are not part of its transaction."""
+        """Lets a handler read any partition of this container. The reads are outside the handler's transaction."""
         return current_scope().stores[self.name]
 
 
 class Table(Container):
-    """A table in Azure Table storage, used in place of a container."""
+    """A table in Azure Table storage, used in place of a Cosmos DB container."""
 
     __slots__ = ()
 
 
 class MessageOptions(TypedDict, total=False):
-    """The optional fields of an `OutboxMessage`."""
+    """The keyword arguments of `Entity.message`. Each sets the `OutboxMessage` field of the same name."""
 
     name: str | None
     subject: str | None

@@ -44,7 +44,8 @@ def read_text(content: bytes) -> str:
 def read_json(content: bytes, parse_float: Callable[[str], object] = finite_float, *, quote_names: bool = False) -> Any:
     """Parse JSON, rejecting duplicate fields, NaN and Infinity. Raises `InvalidJson`.
 
-    With `quote_names`, the error includes the name of a duplicate field. Use it only for configuration files.
+    With `quote_names`, the error includes the name of a duplicate field. Use it only for configuration files, because
+    errors must not reveal the content of messages.
     """
     if cause := _other_format(content):
         raise InvalidJson(f"Invalid JSON at line 1, column 1: {cause}.")
@@ -89,7 +90,7 @@ def _syntax_error(text: str, error: json.JSONDecodeError) -> tuple[int, str]:
         return error.pos, "unexpected end of the content" if before else "the content is empty"
     if after.startswith(("//", "/*", "#")):
         return error.pos, "comments are not allowed"
-    if before.endswith(",") and after[0] in "]}":  # Python 3.12 does not report a trailing comma as such
+    if before.endswith(",") and after[0] in "]}":  # Python 3.12's error does not mention the trailing comma
         return len(before) - 1, "trailing comma"
     return error.pos, next((cause for start, cause in _CAUSES.items() if error.msg.startswith(start)), "syntax error")
 

@@ -1,4 +1,4 @@
-"""Converts between stored documents and the GET and PUT bodies of an `app.resource` route, using a pydantic model."""
+"""Converts stored documents to GET responses, and PUT bodies to documents, for routes declared with `app.resource`."""
 
 from collections.abc import Callable
 
@@ -28,7 +28,7 @@ def projection(model: type[BaseModel]) -> Callable[[Body], Json]:
 
 
 def document_reader(model: type[BaseModel], container: Container) -> Callable[[str, bytes], Body]:
-    """Return a function that turns a PUT body into the document with the given id."""
+    """Return a function that takes the id from the URL and the body of a PUT, and returns the document to store."""
     key = PartitionKey.parse(container.partition_key)
 
     def read(name: str, body: bytes) -> Body:

@@ -96,7 +96,7 @@ def _service_uri(text: str) -> str:
 
 
 def _namespace_string(secret: SecretStr) -> SecretStr:
-    # `_parts` rejects white space, so first remove the "SharedAccessSignature " prefix of a SAS token.
+    # A SAS token starts with "SharedAccessSignature ". Remove that prefix, because `_parts` rejects white space.
     parts = _parts(SecretStr(secret.get_secret_value().replace("=SharedAccessSignature ", "=")))
     scheme, _, host = parts.get("endpoint", "").partition("://")
     credentials = {name.removeprefix("sharedaccess") for name in parts if name.startswith("sharedaccess")}
@@ -136,7 +136,7 @@ class ConnectionSettings(BaseModel):
     """The groups of setting suffixes that configure an identity-based connection, such as `__accountEndpoint`. Without
     a connection string, every setting of at least one group is required."""
     address: ClassVar[str]
-    """Describes the endpoint of an identity-based connection in error messages, for example "a URL"."""
+    """The words that error messages use for the endpoint of an identity-based connection, for example "a URL"."""
 
     connection_string: SecretStr | None = None
     credential: Annotated[Literal["managedidentity"], BeforeValidator(str.lower)] | None = None

@@ -16,7 +16,8 @@ from .operating import Operator, operator_command
 async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
     """Show the history of a message and of the messages that it caused. Exit code 1 if nothing is found.
 
-    ID is a message id, an HTTP Idempotency-Key, a partition key value such as an order id, or a marker's key.
+    ID is a message id, an HTTP Idempotency-Key, a partition key value such as an order id, or the key of a
+    deduplication marker.
     """
     gaps, out = Gaps(), operator.out
     found = await history(operator.services, id, source, gaps)

@@ -1,4 +1,7 @@
-"""Implements `list`, `show`, `resubmit` and `discard` for both the `dead-letters` and the `parked` command."""
+"""Implements the `list`, `show`, `resubmit` and `discard` subcommands for failed messages.
+
+Two commands share them: `dead-letters` for Service Bus messages, and `parked` for event hub and webhook events.
+"""
 
 import asyncio
 from collections import Counter
@@ -21,7 +24,7 @@ from .operating import Operator, change_options, limit_option, limited, operator
 from .progress import Bar
 
 _DETAILED = 50
-"""The maximum number of results to print. If there are more, only messages that still need attention are printed."""
+"""The maximum number of results to print. If there are more, successful results are left out."""
 _MAX_BODY_BYTES = 100 * 2**20
 """The largest message size that Service Bus Premium allows."""
 
@@ -63,7 +66,7 @@ save_body_option = click.option(
 
 
 def save(path: Path | None, body: bytes) -> None:
-    """Write `body` to the --save-body file, if any. An existing file may hold edits, so it is never overwritten."""
+    """Write `body` to the --save-body file, if given. Never overwrite a file, because the user may have edited it."""
     if path:
         with path.open("xb") as file:
             file.write(body)

@@ -23,7 +23,7 @@ _DEFAULT_MODULE = "function_app"
 
 
 class ExitCode(IntEnum):
-    """Commands return one of these, or None for `OK`."""
+    """A command's function returns one of these exit codes. Returning None means `OK`."""
 
     OK = 0
     ATTENTION = 1
@@ -48,7 +48,7 @@ class Invocation:
 
     @cached_property
     def target(self) -> Target:
-        """The deployment or local setup that the command connects to. Raises `InvalidRequest` if none can be chosen."""
+        """The Azure deployment or local environment to connect to. Raises `InvalidRequest` if that is not known."""
         return find_target(self.folder, os.environ, self.settings_option, from_env=self.from_env_option)
 
     def load_app(self) -> Any:
@@ -102,8 +102,8 @@ class Invocation:
         if self.from_env_option:
             return ("--from-env",)
         file = self.settings_option
-        # If the app has an azd environment, name the settings file in suggested commands. Otherwise a command that
-        # was suggested for a local `dev` run would connect to Azure if it were pasted after `dev` has stopped.
+        # Without --settings, a command connects to the local app while `dev` runs it, and otherwise to the azd
+        # environment. Add --settings so that a command suggested for the local app cannot later run against Azure.
         if not file and (self.folder / ".azure").exists():
             with suppress(InvalidRequest):  # the `topology` command must work without valid connection settings
                 file = self.target.file
@@ -123,10 +123,10 @@ class Invocation:
 
 
 def _with_hand_wired_consumers(app: object, wiring: Any) -> object:
-    """Return `app`, unless the project is a fork of version 0.1 of this repository.
+    """Return the object from which the CLI discovers the app's consumers. Normally that is `app` itself.
 
-    Such a fork has a plain `FunctionApp`, from which the consumers cannot be discovered. In that case, return the
-    declarations of the consumers that its `shared.wiring` module builds.
+    A project forked from version 0.1 of this repository has a plain `FunctionApp`, which does not list its consumers.
+    For such a project, return a description of the consumers that its `shared.wiring` module builds.
     """
     from ..app import DeclarationError, declarations_of
 
@@ -147,7 +147,7 @@ def _error_location(error: Exception, folder: Path) -> str:
 
 
 def _store_option(context: click.Context, parameter: click.Parameter, value: object) -> None:
-    """Store a common option on the `Invocation`. Click also calls this for an absent option, which is skipped."""
+    """Store an option such as --app on the `Invocation`. Click also calls this for omitted options; ignore those."""
     if value and context.obj:
         setattr(context.obj, f"{parameter.name}_option", value)
 

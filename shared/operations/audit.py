@@ -24,7 +24,7 @@ TABLE = "OperatorActions"
 _SCHEMA = 2
 """The version of the row format.
 
-Rows from earlier releases have no `Schema`, parameters or outcome, but list the changed items in the same format.
+Rows from earlier releases lack the `Schema`, `Parameters` and `Outcome` columns. `Subjects` has the same format.
 """
 _MAX_COLUMN = 30_000
 """The maximum number of characters written to one column.
@@ -44,19 +44,19 @@ _SCOPE = "https://storage.azure.com/.default"
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """The item that an operator changes: a failed message, a session, an external call or an outbox message."""
+    """The target of an operator's action: a failed message, a session, an external call or an outbox message."""
 
     name: str
     message_id: str | None
     terms: Collection[str] = ()
-    """Related ids, keys and partition key values. Searching for any of them with `explain` also finds the action."""
+    """Related ids, keys and partition key values. The `explain` command finds the audit entry by any of them."""
     original: Mapping[str, Any] | None = None
-    """The item's content before the action edited or removed it."""
+    """The content of the message or document before the operator edited or removed it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """One audit entry: an operator's action on one item, such as a failed message."""
+    """One audit entry: an operator's action on one target, such as a failed message."""
 
     at: datetime
     who: str
@@ -87,9 +87,9 @@ class Audit:
 
     @classmethod
     async def begin(cls, services: Services, why: str | None, *, dry_run: bool = False) -> "Audit | None":
-        """Start the audit trail of a command. Raises `InvalidRequest`.
+        """Return an `Audit` that records the changes of one command, or None for a dry run.
 
-        Returns None for a dry run, but still validates the reason and the storage settings.
+        Even in a dry run, raises `InvalidRequest` if the reason (`why`) or the storage settings are invalid.
         """
         why = escaped((why or "").strip())
         if not why and not dry_run:
@@ -110,7 +110,7 @@ class Audit:
     ) -> AsyncIterator[set[str]]:
         """Write audit rows before the `async with` block runs, and add the outcome afterwards.
 
-        The block reports individual failures by adding the name of each failed item to the yielded set.
+        If the action fails for only some of `subjects`, the block adds their names to the yielded set.
         """
         groups = list(_groups(subjects))
         rows = await gather(self._start(action, group, parameters or {}) for group in groups)
@@ -176,7 +176,7 @@ async def find_actions(
 
 
 async def find_original(services: Services, name: str) -> tuple[Action, dict[str, Any]]:
-    """Return the last action that edited or removed the item `name`, and the item's content before that action.
+    """Return the last action that edited or removed `name`, such as a failed message, and the content it had before.
 
     Raises `InvalidRequest` if the audit trail has no such content.
     """
@@ -198,9 +198,9 @@ def _actions(row: Mapping[str, Any]) -> Iterator[Action]:
 
 
 def _groups(subjects: Sequence[Subject]) -> Iterator[list[Subject]]:
-    """Split the changed items into groups that each fit into one audit row.
+    """Split `subjects` into groups that each fit into one audit row.
 
-    Writing one row per item would cost as much as the audited change itself.
+    Writing one row for each changed message would cost as much as changing the messages.
     """
     group, size = list[Subject](), 0
     for subject in subjects:

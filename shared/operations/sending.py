@@ -30,8 +30,8 @@ async def send_copies(
 ) -> AsyncIterator[list[Result]]:
     """Send the message `times` times, yielding the results of each copy before sending the next.
 
-    Consumer outcomes are available only from the local environment (`dev`). Otherwise the result is just "sent". Raises
-    `InvalidRequest` or `ServiceUnavailable`.
+    If the app runs locally, `dev` reports how each consumer handled the copy. If `dev` is None, the result is just
+    "sent". Raises `InvalidRequest` or `ServiceUnavailable`.
     """
     try:
         destination = runtime.topology.destination(entity)

@@ -10,7 +10,7 @@ import json5
 from .errors import InvalidRequest
 
 _MAX_BYTES = 256 * 1024
-"""The maximum file size. It is far above any real settings file, but small enough for json5 to parse in seconds."""
+"""The maximum file size. Real settings files are far smaller. The slow json5 parser needs seconds for this much."""
 
 
 def read_object(path: Path) -> Mapping[str, Any]:

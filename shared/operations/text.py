@@ -1,4 +1,4 @@
-"""Formats values for operators. Text from a producer never reaches a terminal or a shell unescaped."""
+"""Formats values for operators. Text from messages is untrusted, so it is escaped for terminals and shells."""
 
 import base64
 import shlex
@@ -46,7 +46,7 @@ def moment(at: datetime) -> str:
 
 
 def public_fields(value: Any) -> dict[str, Any]:
-    """A dataclass's fields, without those that its `repr` hides."""
+    """Return a dataclass's field values by name, except for fields declared with `repr=False`."""
     return {each.name: getattr(value, each.name) for each in fields(value) if each.repr}
 
 

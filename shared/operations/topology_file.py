@@ -55,8 +55,8 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
     content = json.loads(before)
     written = kept = content.get("deployment", {})
     if declarations.topology_file == OLD_FILE:
-        # This app still computes its marker TTLs from shared/topology.json, where version 0.1 kept the file. Copy that
-        # file's settings, so that the brokers are provisioned with the values that the TTLs are based on.
+        # This app still reads shared/topology.json, the location in version 0.1. The TTLs of its deduplication markers
+        # are computed from the broker settings in that file. Copy them, so that Bicep deploys the same values.
         previous, content = content, json.loads(OLD_FILE.read_bytes())
         _complete_content(content, declarations.topology)
         sections = sorted((previous.keys() | content.keys()) - {"deployment"})
@@ -108,7 +108,8 @@ def _declarations_with_file(app: object, path: Path) -> Declarations:
 def _add_missing(content: dict[str, Any], wanted: dict[str, Any], prefix: str = "") -> Iterator[str]:
     """Add the values of `wanted` that `content` lacks, and yield a description of each addition.
 
-    Defaults are written explicitly, so that the brokers are provisioned with the values used to compute marker TTLs.
+    Default values are written too. The TTLs of deduplication markers are computed from the broker settings, so Bicep
+    must deploy exactly the values that the app assumes.
     """
     for key, value in wanted.items():
         if value is False or value == {}:

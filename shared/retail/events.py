@@ -63,7 +63,7 @@ class CustomerRegistered(Message):
 
 
 def order_of(delivery: Delivery) -> str:
-    """Return the order id from the event's application property, which the outbox sets on every copy.
+    """Return the order id from the `orderId` application property, which is the same on every copy of the event.
 
     Raises `NoStableKey` if the property is missing, and `IdentityMismatch` if it is not a valid order id.
     """
@@ -106,7 +106,7 @@ def customer_registered(customer_id: str, registered_at: datetime) -> OutboxMess
 
 
 def _order_event_message(order_id: str, event: Message) -> OutboxMessage:
-    """Build a message for the order topic. The subject is the event's class name, on which subscriptions filter."""
+    """Build a message for the order topic. Subscriptions filter on its subject, the event's class name."""
     return OutboxMessage(
         destination=ORDER_EVENTS,
         subject=type(event).__name__,
@@ -124,7 +124,7 @@ def _serialize(event: Message) -> bytes:
 def publish(work: UnitOfWork, event: OutboxMessage) -> None:
     """Publish the event, unless the consumer declares no topic, queue or event hub to publish to.
 
-    Consumers that were written for the first release use the same handlers but declare none.
+    Apps written for the first release call these same handlers, but their consumers declare no such destination.
     """
     if work.destinations:
         work.publish(event)

@@ -16,12 +16,12 @@ from .events import order_placed, publish
 from .messages import ID, Exact, Id, Items, Message, Moment
 
 _MESSAGE_ID_SUFFIX = "/placed"
-"""Follows the order id in a message id, as in `1001/placed`, to tell this message from others about the same order."""
+"""A message id is the order id plus this suffix (`1001/placed`), so it differs from other messages about the order."""
 _HTTP_ORDER_PREFIX = "web-"
 """The prefix of the order ids that the shop generates for HTTP requests."""
 _MAX_LINES = 90
-"""The most lines in an order. A Cosmos DB batch allows 100 operations, and it must also hold the order, the marker and
-the outbox message."""
+"""The maximum number of lines in an order. Each line takes one of the 100 operations that a Cosmos DB batch allows.
+The batch must also hold the order, the deduplication marker and the outbox message."""
 _MAX_QUANTITY = 1_000_000
 """With 15-digit prices and 90 lines, this limit keeps totals within the 28 digits that `Decimal` computes exactly."""
 _MAX_REQUEST_BYTES = 64 * 1024

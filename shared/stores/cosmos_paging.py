@@ -20,7 +20,7 @@ from .cosmos_round_trips import RoundTrips
 from .cosmos_session import Session
 
 READ_SECONDS = 5.0
-"""The read timeout. It is generous: reads normally take milliseconds."""
+"""The timeout for a Cosmos DB read. Reads normally take milliseconds, so this leaves a wide margin."""
 _PAGE_SIZE = 1000
 _MAX_RETRIES = 9
 _RETRY_SECONDS = 30.0

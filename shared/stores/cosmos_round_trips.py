@@ -1,4 +1,4 @@
-"""Records every HTTP request of a store call, including the SDK's retries, through hooks in the SDK's pipeline."""
+"""Records each HTTP request that one Cosmos DB SDK call sends, including retries, through the SDK's pipeline hooks."""
 
 from dataclasses import replace
 from http import HTTPStatus
@@ -19,7 +19,7 @@ class PipelineHooks(TypedDict):
 
 
 class RoundTrips:
-    """Collects the HTTP requests of one store call, and reports them to the telemetry hook when the call ends.
+    """Collects the HTTP requests of one Cosmos DB SDK call, and reports them to telemetry when the call ends.
 
     Headers are taken from each response, because the client's `last_response_headers` may belong to a concurrent call.
     """
@@ -71,7 +71,7 @@ class RoundTrips:
         for call in self._ended:
             hook(call)
 
-    def _on_request(self, request: Any) -> None:  # noqa: ARG002 - required by the SDK's hook
+    def _on_request(self, request: Any) -> None:  # noqa: ARG002 - the SDK always passes `request` to this hook
         if self._open:
             self._end()
         self._open = True

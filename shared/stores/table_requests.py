@@ -52,7 +52,10 @@ class RowMismatch(Exception):
 
 @dataclass(frozen=True, slots=True)
 class TableRequests:
-    """Reads and writes the rows of one table. Keys must already be encoded. Any method can raise `TransientFailure`."""
+    """Reads and writes the rows of one table. Any method can raise `TransientFailure`.
+
+    The caller must already have encoded each `PartitionKey` and `RowKey`; see `table_rows.encode_key`.
+    """
 
     client: TableClient
     clock: Clock

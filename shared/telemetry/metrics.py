@@ -54,7 +54,7 @@ class Metrics:
         self._outbox_retries = meter.create_counter("idempotency.outbox.retries")
         self._outbox_lag = meter.create_histogram("idempotency.outbox.lag", "s")
         self._outbox_oldest = meter.create_histogram("idempotency.outbox.oldest", "s")
-        self._destination = FewNames()  # these names are read from outbox documents, so there could be any number
+        self._destination = FewNames()  # Outbox documents can name any number of destinations, so cap cardinality.
 
     def tell(self, event: Event) -> None:
         """Record the metrics for a telemetry event."""
@@ -106,7 +106,8 @@ class Metrics:
     def record_deliveries(self, events: Sequence[DeliveryEnded]) -> None:
         """Record the metrics for all the messages that one function invocation handled.
 
-        Messages with the same outcome are recorded together, as their count, longest duration and greatest lag.
+        Messages are grouped by outcome. For each group, the count, the longest duration and the greatest lag (the time
+        since the message was enqueued) are recorded.
         """
         groups: dict[tuple[str, End, Reason | None], list[DeliveryEnded]] = {}
         for event in events:

@@ -39,7 +39,7 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """An HTTP request to a route, webhook or resource."""
+    """An HTTP request to a route that is declared with `on_http`, `on_webhook` or `app.resource`."""
 
     method: str
     path: str
@@ -112,7 +112,7 @@ class PublishedMessage(Outgoing):
 
 @dataclass(frozen=True, slots=True)
 class RejectedMessage:
-    """A delivery that was dead-lettered, parked (saved for an operator), or refused with an HTTP error."""
+    """A message that was dead-lettered or parked (saved for an operator), or a request refused with an HTTP error."""
 
     consumer: str
     message_id: str | None
@@ -137,7 +137,7 @@ class EffectCall:
 
     @property
     def step(self) -> str:
-        """The effect's name, followed by its `key` in brackets if it has one."""
+        """A label for the external call: its `name`, followed by its `key` in brackets if it has one."""
         return step_id(self.name, self.key)
 
 

@@ -72,19 +72,19 @@ class QueueConsumer[C: Consumes]:
 
     @property
     def source(self) -> str:
-        """The entity within which message ids are unique."""
+        """The queue's name. It is part of the deduplication key, because message ids are unique only per queue."""
         return self.queue
 
 
 @dataclass(frozen=True, slots=True)
 class SubscriptionConsumer[C: Consumes]:
-    """A consumer and the subscription of a topic that it reads."""
+    """A consumer and the topic subscription that it reads."""
 
     topic: str
     """The topic's name as the trigger declares it.
 
-    Message ids are unique only within a topic, so the name is part of the deduplication key. The subscription's name is
-    not, because the consumer's name in the key already separates two subscribers.
+    Message ids are unique only within a topic, so the name is part of the deduplication key. The key does not need the
+    subscription's name, because it already includes the consumer's name.
     """
     subscription: str
     """The subscription's name as the trigger declares it."""
@@ -96,7 +96,7 @@ class SubscriptionConsumer[C: Consumes]:
 
     @property
     def source(self) -> str:
-        """The entity within which message ids are unique."""
+        """The topic's name. It is part of the deduplication key, because message ids are unique only per topic."""
         return self.topic
 
 
@@ -144,9 +144,10 @@ async def consume[C: Consumes](
     Without a client, a rejected message raises `MessageRejected`, and one that another worker is processing raises
     `TransientFailure`. The host must then be set to auto-complete messages; a warning is logged if it is not.
 
-    Exceptions of `IdempotentConsumer.consume_all` propagate, and the host abandons the message. A failed completion is
-    reported to the consumer's `hook` callback but not raised: the message is redelivered when its lock expires, and is
-    then a duplicate. A failure to dead-letter or abandon is reported and raised as `SettlementError`.
+    Exceptions from `IdempotentConsumer.consume_all` propagate, and the host abandons the message. If completing the
+    message fails, the error is reported to the consumer's `hook` callback but not raised. The message is redelivered
+    when its lock expires, and is then skipped as a duplicate. A failure to dead-letter or abandon is reported and
+    raised as `SettlementError`.
     """
     received = deliveries(message, subscribed.source, subscribed.consumer.max_body_bytes)
     addressed = [delivery for delivery in received if is_for(subscribed.consumer.name, delivery)]
@@ -155,7 +156,7 @@ async def consume[C: Consumes](
         lock_renewal = kept_locked(settlement, message.session_id, subscribed.session_lock)
     with subscribed.observe(subscribed.consumer.name, subscribed.source, addressed):
         async with lock_renewal:
-            # If the message holds several events, one failure does not stop the rest. They share one retry time limit.
+            # The body may be a batch of events. If one fails, the rest still run. All share one time limit for retries.
             outcomes = await subscribed.consumer.consume_all(addressed, patience=PATIENCE)
             settled = settlement_of(outcomes)
             if settlement:
@@ -198,15 +199,16 @@ async def _settle[C: Consumes](
                 error=error,
             )
         )
-        if settled:  # dead-lettering or abandoning failed; raise, or the host might auto-complete the message
+        if settled:  # Dead-lettering or abandoning failed. Raise so that the host does not auto-complete the message.
             raise
 
 
 def settlement_of(outcomes: Sequence[Outcome]) -> Settled:
     """Choose whether to complete, abandon or dead-letter a message, given the outcomes of the events in it.
 
-    If another worker is processing any event of a batch, the message is abandoned. Otherwise, if any event is rejected,
-    the whole message is dead-lettered. If an operator resubmits it, the events already processed are duplicates.
+    The body may be a batch of events. If another worker is processing any of them, the message is abandoned. Otherwise,
+    if any is rejected, the whole message is dead-lettered. If an operator resubmits it, the events that were already
+    processed are skipped as duplicates.
     """
     rejections: list[tuple[int, Rejected]] = []
     for position, outcome in enumerate(outcomes, 1):
@@ -231,7 +233,9 @@ def settlement_of(outcomes: Sequence[Outcome]) -> Settled:
 def deliveries(
     message: func.ServiceBusMessage, source: str = "", max_body_bytes: int | None = None, *, queue: str = ""
 ) -> tuple[Delivery, ...]:
-    """Return the message as one delivery, or one delivery for each CloudEvent in it. An empty batch has none.
+    """Convert a Service Bus message to `Delivery` objects, which are the input of a consumer.
+
+    Usually there is one. If the body is a batch of CloudEvents, there is one for each event, or none if it is empty.
 
     A plain message is identified by its queue or topic and its message id, and a CloudEvent by its source and id. A
     message larger than `max_body_bytes` is not parsed. `queue` is the former name of `source`.
@@ -261,5 +265,5 @@ def deliveries(
 
 
 def _bounded(text: str) -> str:
-    """Truncate a description and make it valid UTF-8. Text from a producer may contain a lone surrogate."""
+    """Truncate a dead-letter description, and escape any lone surrogates in it, which UTF-8 cannot encode."""
     return text.encode(errors="backslashreplace")[:_MAX_DESCRIPTION_LENGTH].decode(errors="ignore")

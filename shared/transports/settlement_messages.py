@@ -1,4 +1,4 @@
-"""Encodes the requests to the Functions host's settlement service in the Protocol Buffers wire format.
+"""Encodes the gRPC requests that ask the Functions host to settle a Service Bus message, as Protocol Buffers.
 
 The protobuf package is not used, because importing it beside the worker's own copy can crash the process. The requests
 hold only strings, so they are simple to encode. Source: settlement.proto of the Azure WebJobs Service Bus extension.
@@ -8,7 +8,11 @@ _LENGTH_DELIMITED = 2
 
 
 def token_request(token: str) -> bytes:
-    """Encode a `CompleteRequest` or `AbandonRequest` (lock token), or a `RenewSessionLockRequest` (session id)."""
+    """Encode a request whose only field is `token`.
+
+    In a `CompleteRequest` or `AbandonRequest` it is the lock token. In a `RenewSessionLockRequest` it is the session
+    id.
+    """
     return _field(1, token.encode())
 
 

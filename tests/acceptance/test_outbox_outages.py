@@ -36,12 +36,12 @@ MAX_RETRY_INTERVAL = timedelta(minutes=1)
 LEASE_RENEWAL = timedelta(seconds=20)
 """Advancing a host's clock by this much makes it renew its change feed leases and look for unowned ones."""
 COUNT_OWNED_LEASES = "SELECT VALUE COUNT(1) FROM c WHERE IS_STRING(c.Owner)"
-"""Counts the change feed leases that a host owns. Each change feed trigger has one lease."""
+"""Counts the change feed leases that have an owner. Each change feed trigger has one lease."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProxiedApp:
-    """The local services, and a host whose app fails the invocation as soon as sending an outbox message fails."""
+    """The local services and a Functions host. Its app fails an invocation as soon as an outbox send fails."""
 
     desk: Desk
     broker: Cable
@@ -56,7 +56,7 @@ class ProxiedApp:
 
     @asynccontextmanager
     async def another_host(self, *, ahead: timedelta = timedelta()) -> AsyncIterator[FunctionsHost]:
-        """Start a second host whose clock is `ahead` of the first host's clock."""
+        """Start a second Functions host, with its clock set to the first host's time plus `ahead`."""
         host = FunctionsHost(APP, self.settings)
         host.advance_clock(self.host.now() - host.now() + ahead)
         try:
@@ -131,13 +131,13 @@ async def test_two_hosts_relay_the_same_messages(site):
     """
     desk, ids = site.desk, ["P3-a", "P3-b", "P3-c"]
     before = await counts(desk)
-    await desk.stack.cosmos.fault(operation="Batch", partition_key="P3", delay_ms=1)  # let the first commit pass
+    await desk.stack.cosmos.fault(operation="Batch", partition_key="P3", delay_ms=1)  # the first commit succeeds
     await desk.hold_commits("P3")
     await publish(desk, "orders", "P3", *(order_event(id) for id in ids))
     await desk.until_held("P3")
 
     async def both_have_sent() -> bool:
-        # Each order causes three sends: its event from each of the two hosts, and one payment event.
+        # Each order causes three sends: both hosts send the order's event, and a payment event is sent once.
         return (await counts(desk) - before)["sent"] == 3 * len(ids)
 
     async with site.another_host(ahead=LEASE_EXPIRY) as second:
@@ -187,7 +187,7 @@ async def test_sweep_sends_messages_while_the_leases_are_missing(site, caplog):
         return any("lease relay-orders" in text and "is gone" in text for text in logged)
 
     await desk.until(feed_has_stopped)
-    # `ManualClock` dates the message in the past, because the timer sends only old messages.
+    # The fallback timer sends only old outbox messages, so use `ManualClock` to give this one a timestamp in the past.
     await publish(desk, "orders", "P5-2", order_event("P5-b"), clock=ManualClock())
     async with (
         aiohttp.ClientSession() as session,

@@ -21,7 +21,7 @@ _TTL = 60
 
 @dataclass(frozen=True)
 class OperationSpec:
-    """Describes one operation without an ETag, because ETags differ between the stores."""
+    """Describes one write for every store under test. It holds no ETag, because each store generates its own."""
 
     kind: str
     id: str

@@ -1,4 +1,4 @@
-"""Tests existing containers with each kind of partition key. The store either works or explains what to change."""
+"""Tests existing containers with each kind of partition key. For an unsupported key, the error says what to change."""
 
 from datetime import UTC, datetime
 from uuid import uuid4

@@ -173,7 +173,7 @@ async def test_the_purge_deletes_only_expired_rows_and_resumes(table):
     await table.store.table.create_entity(foreign)
     table.advance(400)
     assert await purge(table.store.requests, seconds=0, page_size=1) == 1
-    # The purge resumes where it stopped. This row sorts before that position, so only the next full scan deletes it.
+    # The next purge resumes where this one stopped. Row "a" sorts before that point, so it waits for the next scan.
     await commit(table, create("a"), Delete("a", None))
     assert [await purge(table.store.requests, page_size=2) for _ in range(3)] == [3, 1, 0]
     assert await row_keys(table) == ["foreign", "kept", "live", "recent"]

@@ -54,12 +54,12 @@ def triggers(functions: dict[str, list[dict[str, Any]]], kind: str = "serviceBus
 
 
 def test_the_app_is_indexed_without_any_setting(functions: dict[str, list[dict[str, Any]]]) -> None:
-    """If a setting were read on import, a missing one would show up only as "No functions found"."""
+    """If a setting were read on import, the host would report a missing one only as "No functions found"."""
     assert set(functions) >= {*CONSUMERS, "health"}
 
 
 def test_startup_does_not_import_sdks_that_only_some_functions_use(report: dict[str, Any]) -> None:
-    """These SDKs would make up a quarter of all start-up imports, so each is imported only when it is first used."""
+    """The broker and storage SDKs would make up a quarter of all start-up imports, so each is imported on first use."""
     late = ("azure.servicebus", "azure.eventhub", "azure.storage", "azure.data.tables", "shared.desk")
     assert not [module for module in report["imported"] if module.startswith(late)]
 
@@ -162,7 +162,7 @@ def test_event_hubs_and_change_feed_triggers_retry_without_limit(
 
 
 def test_host_reads_hubs_from_the_start_and_checkpoints_every_batch() -> None:
-    """A batch has at most 100 events, so that one request can look up all their markers."""
+    """The batch size is at most 100 events, so that one database request can check them all for duplicates."""
     options = json.loads((ROOT / "host.json").read_text())["extensions"]["eventHubs"]
     assert options["maxEventBatchSize"] <= 100
     assert options["batchCheckpointFrequency"] == 1
@@ -170,7 +170,7 @@ def test_host_reads_hubs_from_the_start_and_checkpoints_every_batch() -> None:
 
 
 async def test_invocation_fails_if_a_rejected_event_cannot_be_parked() -> None:
-    """The invocation must fail when the event cannot be saved to storage, so that the checkpoint does not pass it."""
+    """If saving a rejected event fails, the invocation must fail too, or the host would checkpoint past the event."""
     report = await worker("--invoke", "record_movement")
     assert "TransientFailure" in report["failure"]
     assert "AzureWebJobsStorage" in report["failure"]

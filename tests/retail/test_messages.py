@@ -45,7 +45,7 @@ def with_field(member: str, literal: str, body: bytes) -> bytes:
 
 @given(numbers(), st.sampled_from(["movementId", "sku", "warehouse", "quantity", "occurredAt", "unknown"]))
 def test_movement_with_any_number_in_any_field_is_parsed_or_malformed(number: str, member: str) -> None:
-    """Parsing may raise only `Malformed`. Any other exception would be retried, although the event cannot succeed."""
+    """Parsing may raise only `Malformed`. Any other exception would cause retries that can never succeed."""
     try:
         movement = StockMovement.read(with_field(member, number, movement_body()))
     except Malformed:
@@ -62,7 +62,7 @@ def test_order_with_a_number_in_a_non_numeric_field_is_malformed(number: str, me
 
 @given(numbers())
 def test_number_size_is_limited_even_in_an_unbounded_field(number: str) -> None:
-    """`1e999999` has a million digits. Formatting such numbers could exhaust the memory."""
+    """Written out in full, `1e999999` has a million digits. Formatting such numbers could exhaust the memory."""
     try:
         amount = Unbounded.read(f'{{"amount": {number}}}'.encode()).amount
     except Malformed:

@@ -1,4 +1,4 @@
-"""Tests the payment consumer, and how the payment client interprets each response of the provider."""
+"""Tests the payment consumer, and how its HTTP client interprets each response from the payment provider."""
 
 import asyncio
 import json

@@ -68,7 +68,7 @@ def test_keyless_events_are_identified_by_their_position(missing: str | None) ->
 
 @pytest.mark.parametrize("placeholder", ["None", "null", "00000000-0000-0000-0000-000000000000"])
 def test_a_placeholder_id_is_not_replaced_by_the_position(placeholder: str) -> None:
-    """An id such as "null" is passed on and later rejected, so that the bug in the producer gets noticed."""
+    """A message id such as "null" is kept. The consumer then rejects the event, which exposes the producer's bug."""
     assert identity(Sent(message_id=placeholder), keyless=True) == (HUB, placeholder)
 
 
@@ -87,7 +87,7 @@ def test_the_offset_is_not_part_of_the_identity() -> None:
 
 @pytest.mark.parametrize("name", ["messageId", "message-id", "MessageId"])
 def test_application_properties_are_not_used_as_the_id(name: str) -> None:
-    """No property name is standard for an id, so a consumer must choose one with its `identity` option."""
+    """No standard application property holds a message id, so a consumer must name one in its `identity` option."""
     assert identity(Sent(properties={name: "x"})) == (HUB, None)
 
 

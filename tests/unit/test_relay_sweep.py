@@ -33,7 +33,7 @@ async def test_an_age_of_zero_is_reported_when_nothing_is_overdue(bench: RelayBe
 
 
 async def test_a_sweep_keeps_the_order_of_a_commit(bench: RelayBench) -> None:
-    """The messages of a commit share one timestamp, and the index returns them in any order."""
+    """Outbox messages that are committed together share one timestamp, so a query may return them in any order."""
     await bench.publish("a", "b", "c", backwards=True)
     bench.clock.advance(600)
     await bench.relay().sweep()
@@ -58,7 +58,7 @@ async def test_a_sweep_stops_after_thirty_seconds_and_the_next_one_continues(ben
 
 
 async def test_a_sweep_skips_the_backlog_of_a_failing_destination(bench: RelayBench) -> None:
-    """Over 1,000 messages for an unreachable broker do not keep a message for another broker from being sent."""
+    """A message for a working broker is sent even if over 1,000 older messages are waiting for an unreachable one."""
     for number in range(12):
         await bench.publish(*(f"{number}-{each}" for each in range(99)))
         bench.clock.advance(1)
@@ -109,7 +109,7 @@ async def test_feed_and_sweep_in_one_process_do_not_send_the_same_message(bench:
 
 
 async def test_a_destination_that_recovers_during_a_sweep_waits_for_the_next_one(bench: RelayBench) -> None:
-    """If a run kept sending to a destination after a failure, newer messages would overtake the failed ones."""
+    """If the periodic job kept sending to a destination after a failure, newer messages would overtake failed ones."""
     for number in range(3):
         await bench.publish(*(f"{number}-{each}" for each in range(99)))
         bench.clock.advance(1)
@@ -123,7 +123,7 @@ async def test_a_destination_that_recovers_during_a_sweep_waits_for_the_next_one
 
 
 async def test_a_bug_in_one_sender_does_not_stop_the_others(bench: RelayBench) -> None:
-    """The job raises the sender's error only after it has sent to other destinations and reported the backlog age."""
+    """The periodic job raises the error only after it has sent to other destinations and reported the backlog age."""
     await bench.publish("a")
     await bench.publish("b", to="in-line")
     bench.clock.advance(600)

@@ -129,7 +129,7 @@ def test_a_parked_event_in_a_batch_is_logged_with_its_own_id_and_key(caplog: pyt
 
 
 def test_store_calls_are_logged_at_debug_level_with_their_message_id(caplog: pytest.LogCaptureFixture) -> None:
-    """Every message makes at least one store call, so logging them at INFO would produce too many records."""
+    """Every message causes at least one database request, so logging requests at INFO would flood the log."""
     listener = Listener()
     with (
         caplog.at_level(logging.DEBUG, logger="idempotency"),
@@ -144,7 +144,7 @@ def test_store_calls_are_logged_at_debug_level_with_their_message_id(caplog: pyt
 
 
 def test_an_effect_is_logged_with_the_id_of_its_message(caplog: pytest.LogCaptureFixture) -> None:
-    """An operator can then search by message id to see whether an order was charged."""
+    """An operator can search the log by message id to see whether an external call, such as a payment, was made."""
     listener = Listener()
     delivery = examples.delivery(correlation_id="c-9", attempt=2)
     with (
@@ -180,9 +180,10 @@ def test_an_expired_claim_is_logged_as_needing_a_redelivery_or_an_operator(
 def test_a_published_message_is_logged_with_the_key_of_the_message_that_caused_it(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """The commit and the send are both logged with the outbox id and the incoming message's deduplication key.
+    """An outbox message is logged when it is committed and again when it is sent.
 
-    The record for the commit also has the incoming message's other fields.
+    Both log records have its id and the deduplication key of the incoming message that caused it. The first record also
+    has the incoming message's other fields.
     """
     listener = Listener()
     delivery = examples.delivery(correlation_id="c-9", attempt=2)
@@ -201,7 +202,7 @@ def test_a_published_message_is_logged_with_the_key_of_the_message_that_caused_i
 def test_a_refused_message_is_an_error_that_says_what_to_do(
     refusal: SendRefusal, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The record names the outbox document, the reason, and the guide that explains how to resend it."""
+    """If an outbox message cannot be sent, the log names its document, the reason, and the guide to resending it."""
     level, found, text = line(refused(refusal), caplog)
     assert level == logging.ERROR
     assert (found["refusal"], found["document"]) == (refusal.value, f"outbox-{OUTBOX_ID}")
@@ -252,7 +253,7 @@ def test_a_relay_retry_is_logged_with_advice_for_its_cause(
     error: str,
     advice: str,
 ) -> None:
-    """An outage needs no action, a missing role needs an operator, and a bug needs a code change."""
+    """The logged advice depends on why sending failed: wait out an outage, assign a missing role, or fix a bug."""
     found_level, found, text = line(relay_retrying(cause, refusal), caplog)
     assert (found_level, found["error"], found["waiting"]) == (level, error, 3)
     assert advice in text

@@ -32,7 +32,7 @@ def binary() -> func.HttpRequest:
 
 
 async def test_an_event_is_a_duplicate_in_every_mode() -> None:
-    """The CloudEvents modes are structured, structured with Base64 data, binary and batched."""
+    """The same CloudEvent is sent in four forms: structured, structured with Base64 data, binary and batched."""
     shop = Shop()
     coded = ATTRIBUTES | {"data_base64": base64.b64encode(json.dumps(DATA).encode()).decode()}
     for each in (sent(event(), STRUCTURED), sent(coded, STRUCTURED), binary(), sent([event(), event()], BATCH)):

@@ -27,7 +27,8 @@ SCOPES = {
 def analyze(queries):
     """Return the errors and result columns of each query.
 
-    Takes `{name: (scope, text)}` and returns `{name: {"errors": [...], "columns": {name: type}}}`.
+    Takes `{name: (scope, text)}` and returns `{name: {"errors": [...], "columns": {name: type}}}`. `scope` is a key
+    of `SCOPES` and selects the tables that the query may use.
     """
     given = {name: {"scope": scope, "text": text} for name, (scope, text) in queries.items()}
     result = subprocess.run(  # noqa: S603

@@ -1,4 +1,4 @@
-"""Tests for mistakes that the Bicep compiler does not report: unused files or abbreviations, and missing parameters."""
+"""Tests for mistakes that Bicep does not report: unused files, unused resource name prefixes and missing parameters."""
 
 import json
 import re
