@@ -63,7 +63,7 @@ param addressSpace string = '10.0.0.0/16'
 @description('Resource id of an existing subnet for the app, delegated to Microsoft.App/environments. If endpointSubnetId is also set, no virtual network is created.')
 param appSubnetId string = ''
 
-@description('Id of an existing subnet for the private endpoints.')
+@description('Resource id of an existing subnet for the private endpoints. Set it together with appSubnetId.')
 param endpointSubnetId string = ''
 
 @description('Set to false if the DNS records of private endpoints are managed elsewhere, for example by a policy for central DNS zones.')
@@ -73,7 +73,7 @@ param privateDnsZones bool = true
 @description('Autoscale maximum of Cosmos DB in RU/s, a multiple of 1000, or 0 for serverless. Choose before the first deployment.')
 param cosmosMaxThroughput int = 0
 
-@description('If true, the plan, the storage account and Cosmos DB use availability zones. Choose before the first deployment.')
+@description('If true, the plan, the storage account and Cosmos DB are spread across availability zones, so they keep working if one zone fails. Choose before the first deployment.')
 param zoneRedundant bool = false
 
 @description('If true, the app gets Azure Service Bus Data Owner, so the plan can read queue lengths and scale out quickly. If false, the app can only receive and send, and scales out more slowly in a burst.')
@@ -85,7 +85,7 @@ param lockDatabase bool = false
 @description('If true, omits the always-ready instances and log alerts, which make up most of the idle cost. Not for production.')
 param trial bool = false
 
-@description('Values for deployment.appSettings in topology.json, as a base64-encoded JSON object keyed by setting name. The preprovision hook builds it from azd variables.')
+@description('Values of the app settings that topology.json lists under deployment.appSettings. The format is a base64-encoded JSON object keyed by setting name. The preprovision hook builds it from azd variables.')
 param appVariables string = ''
 
 @description('Value of the app setting PaymentsUrl, used if topology.json declares that setting and appVariables has no value for it. This parameter exists so that older parameters files still deploy.')
@@ -95,7 +95,7 @@ param paymentsUrl string = ''
 param alertEmail string = ''
 
 @minValue(0)
-@description('Monthly budget of the resource group in the currency of the subscription, or 0 for none. It only sends notifications, and needs alertEmail.')
+@description('Monthly budget of the resource group in the currency of the subscription, or 0 for none. The budget does not cap spending. It sends notifications to alertEmail, which must be set.')
 param monthlyBudget int = 0
 
 @description('Start date of the budget: the first day of the month in which it was created. Azure does not allow this date to change, so the preprovision hook reads it from the existing budget.')

@@ -1,7 +1,7 @@
 """A subprocess that runs the app in Microsoft's Python worker library and captures its OpenTelemetry output.
 
 `python -m tests.telemetry_in_worker --host H --port P` runs `INVOCATIONS` and prints one JSON object with their errors
-and all spans, metrics and log records. The app reads the host and port to reach the settlement service.
+and all spans, metrics and log records. The host and port are those of the gRPC service that settles messages.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ from . import event_batches, examples
 from .event_batches import Sent
 
 APP = Path(__file__).parents[1]
-"""The folder of the sample app."""
+"""The repository root, which holds the sample's function_app.py."""
 PRODUCERS = [f"00-{n:032x}-{n:016x}-01" for n in (1, 2, 3)]
 """The W3C `traceparent` values that three simulated senders attach to their messages."""
 HOST_TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -44,7 +44,7 @@ def movement(movement_id: str, sku: str, *, producer: str | None = None) -> Sent
 
 
 def message(attempt: int = 1, message_id: str | None = "1001/placed", lock: str = examples.LOCK_TOKEN) -> wire.Invoke:
-    """Build the invocation for an order message that carries the first producer's trace context."""
+    """Build the invocation for an order message whose trace context is `PRODUCERS[0]`."""
     properties = wire.TypedData(json=json.dumps({"Diagnostic-Id": PRODUCERS[0]}))
     metadata = {
         "UserProperties": properties,

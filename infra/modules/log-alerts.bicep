@@ -7,7 +7,7 @@ param workspaceId string
 @description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object
 param topology object
-@description('Names of the consumers that report a rejection to their HTTP client. Their rejections raise no alert, because no operator needs to act.')
+@description('Names of the consumers that return an error response when they reject an HTTP request. These rejections raise no alert, because no operator needs to act.')
 param httpConsumers array
 param location string
 param tags object
@@ -44,8 +44,8 @@ var logAlerts = [
     periods: 1
   }
   {
-    // The alert resolves after a window without rejections. The next rejection then raises it again, even if the
-    // dead-letter queue was never emptied.
+    // The alert resolves after one evaluation window in which the app rejects no messages. The next rejected message
+    // raises it again, even if the dead-letter queue was never emptied.
     name: 'rejected-messages'
     description: 'Messages were rejected and are dead-lettered or parked. Run "idempotent-consumers status" for the reasons.'
     query: loadTextContent('../queries/alerts/rejected-messages.kql')
@@ -107,7 +107,7 @@ var logAlerts = [
     periods: 1
   }
   {
-    // The threshold is how long, in seconds, a message with external calls has been started but not completed.
+    // The threshold is how long, in seconds, a message may stay unfinished after its handler began an external call.
     // Redelivery takes minutes after a crash, and all ten delivery attempts take about 35 minutes during an outage.
     // After an hour, no redelivery is expected, so an operator must resubmit the message.
     name: 'claims-left'

@@ -4,7 +4,7 @@
 param name string
 @description('The queues in topology.json, as returned by items(). Duplicate detection and sessions cannot be switched on or off later; that needs a queue with a new name.')
 param queues array
-@description('The topics in topology.json, as returned by items(). Duplicate detection and the sessions of a subscription cannot be switched on or off later.')
+@description('The topics in topology.json, as returned by items(). Duplicate detection on a topic, and sessions on a subscription, cannot be switched on or off after it is created.')
 param topics array
 @description('Resource id of the Log Analytics workspace for diagnostic logs and for the metrics that log alerts query.')
 param workspaceId string

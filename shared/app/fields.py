@@ -35,7 +35,7 @@ class MessageReader:
         return lambda delivery: self._read(delivery).fields[path]
 
     def parse(self, delivery: Delivery) -> Any:
-        """Return the parsed message. Later calls parse the body again, because the handler may have modified it."""
+        """Return the parsed message. Each call returns a different object, because a handler may modify it."""
         unused = self._read(delivery).unused if self._paths else None
         return unused.pop() if unused else self._parse(delivery)
 

@@ -28,7 +28,7 @@ _SETTINGS = {"IDEMPOTENCY_LOG_TRACEBACKS": "true", "IDEMPOTENCY_LOG_EVERY_EVENT"
 def command(invocation: Invocation, no_host: bool, free_ports: bool, data: Path | None) -> int:
     """Run the app and the services it needs on this machine, until Ctrl-C.
 
-    Prints one line for each delivery and reloads the app when a file is saved.
+    Prints one line for each message received, and reloads the app when a file is saved.
     """
     _check(invocation, host=not no_host)
     if TYPE_CHECKING or __package__ == "shared.cli":  # `local` is a top-level package in a clone, but not in the wheel

@@ -1,4 +1,7 @@
-"""Builds the subcommands of `effects`, `sessions` and `outbox`, which all list stuck items and change one by name."""
+"""Builds the subcommands that the `effects`, `sessions` and `outbox` commands have in common.
+
+Each lists work that is stuck (external calls, sessions or outgoing messages), and lets an operator resolve one by name.
+"""
 
 import json
 
@@ -38,7 +41,7 @@ def list_command(group: str, if_none: str) -> click.Command:
 
 
 def change_command(action: str, change: Change, done: str) -> click.Command:
-    """Build a subcommand that applies `change` to one named item.
+    """Build a subcommand that applies `change` to the external call, session or outbox message that the user names.
 
     The docstring of `change` becomes the help text. `done` is printed on success, for example "discarded".
     """

@@ -15,7 +15,7 @@ class Operation:
     outcome: str
     consequence: str
     states: tuple[str, ...] = ()
-    """The button is shown only for items in one of these states. If the tuple is empty, it is always shown."""
+    """The states that a call, session or message must be in for the button to appear. If empty, it always appears."""
     destructive: bool = False
 
 

@@ -29,7 +29,7 @@ def site(services: Services, auth: Auth, command_line: CommandLine = shell_words
     return application
 
 
-async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - aiohttp's signature
+async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - aiohttp always passes `request`
     return web.FileResponse(Path(__file__).with_name("style.css"))
 
 
@@ -37,7 +37,7 @@ async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - ai
 async def serving(services: Services, command_line: CommandLine = shell_words) -> AsyncIterator[str]:
     """Serve the console on a free loopback port, and yield its single-use sign-in URL."""
     auth = Auth()
-    runner = web.AppRunner(site(services, auth, command_line), access_log=None)  # an access log would contain the token
+    runner = web.AppRunner(site(services, auth, command_line), access_log=None)  # a log would expose the sign-in token
     await runner.setup()
     try:
         await web.TCPSite(runner, _LOOPBACK, 0).start()

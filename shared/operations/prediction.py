@@ -58,8 +58,8 @@ async def predict(
 ) -> list[Prediction]:
     """Predict the outcome of resubmitting each message. Raises `TransientFailure` in an outage.
 
-    Each message is given as a list of deliveries, because it may hold a batch of events. A message whose marker may
-    have expired is skipped unless `beyond_retention` is set.
+    Each message is given as a list of `Delivery` objects: usually one, or one per event if its body is a batch of
+    events. If a message's marker may have expired, the advice is to skip it, unless `beyond_retention` is set.
     """
     deliveries = [delivery for message in messages for delivery in message]
     if isinstance(consumer, IdempotentConsumer):
@@ -77,10 +77,11 @@ async def predict(
 def read_only(consumer: IdempotentConsumer[Any]) -> IdempotentConsumer[Any]:
     """Return a copy of the consumer that parses messages and reads markers, but never writes.
 
-    The copy's handler only raises `Superseded`, so the outcome `Stale` means that a message has not been processed yet.
+    The copy's handler runs only for a message that has no marker. It raises `Superseded`, which prevents a commit and
+    produces the outcome `Stale`. From this copy, `Stale` therefore means "not processed yet".
     """
 
-    async def unprocessed(message: object, work: UnitOfWork) -> None:  # noqa: ARG001 - handlers must take both
+    async def unprocessed(message: object, work: UnitOfWork) -> None:  # noqa: ARG001 - required handler signature
         raise Superseded("Not previously processed.")
 
     store = _ReadOnlyStore(consumer.store, {})
@@ -96,7 +97,7 @@ def retention_of(consumer: Consumes) -> timedelta | None:
 
 
 def raised(error: Exception) -> str:
-    """Describe an exception from the app's code by type and location only, because its message may quote the body."""
+    """Describe an exception from the app's code by type and location only. Its text may contain message data."""
     return f"The app's code raised {place_of(error)}. Fix the code or edit the message."
 
 
@@ -105,7 +106,7 @@ async def _from_marker(
 ) -> Prediction:
     try:
         outcome = await reader.consume(delivery, patience=0)
-    except TransientFailure as failure:  # For example, the marker was written by a newer version.
+    except TransientFailure as failure:  # For example, a newer release of this library wrote the marker.
         return Prediction(Advice.SKIP, str(failure))
     except Exception as error:  # noqa: BLE001 - one message must not stop the others
         return Prediction(Advice.SKIP, raised(error))

@@ -51,7 +51,7 @@ class Redelivery(Protocol):
         ...
 
     async def deliver(self, copies: Sequence[Copy]) -> Mapping[str, str]:
-        """Deliver the copies in order. Returns the failure reason of each copy known to have failed, keyed by name."""
+        """Deliver the copies in order. For each copy known to have failed, map its message's name to the reason."""
         ...
 
     async def aclose(self) -> None: ...
@@ -81,8 +81,8 @@ class _ServiceBus:
         if copy.has_grown:
             async with self._calling():
                 batch = await self._services.throttle.call(self._link().create_message_batch)
-            # Adding the edited message to a batch checks its size. Skip this if the original was already too large for
-            # a batch, because the Premium tier accepts single messages above the batch size limit.
+            # Check the edited message's size by adding it to a batch, which raises if it is too large. Skip this if the
+            # original was already too large for a batch, because the Premium tier accepts larger single messages.
             if len(copy.original.delivery.body) < batch.max_size_in_bytes:
                 batch.add_message(self._message(copy))
 

@@ -20,7 +20,7 @@ _SAMPLE = Path(__file__).parents[1] / "retail"
 
 
 def sample_entries(declarations: Declarations) -> dict[str, Any]:
-    """Return the sample's app setting and smoke test, each only if the app still has the consumer that uses it."""
+    """Return the sample's app setting and smoke test entries. Omit an entry if the app lacks the consumer it is for."""
     functions = {each.function_name: (each.trigger, each.source) for each in declarations.consumers.values()}
     applies = {
         "appSettings": "charge_payment" in functions and "PaymentsUrl" in declarations.settings,

@@ -1,4 +1,4 @@
-"""Chooses the environment that a command acts on. Settings from different sources are never mixed."""
+"""Chooses the environment (local or Azure) that a CLI command acts on. All its settings come from a single source."""
 
 import re
 from collections.abc import Mapping
@@ -133,7 +133,7 @@ def _addresses(name: str, value: str) -> set[str]:
 
 
 def _host(name: str, value: str) -> str | None:
-    """The database account or namespace that a setting points to."""
+    """Return the account or namespace that a connection setting points to, or None for any other setting."""
     keyless = name.lower().endswith(_KEYLESS)
     found = re.fullmatch(r"(?:\w+://)?([\w.:-]+)/?", value) if keyless else _ENDPOINT.search(value)
     return found[1] if found else None

@@ -22,7 +22,10 @@ from .text import age
 _WINDOW = timedelta(minutes=5)
 """The period over which throughput is measured."""
 _MAX_MARKERS = 1_000
-"""The most markers read from one container. If there are more, throughput is measured over a shorter period."""
+"""Throughput is measured by counting recent deduplication markers. This is the most that are read from one container.
+
+If there are more, throughput is measured over a shorter period.
+"""
 _PEEK_COUNT = 10
 """How many messages are peeked to find a queue's oldest active one. The first few may be scheduled for later."""
 _PEEK_TIMEOUT_SECONDS = 5.0
@@ -49,7 +52,7 @@ class Traffic:
 
 
 async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic]:
-    """The traffic of every consumer, in declaration order. Service errors are recorded in `gaps`."""
+    """Return each consumer's throughput and backlog, in declaration order. Service errors are added to `gaps`."""
     containers = {
         name: services.runtime.container_of(each)
         for name, each in services.consumers.items()

@@ -11,7 +11,7 @@ from ..idempotency import Clock, Unsent
 from .sender import SendingRefused
 
 _MAX_ENTRIES = 10_000
-"""The most entries in each dictionary of `Memory`. For comparison, a change feed page has 100 documents."""
+"""The maximum size of each dictionary in `Memory`. It is far above the 100 documents in one change feed page."""
 
 type _Version = tuple[str, str, str]
 
@@ -45,7 +45,7 @@ class Memory:
         return _version(entry) in self._doubted
 
     def is_final(self, entry: Unsent, refusal: SendingRefused) -> bool:
-        """Record that the broker refused the message. Return whether this has gone on long enough to be permanent."""
+        """Record that the broker refused the message. Return True if refusals have lasted too long to keep retrying."""
         now = self._clock.monotonic()
         refused = entry.destination if refusal.is_of_destination else _version(entry)
         since = self._refused_since.get(refused, now)

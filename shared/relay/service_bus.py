@@ -25,7 +25,7 @@ responds to oversized properties by closing the link with an error that looks te
 
 
 class ServiceBus:
-    """Creates senders for one namespace. They share a credential, but the SDK needs a separate connection for each."""
+    """Creates senders for one namespace. They share a credential, but the SDK opens a separate connection for each."""
 
     def __init__(self, namespace: Callable[[], Namespace]) -> None:
         """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed."""
@@ -80,7 +80,7 @@ class ServiceBusSender:
         self._connection = Connection(connect, lambda error: _failure(name, error))
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
-        """Send the first message in a batch with any others that can join it. Return the messages that were sent.
+        """Send one batch, which holds the first of `messages` and any others that fit. Return the messages sent.
 
         All messages in the batch have the same session id and partition key, as partitioned and session-enabled
         entities require.

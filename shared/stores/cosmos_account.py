@@ -27,7 +27,7 @@ _START_SECONDS = 15.0
 It is long because the SDK tries several times to read the account's properties before it reports a failure.
 """
 _PER_ITEM_TTL = -1
-"""The `defaultTtl` that enables per-item TTL, while items without a TTL never expire."""
+"""With this `defaultTtl` on a container, only items that have their own `ttl` field expire."""
 _SAMPLE = 20
 """How many documents to read at start-up to find out whether partition key values are strings or numbers.
 
@@ -110,7 +110,7 @@ async def open_client(account: Account) -> AsyncIterator[CosmosClient]:
 async def open_container(
     client: CosmosClient, database: str, container: str, *, partition_key_path: str
 ) -> ContainerProxy:
-    """Return a container after validating it with `check_container`, whose exceptions propagate."""
+    """Check a container's settings and return its client. Raises the same exceptions as `check_container`."""
     proxy = client.get_database_client(database).get_container_client(container)
     await check_container(proxy, partition_key_path)
     await _warn_of_key_type(proxy, partition_key_path)
@@ -154,7 +154,7 @@ async def check_contents(container: ContainerProxy, partition_key_path: str, *, 
 
 
 async def _warn_of_key_type(container: ContainerProxy, partition_key_path: str) -> None:
-    """Log a warning if existing documents store the partition key with another type than the declared one."""
+    """Log a warning if existing documents' partition key type (string or number) differs from the declared type."""
     with suppress(AzureError, OSError):  # this check only warns, so a failed read must not stop start-up
         async with asyncio.timeout(_START_SECONDS):
             sample = await _sample(container)

@@ -32,7 +32,7 @@ def level(event: EffectEvent) -> int:
 
 
 def sentence(event: EffectEvent) -> str:
-    """Return the log text. If a message was left unfinished, the text tells the operator what to do next."""
+    """Return the log text. If a worker did not finish processing a message, it tells the operator what to do."""
     match event:
         case EffectDone():
             return f"{event.consumer}: effect {event.effect} {event.how} in {event.seconds:.2f} s (key {event.key})"

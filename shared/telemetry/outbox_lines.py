@@ -127,8 +127,8 @@ def _advice(event: RelayRetrying) -> str:
 def _error(event: RelayRetrying) -> str:
     """Describe the cause of a retry.
 
-    The exception's text may quote the message body, so it is included only if the broker refused the message or the
-    failure is transient.
+    The exception's text is included only if the broker refused the message or the failure is transient. The text of
+    other exceptions may contain data from the message body, which must not be logged.
     """
     return bounded_text(str(event.cause) if event.refusal else text_of(event.cause))
 

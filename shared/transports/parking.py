@@ -10,7 +10,7 @@ from ..idempotency import Delivery, Reason
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Position:
-    """A delivery's position in an event hub. It is the same each time the event is read."""
+    """An event's position in an event hub. It is the same each time the event is read."""
 
     hub: str
     partition: str
@@ -22,13 +22,13 @@ class Position:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParkedEvent:
-    """A rejected delivery, with everything that an operator needs to diagnose, fix and resubmit it."""
+    """A rejected event, with everything that an operator needs to diagnose, fix and resubmit it."""
 
     consumer: str
     """The name of the consumer that rejected the event."""
     position: Position
     delivery: Delivery
-    """The complete delivery, including body and properties."""
+    """The event as the consumer received it, including its body and properties."""
     reason: Reason
     description: str
     """Explains the rejection to an operator."""
@@ -83,7 +83,7 @@ class KeptEvents(Protocol):
         ...
 
     async def opened(self, kept: Kept) -> Delivery:
-        """Load the delivery as the consumer received it."""
+        """Load the whole event, including its body and properties, as the consumer received it."""
         ...
 
     async def mark(self, kept: Kept, state: str) -> bool:

@@ -24,7 +24,7 @@ WINDOW_SECONDS = 601
 """One second more than the broker's duplicate detection window."""
 UNSENT = "SELECT VALUE COUNT(1) FROM c WHERE c.type = 'outbox' AND IS_DEFINED(c.unsent)"
 _QUERY_OPERATIONS = ("Query", "QueryPlan")
-"""`Desk.requests` omits these Cosmos DB operations, because the tests' own queries would be counted too."""
+"""Cosmos DB operations that `Desk.requests` omits, so that the tests' own queries are not counted as the app's."""
 _DEADLINE_SECONDS = 90
 """The timeout for every wait. It is far longer than any passing test needs."""
 _POLL_SECONDS = 0.02

@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 
 
 async def test_killed_after_the_commit_before_the_settlement(tmp_path):
-    """The redelivery finds the marker and completes the message. Nothing is doubled or dead-lettered."""
+    """The redelivery finds the marker and completes the message. Nothing is written twice or dead-lettered."""
     pid_file = tmp_path / "killed.pid"
     # `AzureWebJobsStorage` must be set, but this app never writes to storage, so Azurite is not started.
     storage = {"AzureWebJobsStorage": "UseDevelopmentStorage=true"}

@@ -39,8 +39,8 @@ FAULTS = {
     "portal": COMMON_FAULTS,
     "agency": ("NoStableKey",),  # the event has neither its id property nor its partition key
     "rates/$Default": ("Malformed",),
-    "desk": ("Unaccounted",),  # `status` lists no other HTTP failures, because those are returned to the client
-    "night-audit": ("Unaccounted",),  # `status` lists no other timer failures, because those only fail the run
+    "desk": ("Unaccounted",),  # `status` lists only unresolved external calls; other errors go to the HTTP client
+    "night-audit": ("Unaccounted",),  # `status` lists only unresolved external calls; other errors fail the timer run
 }
 NO_MESSAGE = {"desk", "night-audit"}
 REASONS = {"Declined": "Refused", "OutOfOrder": "Blocked"}
@@ -129,7 +129,7 @@ class Incident:
 
     async def status(self):
         async with asyncio.timeout(90):
-            while not await self.is_quiet():  # noqa: ASYNC110 - it waits for other processes
+            while not await self.is_quiet():  # noqa: ASYNC110 - other processes cannot set an asyncio.Event
                 await asyncio.sleep(0.2)
         ran = await self.cli("status", "--json")
         assert ran.code == bool(ran.json.get("groups")), ran

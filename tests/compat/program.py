@@ -53,9 +53,9 @@ def messages(n=1):
 
 
 def reinterpreted(n=1):
-    """Return test messages that releases parse differently: they read a different ID, or only some reject the message.
+    """Return test messages that are not parsed in the same way by every release of this library.
 
-    The format is the same as that of `messages`.
+    Either the releases read different message IDs, or only some reject the message. The format is that of `messages`.
     """
     data = {"n": n}
     return {

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 def staged(id: str, at: object, ttl: int | None = None) -> Create:
-    """Build the outbox document of a message that has waited to be sent since `at`, with only the queried fields."""
+    """Build a create operation for an outbox message that is unsent since `at`. It has only the fields queried."""
     return create(id, ttl, type="outbox", unsent=at)
 
 

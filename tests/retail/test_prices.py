@@ -10,7 +10,7 @@ from shared.retail.prices import PriceChanged, price_now
 
 
 def event(**changes: Any) -> Delivery:
-    """Build the delivery of a valid price event, with `changes` applied to its body."""
+    """Return a valid price event as the consumer receives it, with `changes` applied to its body."""
     body = {"sku": "a", "price": "12.50", "currency": "EUR", "revision": 7, "changedAt": "2026-01-31T12:00:00Z"}
     body |= changes
     return Delivery(source="price-changes", message_id=None, partition_key="a", body=json.dumps(body).encode())

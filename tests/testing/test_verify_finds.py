@@ -20,7 +20,7 @@ CHARGE = [Effect(name="charge", look_up=real_call)]
 async def failure(app, messages=TWO, **options):
     """Run `verify`, expect it to fail, and return its error message.
 
-    The runs that interleave deliveries at random are off by default, so the result does not depend on chance.
+    `schedules`, the number of runs with random interleaving, defaults to 0 so that the result is deterministic.
     """
     with pytest.raises(AssertionError) as raised:
         await verify(app, messages, **{"schedules": 0} | options)

@@ -15,7 +15,7 @@ def bench() -> RelayBench:
 
 
 async def test_published_messages_are_sent_and_marked(bench: RelayBench) -> None:
-    """Two messages take one send and one commit. Each document then has a send time, no body and a one-week TTL."""
+    """Two messages need one send and one commit. Their outbox documents get a send time, no body and a 7-day TTL."""
     entries = await bench.publish("a", "b")
     bench.clock.advance(2)
     await bench.relay().relay(entries)
@@ -154,7 +154,7 @@ async def test_a_retried_page_skips_messages_that_are_already_marked(bench: Rela
 
 
 async def test_an_old_page_skips_messages_that_the_sweep_has_sent(bench: RelayBench) -> None:
-    """After an outage, the periodic search for unsent messages (sweep) can send one before the change feed does."""
+    """After an outage, the fallback timer (sweep) can send an outbox message before the change feed trigger does."""
     entries = await bench.publish("a")
     bench.clock.advance(301)
     entries += await bench.publish("b")

@@ -33,8 +33,8 @@ async def test_a_new_message_does_not_overtake_those_that_waited_behind_a_refusa
         bench.store.calls.clear()
         await publish(text, after=1)
     assert sender.texts == list("12345")
-    # Once the backlog is sent, the document that blocked later messages is deleted. Sending a new message then takes
-    # only the usual read and commit.
+    # While a send is failing, a document in the partition makes later messages wait. It is deleted once they are all
+    # sent, so a new message again needs only one read and one commit.
     assert bench.store.calls == ["read", "commit"]
 
 

@@ -18,7 +18,7 @@ def reported(trips: RoundTrips, decided: int | None = None) -> list[tuple[int, f
 
 
 def test_a_request_that_is_resent_without_a_response_has_status_zero() -> None:
-    """A read that fails over to another region is two requests, each with its own duration."""
+    """A read that fails over to another region is reported as two requests, each with its own duration."""
     clock = ManualClock()
     trips = RoundTrips("read", "orders", clock)
     hooks = trips.hooks

@@ -24,12 +24,12 @@ def listener() -> Listener:
 
 
 def sent(message_id: str = "1001/placed", **properties: Property) -> Delivery:
-    """Return a delivery with these application properties."""
+    """Return a received message that has these application properties."""
     return examples.delivery(message_id=message_id, properties=properties)
 
 
 def sent_in(trace_id: int, span_id: int) -> Delivery:
-    """Return a delivery whose `traceparent` has these ids."""
+    """Return a received message whose `traceparent` property has this trace id and span id."""
     return sent(f"m-{trace_id}-{span_id}", traceparent=f"00-{trace_id:032x}-{span_id:016x}-01")
 
 
@@ -116,7 +116,7 @@ def test_a_request_continues_its_clients_trace(listener: Listener) -> None:
 
 
 def test_a_batch_links_to_each_events_producer(listener: Listener) -> None:
-    """A span has only one parent, so the batch stays in the host's trace and links to each distinct producer."""
+    """A span can have only one parent. A batch's span is a child of the host's span, with links to the producers'."""
     with listener.tracer.start_as_current_span("invocation") as host:
         span = receive(listener, sent_in(1, 1), sent_in(2, 2), sent_in(1, 1), sent("m-9"), sent_in(1, 3))
     assert span.parent == host.get_span_context()
@@ -164,7 +164,7 @@ def test_a_batch_span_counts_its_deliveries_by_outcome(listener: Listener) -> No
 
 
 def test_an_invocation_that_raises_fails_its_span(listener: Listener) -> None:
-    """Only the exception's class is recorded, because its text may quote the message."""
+    """Only the exception's class is recorded, because its text may contain data from the message body."""
     with pytest.raises(TransientFailure):
         consume(listener, sent(), TransientFailure("secret"))
     [span] = listener.spans()
@@ -266,7 +266,7 @@ def test_an_exception_in_the_relay_fails_its_span_with_the_class_name(listener: 
 
 
 def test_a_change_feed_page_without_outbox_messages_gets_no_span(listener: Listener) -> None:
-    """Change feed batches often have nothing to send: every write appears in them, even marking a message as sent."""
+    """The change feed reports all writes, not just new outbox messages, so many of its pages have nothing to send."""
     with listener.telemetry.page("orders", []):
         pass
     assert listener.spans() == []

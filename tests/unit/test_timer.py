@@ -124,7 +124,7 @@ async def test_an_unscheduled_run_raises_unless_every_maps_it_to_the_latest_time
 ) -> None:
     """In a manual or start-up run, `ScheduleStatus.Next` is a future time, which must not be marked as processed.
 
-    Given the timer's interval (`every`), the run processes the most recent scheduled time instead.
+    If the consumer declares the timer's interval (`every`), the run processes the most recent scheduled time instead.
     """
     with pytest.raises(NoOccurrence):
         await timer.consume(TimerConsumer("hourly", runs.consumer()), run(following))

@@ -1,4 +1,4 @@
-"""Reads files in batches and passes each message to the consumer, as its trigger would.
+"""Replays messages that are stored in files. It reads them in batches and calls the consumer, as its trigger would.
 
 The app may keep running during a replay. If the app and the replay process the same message, the second to commit finds
 the marker and treats the message as a duplicate. Messages are not sent through a broker, because Event Hubs would give
@@ -46,7 +46,7 @@ type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
 type Progress = Callable[[int, int], None]
 """A callback that receives the numbers of bytes and of messages finished since its last call."""
 type _End = Outcome | BaseException | None
-"""The result of one delivery: an outcome, an exception, or None if the message was skipped as too old."""
+"""A message's result: an outcome, an exception, or None if it was skipped because its marker may have expired."""
 
 
 class Stopped(Exception):
@@ -64,7 +64,7 @@ class Replay:
     past_retention: bool = False
     """Include messages whose markers may have expired. They may be processed twice."""
     report: Report = field(default_factory=Report)
-    """The totals so far, including those that the journal recorded in earlier runs.
+    """The message counts so far. They include the counts that earlier runs saved in the progress file (`journal`).
 
     If `run` raises, the caller can still read the results up to that point from this field and `failures`.
     """
@@ -103,7 +103,7 @@ class Replay:
         return [file for file in files if self._is_too_old(file.changed_at)]
 
     async def _replay(self, file: File, start: int, batch: Sequence[Record]) -> int:
-        """Process one batch. Returns the number of messages that the journal did not already record as done."""
+        """Process the messages of a batch that no earlier run has finished, and return how many there were."""
         succeeded, indexes = self.journal.resume(file, start, batch)
         self.report.add(succeeded)
         if not indexes:
@@ -187,7 +187,7 @@ class Replay:
 
 
 def comparing(consumer: Consumer) -> IdempotentConsumer[Any]:
-    """A read-only copy of the consumer, for a dry run. Raises `InvalidRequest`."""
+    """Return a read-only copy of the consumer for a dry run. Raises `InvalidRequest` if it keeps no markers."""
     if isinstance(consumer, LatestStateConsumer):
         raise InvalidRequest(f"--dry-run needs markers, and the latest-state consumer {consumer.name} has none.")
     return read_only(consumer)

@@ -1,7 +1,7 @@
 """The sample's consumers with a deliberate bug: their handlers raise for any message that contains `stumble`.
 
-The worker retries such a message for only 1.5 seconds, which allows one retry. It also gives the next message time to
-succeed, from which the consumer can tell that the handler fails for one message rather than for all of them.
+The worker retries such a message for only 1.5 seconds. That is long enough for one retry, and for the next message to
+succeed. This success shows the consumer that the handler fails for one message rather than for all of them.
 """
 
 import typing

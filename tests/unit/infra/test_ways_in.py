@@ -94,7 +94,10 @@ def test_the_smoke_test_is_skipped_with_private_networking():
 
 @pytest.mark.parametrize("name", WORKFLOWS)
 def test_actions_are_pinned_by_commit(name):
-    """Unlike a commit hash, a tag can be moved. The `# v1.2` comment after the hash is for readers and Dependabot."""
+    """Actions are pinned by commit hash because a tag can be moved. A `# v1.2` comment gives the version.
+
+    Both readers and Dependabot use that comment.
+    """
     used = re.findall(r"uses: (.*)", WORKFLOWS[name].read_text())
     assert used
     assert [one for one in used if not re.fullmatch(r"[\w-]+/[\w-]+@[0-9a-f]{40} # v[\d.]+", one)] == []

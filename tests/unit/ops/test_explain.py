@@ -43,7 +43,7 @@ async def app(hotel, insights: str | None, key: str = KEY) -> Any:
 
 
 def ended(outcome: str, attempt: int, after: timedelta = timedelta(seconds=30), key: str = KEY) -> dict[str, Any]:
-    """Return the log record of a finished delivery, in the format of the Azure Monitor exporter."""
+    """Return the record that is logged after a message is handled, in the format of the Azure Monitor exporter."""
     fields = {"event": "DeliveryEnded", "outcome": outcome, "key": key, "attempt": str(attempt)}
     properties = {**fields, "attemptId": f"{outcome}-{attempt}"}
     return {
