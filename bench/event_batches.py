@@ -49,7 +49,7 @@ class Tally:
 
 
 def movements(count: int, skus: int) -> list[Delivery]:
-    """Return `count` stock movements, spread evenly over `skus` new articles."""
+    """Return `count` stock movements, spread evenly over new SKUs. `skus` is the number of SKUs."""
     run = uuid.uuid4().hex[:8]
     return [_movement(f"{run}-m{n}", f"{run}-sku{n % skus}") for n in range(count)]
 

@@ -13,7 +13,7 @@ from shared.idempotency import Delivery
 from .measuring import Variant
 
 _INTERVAL = 0.001
-"""CPU seconds between samples; the kernel rounds it up to its tick."""
+"""The CPU time between stack samples, in seconds. The kernel rounds it up to the resolution of its timer."""
 _BASELINE = "Cosmos DB SDK, HTTP, event loop"
 _COMPONENTS = {
     "azure.cosmos": _BASELINE,
@@ -34,7 +34,7 @@ time counts towards the component that called it.
 
 
 async def print_profile(variant: Variant, deliveries: Sequence[Delivery]) -> None:
-    """Process the deliveries one at a time and print each component's share."""
+    """Process the messages one at a time, and print the share of CPU time that each library component used."""
     messages = [variant.prepare(delivery) for delivery in deliveries]
     samples: Counter[str] = Counter()
     signal.signal(signal.SIGPROF, lambda _, frame: samples.update([_component(frame)]))

@@ -67,7 +67,7 @@ class Tally:
 
 @dataclass(frozen=True, slots=True)
 class CountedSender:
-    """A sender whose requests are counted."""
+    """Wraps a `Sender`, and counts its requests to the broker in `tally`."""
 
     sender: Sender
     tally: Tally
@@ -100,7 +100,7 @@ async def counted_relay(stack: Stack, tally: Tally) -> AsyncIterator[OutboxRelay
 
 
 async def published(store: OutboxStore, count: int, together: int) -> list[Unsent]:
-    """Commit `count` outbox messages, `together` per commit, and return them as the change feed would deliver them."""
+    """Commit `count` outbox messages in groups of size `together`. Return them as the change feed would."""
     entries: list[Unsent] = []
     while len(entries) < count:
         cause = Delivery(source="orders", message_id=str(uuid.uuid4()), body=b"")

@@ -1,4 +1,4 @@
-"""Builds Event Hubs batches as a function receives them, by passing the host's format through the Functions SDK."""
+"""Builds Event Hubs batches for tests. The Functions SDK decodes them, as it does the data from a real host."""
 
 import json
 from collections.abc import Sequence

@@ -4,7 +4,7 @@
 param name string
 @description('Names of the tables that hold deduplication markers and documents, for an app that uses Table storage.')
 param tableNames array
-@description('If true, a delete lock protects the account.')
+@description('If true, adds a CanNotDelete lock. The account cannot be deleted until the lock is removed.')
 param lock bool
 @description('If true, uses zone-redundant storage (ZRS) instead of locally redundant storage (LRS).')
 param zoneRedundant bool

@@ -36,7 +36,7 @@ def declarations_of(app: object) -> Declarations:
 
 
 def default_topology_file() -> Path | None:
-    """Find topology.json beside the `function_app.py` that is being imported, or else beside the calling module."""
+    """Find topology.json in the folder of the `function_app.py` being imported, or else of the calling module."""
     callers = []
     frame = inspect.currentframe()
     while frame:

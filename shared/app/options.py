@@ -40,8 +40,8 @@ class ConsumerOptions(TypedDict, total=False):
     """Where to find the id that the producer repeats on every copy. Pass the name of a message field, a `BodyField`,
     `ApplicationProperty`, `SystemProperty` or `Header`, or a tuple of them. Defaults to the message id."""
     fingerprint: Callable[[Delivery], bytes]
-    """Pass `Ignore("field")` or `Include("field")` to choose which body fields are compared when a message has the id
-    of an earlier one. If they differ, it is rejected instead of skipped as a duplicate. Defaults to the whole body."""
+    """A message with the id of an earlier one but a different body is rejected instead of skipped as a duplicate. Pass
+    `Ignore("field")` or `Include("field")` to choose which fields are compared. Defaults to the whole body."""
     legacy_markers: bool
     """Whether to also look for a marker under the deduplication key that an earlier release of this library used. This
     costs one extra read, but only for the few kinds of message whose key has changed. Defaults to True; pass False once
@@ -56,8 +56,8 @@ class ConsumerOptions(TypedDict, total=False):
     """One `Effect(...)` for each external call that must not repeat, such as a payment. This adds a timer function
     that asks the external service about calls whose outcome is unknown, for example after a crash."""
     claims: Claims
-    """Pass `Claims(lease=..., skew=...)` to set how long a worker holds a message exclusively while it makes external
-    calls (`effects`). The defaults are a 30-second lease, renewed during a call, and one minute of clock skew."""
+    """A worker takes a lease on a message while it makes the external calls listed in `effects`, and renews it during
+    a call. Pass `Claims(lease=..., skew=...)` to change the lease (30 seconds) or the allowed clock skew (1 minute)."""
     entity_id: Selector
     """The message field, or a function of the `Delivery`, that gives the id of a document that the handler creates. The
     deduplication marker is then stored inside that document, and never expires."""
@@ -163,8 +163,8 @@ class TimerOptions(ConsumerOptions, total=False):
     """Options of `on_timer`, which requires `name`."""
 
     every: Every
-    """The timer's interval, such as `Every(timedelta(hours=1))`. Manual and start-up runs have no scheduled time, so
-    the interval is used to compute the most recent scheduled time. Without this option, such runs fail."""
+    """The timer's interval, such as `Every(timedelta(hours=1))`. Each run is deduplicated by its scheduled time. Manual
+    and start-up runs have none, so the most recent one is computed from the interval. Without it, such runs fail."""
     due: Callable[[datetime], AsyncGenerator[Occurrence]]
     """An async generator function that lets the timer catch up after downtime. It takes the current time and yields
     each `Occurrence` that is due but not yet processed, oldest first. The handler is called for each one."""

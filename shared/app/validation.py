@@ -29,7 +29,7 @@ _OPTIONS: Mapping[Trigger, type] = {
     Trigger.TIMER: accepted.TimerOptions,
 }
 _FUNCTION_NAME = re.compile(r"(?!host\Z)[a-z][a-z0-9_-]{0,127}", re.IGNORECASE | re.ASCII)
-"""The names that the Functions host accepts."""
+"""Matches the function names that the Functions host accepts."""
 _LISTS = {
     "publishes": Destination,
     "effects": Effect,
@@ -42,14 +42,16 @@ _SELECTORS = {
     "entity_id": ("a string", (int, float, bool, bytes, list, dict)),
     "versions": ("an integer", (float, bool, bytes, list, dict)),
 }
-"""Maps each option that can name a message field to a pair: a description of the expected type, for error messages,
-and the field types to reject."""
+"""Type checks for the decorator options that can name a message field.
+
+Each value is a pair: the expected type as worded in error messages, and the field types to reject.
+"""
 
 
 def declare(
     trigger: Trigger, source: str | Destination, group: str, handler: Callable[..., Any], options: Mapping[str, Any]
 ) -> ConsumerDeclaration:
-    """Validate one consumer. Raises `DeclarationError`."""
+    """Validate a decorator's arguments and return the consumer's declaration. Raises `DeclarationError`."""
     _check_options(trigger, options)
     if isinstance(source, Destination):
         _require(source.kind is SOURCE_KINDS.get(trigger), f"Use the decorator for the {source.kind} {source.name!r}.")

@@ -53,9 +53,11 @@ async def _resolve(
 async def _relist(operator: Operator, dry_run: bool, why: str | None) -> ExitCode:
     """Restore calls that version 0.1.0 omitted from `effects list`.
 
-    If one of a message's external calls completed and a later one was refused, that version let the record of the
-    completed call expire. Run this once after upgrading. It reads every marker in the containers whose consumers make
-    external calls, and is safe to repeat. Exit code 1 if a marker was skipped because it changed during the scan.
+    A message can be rejected after one of its external calls, such as a payment, has completed, because a later call
+    was refused. Version 0.1.0 did not list the completed call, and let its record expire.
+
+    Run this once after upgrading; it is safe to repeat. It reads every deduplication marker in the containers whose
+    consumers make external calls. The exit code is 1 if a marker was skipped because it changed during the scan.
     """
     audit = await operator.begin_change(why, dry_run=dry_run)
     gaps, items = Gaps(), []

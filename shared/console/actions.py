@@ -31,7 +31,7 @@ _MAX_ROWS = 100
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One row of the results table: what an action did to one item or, in a preview, would do."""
+    """One row of the results table: what an action did, or would do, to one message, external call or session."""
 
     name: str
     outcome: str
@@ -45,7 +45,7 @@ class Plan:
     title: str
     section: str
     run: Callable[[Audit | None, list[Row]], Awaitable[None]]
-    """Performs the action and appends a row for each finished item. If the `Audit` is None, it is a dry run."""
+    """Performs the action and appends each result to the list. If the `Audit` is None, it is a dry run."""
     destructive: bool
     filters: Mapping[str, str] = field(default_factory=dict)
     """The filters of the list page that the operator returns to afterwards."""
@@ -74,7 +74,7 @@ class Actions:
             found = list(map(str, form.getall("name", [])))
         if not found:
             raise InvalidRequest("No messages are selected. Go back and select at least one.")
-        # Save the names now, so that the confirmed action does not affect messages that fail after the preview.
+        # Remember which messages are selected, so that confirming does not affect any that fail after the preview.
         names = frozenset(found[:_MAX_MESSAGES])
 
         async def run(audit: Audit | None, rows: list[Row]) -> None:
@@ -129,7 +129,7 @@ class Actions:
     async def _run(self, request: web.Request, plan: Plan, audit: Audit | None = None) -> web.Response:
         """Perform the action, or preview it if `audit` is None, and render the results.
 
-        After an error, the page still lists the items that were finished.
+        If the action fails partway, the page still shows the results up to that point.
         """
         rows, code, error, plan_id = list[Row](), int(HTTPStatus.OK), "", None
         try:

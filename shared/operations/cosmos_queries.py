@@ -98,7 +98,7 @@ class CosmosQueries:
         )
 
     async def published(self, container: str, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
-        """Find the outbox documents that were published by the messages with these deduplication keys."""
+        """Find the outbox documents that handlers wrote while processing the messages with these deduplication keys."""
         values = {f"key{position}": key for position, key in enumerate(sorted(keys))}
         listed = ", ".join("@" + name for name in values)
         where = f"STARTSWITH(c.id, '{OUTBOX_PREFIX}') AND (c.key IN ({listed}) OR c.outboxKey IN ({listed}))"
@@ -110,11 +110,14 @@ class CosmosQueries:
         return await self._select(container, where, {"before": before.timestamp()}, fields=_OUTBOX_FIELDS, limit=limit)
 
     async def parked_outbox(self, container: str) -> list[Stored]:
-        """Find the parked outbox documents (no longer retried until an operator acts), without their bodies."""
+        """Find the outbox messages that are no longer retried and need an operator. Their bodies are not read."""
         return await self._select(container, "c.type = 'outbox' AND c.parked.at > ''", {}, fields=_OUTBOX_FIELDS)
 
     async def idle_claims(self, container: str, now: datetime) -> list[Stored]:
-        """Find the markers of unfinished messages that started an external call and that no worker is processing."""
+        """Find the markers of unfinished messages whose handler started an external call, such as a payment.
+
+        Messages that a worker is still processing are left out.
+        """
         idle = "c.claimedUntil <= @now OR IS_DEFINED(c.marker.claim.refusal.reason)"
         return await self._select(
             container, f"c.type = 'marker' AND c.claimedUntil > 0 AND ({idle})", {"now": now.timestamp()}
@@ -183,7 +186,7 @@ class CosmosQueries:
     async def _rows(
         self, container: str, selected: str, where: str, values: Mapping[str, Any], limit: int, **scope: Any
     ) -> list[Mapping[str, Any]]:
-        text = f"SELECT {selected} FROM c WHERE {where}"  # noqa: S608 - values are parameters
+        text = f"SELECT {selected} FROM c WHERE {where}"  # noqa: S608 - user input is passed only as query parameters
         if "ORDER BY" in where:  # Without LIMIT, the SDK would fetch all results of a sorted query at once.
             text += f" OFFSET 0 LIMIT {limit}"
         rows = []

@@ -19,13 +19,16 @@ from .services import Services
 _BATCH = 100
 """The number of events whose bodies are held in memory at once."""
 _NAME_DIGITS = 12
-"""The number of hash digits in an event's name, as shown to operators. It is enough to tell a million events apart."""
+"""Operators refer to an event by a hash with this many digits, which is enough to tell a million events apart."""
 _SEARCHED_BODIES = 200
 """The maximum number of event bodies that a search reads, because each needs its own request."""
 
 
 class ParkedEvents:
-    """Reads all parked events, including those of consumers that no longer exist. Implements `FailedMessages`."""
+    """Reads the failed events that were saved for an operator. Implements `FailedMessages`.
+
+    The events of consumers that no longer exist are included.
+    """
 
     command = "parked"
 

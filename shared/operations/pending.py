@@ -1,4 +1,4 @@
-"""Defines the shared types and helpers for database items that need an operator's attention."""
+"""Defines common code for listing and resolving stuck work, such as unsent messages or unfinished external calls."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -28,7 +28,11 @@ class Step:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pending:
-    """An item that needs an operator: an unfinished external call, an unsent outbox message or a blocked session."""
+    """An item of stuck work that needs an operator.
+
+    It is an unfinished external call, an unsent outbox message, or a Service Bus session whose later messages are
+    rejected because an earlier one was.
+    """
 
     name: str
     """The name that operators pass to commands to select this item."""
@@ -43,11 +47,17 @@ class Pending:
     next_step: Step
     stored: Stored = field(repr=False)
     calls: Sequence[Mapping[str, Any]] = ()
-    """The external calls, if any. Each has the keys effect, state, idempotency_key, result and expected_result."""
+    """The external calls, such as payments, that the handler started for this message.
+
+    Each mapping has the keys `effect`, `state`, `idempotency_key`, `result` and `expected_result`.
+    """
 
 
 type Change = Callable[[Services, str, Audit | None], Awaitable[Pending]]
-"""A function that changes the named item and returns its previous state. If the `Audit` is None, it only validates."""
+"""An operator action, such as unblocking a session. It takes the name of a `Pending` and returns its previous state.
+
+If the `Audit` argument is None, the call is a dry run: it checks the request and changes nothing.
+"""
 
 
 def named(items: Sequence[Pending], name: str, command: str) -> Pending:
@@ -67,7 +77,7 @@ async def changing(
     parameters: Mapping[str, Any] | None = None,
     original: Mapping[str, Any] | None = None,
 ) -> AsyncIterator[Store]:
-    """Yield the store that holds `item`, and record in the audit trail the change that the caller makes through it.
+    """Yield the store that holds `item` so that the caller can change it, and record that change in the audit trail.
 
     Raises `InvalidRequest` if the item's document was updated concurrently.
     """

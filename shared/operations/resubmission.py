@@ -1,8 +1,8 @@
 """Resubmits or discards failed messages, so that nothing is lost and nothing is processed twice.
 
-A resubmission predicts the outcome, writes the audit record, sends a copy, and only then removes the failed message. It
-is safe to repeat an interrupted command, or for two operators to run it at once: either the broker drops the second
-copy, or the consumer finds the marker of the first.
+A resubmission first predicts what the consumer would do with the message. It then writes the audit record, sends a
+copy, and only then removes the failed message. It is safe to repeat an interrupted command, or for two operators to run
+it at once: either the broker drops the second copy, or the consumer finds the deduplication marker of the first.
 """
 
 import asyncio
@@ -78,9 +78,12 @@ class Resubmission:
     """Records the changes in the audit trail. None makes this a dry run."""
     edit: Edit = field(default_factory=Edit)
     beyond_retention: bool = False
-    """Also send a message whose marker may have expired."""
+    """If True, resubmit even a message so old that its deduplication marker may have expired.
+
+    Such a message could be processed twice.
+    """
     to: str | None = None
-    """The consumer that takes over messages whose own consumer no longer exists."""
+    """The name of the consumer to resubmit a message to, if its original consumer no longer exists."""
 
     async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
         """Resubmit each consumer's messages in order. Raises `InvalidRequest` or `ServiceUnavailable`."""
@@ -128,8 +131,8 @@ class Resubmission:
 
     def _copy(self, declared: Declared, message: OpenMessage) -> Copy:
         delivery = self.edit.apply(declared, message.delivery)
-        # An ordered consumer pauses a session until its failed message arrives again. An edit can change the message's
-        # id, so record the old id, which lets the consumer recognize the edited copy as that message.
+        # After a message fails, a consumer that preserves order blocks its Service Bus session until that message is
+        # resubmitted. An edit can change the message's id. Record the old id, so that the consumer recognizes the copy.
         if self.edit and getattr(declared.consumer, "line", None):
             first, *_ = deliveries_of(declared, message.delivery) or [message.delivery]
             delivery = replace(delivery, properties={**delivery.properties, REPLACES: first.message_id or ""})

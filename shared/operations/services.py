@@ -59,7 +59,7 @@ class Services:
         return cls(Runtime(app, target.settings), target)
 
     def service_bus(self) -> ServiceBusClient:
-        """Return the Service Bus client. SDK retries are disabled, so call it through `self.throttle`."""
+        """Return the Service Bus client. Make calls through `self.throttle`, because SDK retries are disabled."""
         return self.runtime.clients.brokers.service_bus().client()
 
     @property
@@ -130,7 +130,7 @@ class Services:
             raise
 
     async def each[T](self, service: Service, results: AsyncIterator[T]) -> AsyncIterator[T]:
-        """Iterate over paged results, applying the deadline and error translation of `calling` to each fetch."""
+        """Iterate over paged results. Each fetch has the same timeout and error handling as `Services.calling`."""
         while True:
             async with self.calling(service):
                 result = await anext(results, None)
@@ -173,7 +173,7 @@ class Services:
 
 
 def causes(error: BaseException | None) -> Iterator[BaseException]:
-    """An exception and the exceptions that caused it."""
+    """Yield `error`, and then each exception in its `__cause__` chain."""
     while error:
         yield error
         error = error.__cause__

@@ -18,16 +18,16 @@ from .services import Services
 
 SOURCES: Mapping[str, Callable[[Services], FailedMessages]] = {"dead-letters": DeadLetters, "parked": ParkedEvents}
 PENDING = {"effects": effects.find, "sessions": sessions.find, "outbox": outbox.find}
-"""`SOURCES` and `PENDING` are keyed by the name of the command that lists the items."""
+"""`SOURCES` finds failed messages, and `PENDING` finds stuck work in the database. The keys are CLI command names."""
 
 type _Failed = Mapping[FailedMessages, Sequence[FailedMessage]]
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A summary of the items that have the same failure reason and the same consumer or outbox destination.
+    """A summary of failed messages or stuck work with the same reason and the same consumer or outbox destination.
 
-    `since`, `description` and `next_step` come from the oldest item.
+    `since`, `description` and `next_step` come from the oldest member of the group.
     """
 
     command: str
@@ -44,8 +44,8 @@ class Group:
 async def status(services: Services, gaps: Gaps) -> list[Group]:
     """Return everything that needs an operator's attention, grouped by consumer (or outbox destination) and reason.
 
-    Unfinished external calls and blocked sessions come first, because they must be dealt with before their messages can
-    be resubmitted.
+    Unfinished external calls and blocked Service Bus sessions come first, because an operator must resolve them before
+    resubmitting the related messages.
     """
     failed, pending = await asyncio.gather(
         _failed(services, gaps), gather(gaps.collect(find(services)) for find in PENDING.values())
@@ -69,7 +69,11 @@ async def status(services: Services, gaps: Gaps) -> list[Group]:
 
 
 async def with_next_steps(services: Services, command: str, items: Sequence[Pending], gaps: Gaps) -> list[Pending]:
-    """Return the items with updated advice: if an item's failed message can be found, suggest how to resubmit it."""
+    """Return `items` with updated advice for the operator.
+
+    A blocked session or an unfinished external call may be waiting for a message that failed. If that message is found,
+    the advice usually says how to resubmit it.
+    """
     if not any(_awaits_message(command, item) for item in items):
         return list(items)
     failed = await _failed(services, gaps)
@@ -86,11 +90,11 @@ def _awaits_message(command: str, item: Pending) -> bool:
 
 
 async def _step(services: Services, command: str, item: Pending, failed: _Failed, gaps: Gaps) -> Step:
-    """Choose the next step to suggest for an item.
+    """Choose what to advise the operator to do about `item`.
 
-    Some items are waiting for a failed message: a blocked session, or external calls whose handler did not commit. The
-    default suggestion is to continue without that message. If the message is found among the dead-lettered or parked
-    messages, its own next step, usually a resubmission, is suggested instead.
+    A blocked Service Bus session is waiting for a failed message. So are external calls whose handler did not commit.
+    The default advice is to continue without that message. If the message is found in a dead-letter queue or among the
+    saved failed events, the advice is to deal with the message instead, usually by resubmitting it.
     """
     if not _awaits_message(command, item):
         return item.next_step
@@ -111,7 +115,7 @@ async def _step(services: Services, command: str, item: Pending, failed: _Failed
 
 
 async def _is_out_of_order(source: FailedMessages, message: FailedMessage) -> bool:
-    """Whether the message was refused again after a resubmission, which suggests that it depends on a later one."""
+    """Whether the handler rejected the message again after a resubmission. If so, it may depend on a later message."""
     if message.reason != Reason.REFUSED:
         return False
     opened = await peek(source, message)
@@ -119,7 +123,7 @@ async def _is_out_of_order(source: FailedMessages, message: FailedMessage) -> bo
 
 
 def _grouped[T: (Pending, FailedMessage)](items: Iterable[T], key: Callable[[T], Hashable]) -> list[tuple[T, int]]:
-    """The oldest item of each group, and the group's size."""
+    """Group `items` by `key`, and return each group's oldest item and size."""
     groups: dict[Hashable, list[T]] = defaultdict(list)
     for item in sorted(items, key=lambda item: item.since):
         groups[key(item)].append(item)

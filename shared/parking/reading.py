@@ -1,4 +1,4 @@
-"""Reads parked events (rejected events saved for an operator), and records how each was resolved."""
+"""Reads the table where rejected events are saved for an operator, and records what the operator did with each."""
 
 import base64
 import json
@@ -23,7 +23,7 @@ _SUMMARY_COLUMNS = (
 
 
 class ParkedRows:
-    """Reads and updates the table of parked events.
+    """Reads and updates the table of parked events, which are rejected events saved for an operator.
 
     When an operator resolves an event, its row is kept, and the `State` column records what was done.
     """
@@ -40,7 +40,7 @@ class ParkedRows:
             return
 
     async def opened(self, kept: Kept) -> Delivery:
-        """Load a parked event in full, as the consumer received it."""
+        """Load the body and properties of a saved event, and return them as the `Delivery` that was rejected."""
         entity = await self._clients.table.get_entity(*kept.place)
         message = entity["Message"] if "Message" in entity else await self._blob(entity["MessageBlob"])
         body = entity["Body"] if "Body" in entity else await self._blob(entity["BodyBlob"])
@@ -87,7 +87,7 @@ def _kept(entity: TableEntity) -> Kept:
 
 
 def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
-    """Rebuild a delivery from the JSON that `rows.py` wrote.
+    """Rebuild the `Delivery` of a rejected event from its body and the JSON metadata that `rows.py` saved.
 
     Property values of type `bytes` are restored from base64. Values of other types that JSON cannot represent, such as
     UUIDs, are left out, because only their string form was stored.

@@ -7,7 +7,7 @@ from ..idempotency import Outgoing, Property, SendRefusal, TransientFailure
 from .sender import SendingRefused
 
 _REFUSAL_RETRY_SECONDS = 3600.0
-"""Seconds to retry a message that a broker refuses for a possibly temporary reason.
+"""For how many seconds to keep retrying a message that a broker refuses for a reason that may be temporary.
 
 After that, the message is parked (saved for an operator). The hour allows for a role assignment to propagate (up to ten
 minutes; Microsoft Learn, "Troubleshoot Azure RBAC"), a deployment to create a missing queue, or an outage to end. A
@@ -94,7 +94,10 @@ def failure(destination: str, condition: str | None) -> SendingRefused | Transie
 
 
 def token_refused(destination: str) -> SendingRefused:
-    """Build the error for a rejected access token. Brokers also reject tokens for a destination that is missing."""
+    """Build the error for a rejected access token.
+
+    The text names two causes, because a broker also rejects the token if the destination does not exist.
+    """
     return SendingRefused(
         SendRefusal.NOT_ALLOWED,
         f"{destination} does not exist, or the app may not send to it.",

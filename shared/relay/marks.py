@@ -1,6 +1,6 @@
 """Records in each outbox document whether its message was sent or was permanently refused by the broker.
 
-The documents of the sent messages in one partition are updated in a single commit.
+Within one partition, the documents of all sent messages are updated in a single commit.
 """
 
 from collections import defaultdict
@@ -52,7 +52,7 @@ class Marks:
     kept: RetentionWindow
     """How long the record of a sent message is kept."""
     memory: Memory
-    """The in-memory state of recent sends, used to avoid repeating them. It is updated after each result is written."""
+    """Tracks this process's recent sends to avoid repeating them. A send is removed once its result is stored."""
     hook: Hook
     clock: Clock
 
@@ -68,7 +68,7 @@ class Marks:
             for part in _commits(partition_marks):
                 try:
                     await self._commit(partition, part, by)
-                except Exception as failure:  # noqa: BLE001 - the caller gets the error after the other writes
+                except Exception as failure:  # noqa: BLE001 - other writes must finish after any error
                     unwritten.extend(mark.entry for mark in part)
                     failures.append(failure)
 
@@ -147,8 +147,8 @@ def _is_unchanged(entry: Unsent, found: Mapping[str, Document]) -> bool:
 def _commits(marks: Sequence[Mark]) -> Iterator[list[Mark]]:
     """Split the send results into groups that each fit in one commit.
 
-    Sent messages share a commit. A refused message gets its own, because its document keeps the body and may be as
-    large as a commit allows.
+    The results of sent messages share a commit. Each refused message gets a separate commit, because its document
+    still contains the message body and could fill a commit by itself.
     """
     for part in batched([mark for mark in marks if not mark.refusal], _MAX_OPERATIONS):
         yield list(part)

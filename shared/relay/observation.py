@@ -16,6 +16,6 @@ messages or raise exceptions of its own.
 """
 
 
-def unobserved(container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:  # noqa: ARG001 - required by `Observe`
-    """Trace nothing. This is the default when tracing is not configured."""
+def unobserved(container: str, entries: Sequence[Unsent]) -> AbstractContextManager[None]:  # noqa: ARG001
+    """Trace nothing. This is the default when tracing is not configured. The arguments exist to match `Observe`."""
     return nullcontext()

@@ -1,4 +1,4 @@
-"""Defines `Telemetry`, which records the library's events and wraps each function invocation in a span."""
+"""Defines `Telemetry`, which emits the library's metrics and logs, and wraps each function invocation in a span."""
 
 import os
 from collections.abc import Sequence
@@ -38,13 +38,16 @@ class Telemetry:
         return cls(metrics.get_meter(_SCOPE), trace.get_tracer(_SCOPE), log_every_event=every_event)
 
     def hook(self, event: Event) -> None:
-        """Record an event in metrics, traces and logs. Pass this method as a consumer's `hook`."""
+        """Record something that happened, such as a message's outcome, in metrics, traces and logs.
+
+        Pass this method as a consumer's `hook`.
+        """
         if not isinstance(event, DeliveryEnded):
             for tell in (self._metrics.tell, self._traces.tell, tracebacks.tell, logs.tell):
                 harmless(tell, event)
             return
         if (invocation := underway()) and not invocation.finished:
-            invocation.ended.append(event)  # Its metrics are recorded with the others when the invocation ends.
+            invocation.ended.append(event)  # Metrics for all of an invocation's messages are recorded when it ends.
         else:
             harmless(self._metrics.tell, event)
         if self._log_every_event or not isinstance(event.outcome, Processed) or event.delivery.attempt > 1:
@@ -67,7 +70,7 @@ class Telemetry:
         return self._traces.page(container, entries)
 
     def traceparent(self, delivery: Delivery) -> str | None:
-        """Return the W3C `traceparent` for the messages that this delivery publishes.
+        """Return the W3C `traceparent` for the messages that the handler publishes while it processes `delivery`.
 
         It identifies the current span or, if there is none, the producer's span. Returns None if neither exists.
         """

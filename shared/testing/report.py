@@ -1,4 +1,4 @@
-"""Formats the report of a failed `verify`."""
+"""Formats the report that `verify` gives when a handler fails its tests with duplicates, races and crashes."""
 
 import json
 import textwrap
@@ -14,7 +14,7 @@ from .store import business_fields
 
 _MAX_STEPS = 60
 _MAX_DETAILS = 12
-"""The most schedule steps and detail lines in a report. These limits keep it to about one screen."""
+"""These limits on the number of reproduction steps and detail lines keep a failure report to about one screen."""
 _WIDTH = 100
 _NOT_EXECUTED = object()
 

@@ -17,7 +17,7 @@ Two successes are not enough evidence, because a lost lock also causes a redeliv
 _MAX_TRACKED = 1000
 """The maximum number of messages that a process watches for redelivery.
 
-Later messages can be ignored: if auto-completion is off, every message is redelivered, including the first ones.
+Watching only the first messages is enough, because every message is redelivered if auto-completion is off.
 """
 _returned: dict[tuple[str, str, int], set[tuple[int | None, str | None]]] = {}
 """The delivery count and lock token of each successful invocation, by consumer, source and sequence number."""

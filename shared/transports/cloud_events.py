@@ -28,9 +28,10 @@ It is twice Event Grid's maximum (Microsoft Learn, "Event Grid message delivery 
 def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple[Delivery, ...]:
     """Return a `Delivery` for each CloudEvent in the message `carrier`, in order. Any other message is returned whole.
 
-    An empty batch gives no deliveries. An event is identified by its source and id, whichever message carries it. An
-    event that cannot be read is returned with a `rejection`. A message that an operator resubmitted gets its original
-    id and source back. A message larger than `max_body_bytes` is returned unparsed, for the consumer to reject.
+    An empty batch gives an empty tuple. An event is identified by its CloudEvents `source` and `id`, whichever message
+    carries it. For an event that cannot be read, `Delivery.rejection` is set. If an operator resubmitted the message,
+    its original id and source are restored. A message larger than `max_body_bytes` is returned unparsed, for the
+    consumer to reject.
     """
     carrier = as_first_sent(carrier)
     if max_body_bytes is not None and len(carrier.body) > max_body_bytes:
@@ -80,9 +81,9 @@ def split_batch(
 ) -> Iterator[tuple[Delivery, Sequence[int]]]:
     """Convert the elements of a JSON array of events to `Delivery` objects, and yield each with its array indexes.
 
-    Unreadable elements do not stop the others. They are combined into one rejected delivery, so that they are logged
-    and saved for an operator only once. That delivery has the content type `batch_type` and takes the place of the
-    first unreadable element.
+    Valid events are yielded even if some elements are unreadable. All unreadable elements are combined into one
+    `Delivery` that is marked as rejected, so that they are logged and saved for an operator only once. It has the
+    content type `batch_type` and takes the place of the first unreadable element.
 
     Raises `TooLarge` for more than `MAX_EVENTS` elements, and `Malformed` if no element is an event.
     """

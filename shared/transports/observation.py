@@ -9,13 +9,14 @@ from contextlib import AbstractContextManager, nullcontext
 from ..idempotency import Delivery
 
 type Observe = Callable[[str, str, Sequence[Delivery]], AbstractContextManager[None]]
-"""Returns a context manager that wraps an invocation, given the consumer's name, the source's name and the deliveries.
+"""A callback that returns a context manager to wrap one function invocation, for example in a tracing span.
 
-The deliveries' properties hold the producer's trace context. The context manager stays open until every delivery is
-settled or saved for an operator. It must not change the result or raise exceptions of its own.
+It takes the consumer's name, the name of the queue, event hub or route, and the messages. Their properties hold the
+producer's trace context. The context manager stays open until every message is settled or saved for an operator. It
+must not change the result or raise exceptions of its own.
 """
 
 
-def unobserved(consumer: str, source: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:  # noqa: ARG001 - the signature of `Observe`
-    """Return a context manager that does nothing. This is the default `Observe` when no tracing is configured."""
+def unobserved(consumer: str, source: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:  # noqa: ARG001
+    """Trace nothing. This is the default when tracing is not configured. The arguments exist to match `Observe`."""
     return nullcontext()

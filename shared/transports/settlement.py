@@ -74,7 +74,7 @@ class Settlement(GrpcClientType):  # type: ignore[misc]
 
 
 class SettlementConverter(InConverter, binding="serviceBusClient"):  # type: ignore[misc, call-arg]
-    """Supplies the settlement client to the worker, which looks up the converter by this binding name.
+    """Supplies the settlement client to the worker, which finds this class by its binding name, `serviceBusClient`.
 
     A binding name can be registered only once, so importing Microsoft's Service Bus extension in the same app fails.
     """

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 async def test_concurrent_requests_with_one_key_create_one_order(client: Client) -> None:
-    """Both commits are sent before either is executed. Both clients get the same response."""
+    """The test database pauses commits until both requests have sent theirs. Both clients get the same response."""
     await client.desk.hold_commits(partition_of("h-1"))
     both = [asyncio.create_task(client.order("h-1")) for _ in range(2)]
     await client.desk.until_held(partition_of("h-1"), 2)

@@ -44,7 +44,7 @@ async def test_broker_drops_a_copy_inside_the_detection_window(desk):
 
 
 async def test_marker_stops_a_copy_outside_the_detection_window(desk):
-    """The worker is restarted first, so that only the stored marker can identify the copy."""
+    """The worker is restarted first, to clear its cache, so that only the stored marker can detect the copy."""
     await desk.send("orders", place_order_body("A3"), "A3/placed")
     await desk.until_quiet()
     killed = await desk.kill_worker()

@@ -23,7 +23,7 @@ HOURLY_APP = Path(__file__).parent / "hourly_app"
 WAREHOUSES = ("north", "south")
 CLOSE = "close_of_day"
 TIMER_DISABLED = {f"AzureWebJobs.{CLOSE}.Disabled": "true"}
-"""Turns off the close-of-day timer, which could otherwise fire while a test is still sending stock movements."""
+"""Turns off the timer that summarizes each day's stock movements, so it cannot fire while a test is sending them."""
 
 
 async def test_run_repeated_after_a_crash_is_a_duplicate(tmp_path: Path) -> None:
@@ -50,9 +50,9 @@ async def test_run_repeated_after_a_crash_is_a_duplicate(tmp_path: Path) -> None
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def desk(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Desk]:
-    """Start the sample app with its close-of-day timer disabled.
+    """Start the sample app, and disable the timer that summarizes each day's stock movements.
 
-    The tests share this app, and it closes days in date order, so each test must use later dates than the one before.
+    The tests share this app. It summarizes days in date order, so each test must use later dates than the one before.
     """
     logs = tmp_path_factory.mktemp("days")
     async with Stack.running(azurite=True, settings=TIMER_DISABLED, logs=logs) as stack, Desk.at(stack) as desk:
@@ -87,7 +87,7 @@ def summaries(*days: str) -> list[tuple[str, int, str, str]]:
 
 
 async def test_next_run_continues_where_a_killed_run_stopped(desk: Desk) -> None:
-    """Existing summaries are unchanged. The interrupted summary and the remaining days are each written once."""
+    """The next run keeps the daily stock summaries that exist, and writes each missing one exactly once."""
     await move(desk, "01", "02", "03")
     await desk.hold_commits("south", drop=True, container="warehouses")
     await desk.host.run(CLOSE)
@@ -105,7 +105,7 @@ async def test_next_run_continues_where_a_killed_run_stopped(desk: Desk) -> None
 
 
 async def test_two_instances_at_once_close_each_day_once(desk: Desk) -> None:
-    """Both instances try to summarize the same days, and only one commit succeeds for each day."""
+    """Both app instances try to write the same daily stock summaries, and only one commit succeeds for each day."""
     await move(desk, "04", "05")
     await desk.hold_commits("north", container="warehouses")
     async with FunctionsHost.running(ROOT, desk.stack.services.settings() | TIMER_DISABLED) as second:

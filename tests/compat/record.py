@@ -1,6 +1,7 @@
-"""Records the fixtures in releases/ by running each release's own code: `python -m tests.compat.record [COMMIT...]`.
+"""Runs earlier releases of this library and saves their output in releases/, as fixtures for compatibility tests.
 
-Recording needs the git history, but the tests do not. Never edit a fixture by hand.
+Run `python -m tests.compat.record [COMMIT...]`. Recording needs the git history, but the tests do not.
+Never edit a fixture by hand.
 To record a new release, add it to `RELEASES`.
 """
 

@@ -42,7 +42,7 @@ async def test_a_scheduled_message_arrives_when_it_is_due(target: Target) -> Non
 
 
 async def test_a_session_queue_accepts_only_messages_with_a_session_id(target: Target) -> None:
-    """Each session needs its own request. A message without a session id is permanently refused."""
+    """One `send` call sends the messages of only one session. A message without a session id is permanently refused."""
     sender = target.elsewhere("sessions")
     ann, bob, sessionless = outgoing("1", session_id="ann"), outgoing("2", session_id="bob"), outgoing("3")
     assert await sender.send([ann, bob]) == [ann]

@@ -119,7 +119,7 @@ def test_malformed_order_error_names_the_field_but_not_its_value(place: str, cha
     [b"", b"\xff", b"\x1f\x8b\x08", b"{", b"[" * 100_000, b'{"orderId": "1", "orderId": "2"}', b'{"orderId": NaN}'],
 )
 def test_invalid_json_is_malformed(body: bytes) -> None:
-    """`Malformed` dead-letters the message at once. Any other exception would have it delivered ten times first."""
+    """`Malformed` dead-letters the message at once. With any other exception, it would be delivered ten times."""
     with pytest.raises(Malformed, match="Invalid JSON at line 1, column"):
         PlaceOrder.read(body)
 

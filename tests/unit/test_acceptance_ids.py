@@ -1,4 +1,4 @@
-"""Checks that acceptance test files use different ids if they share the local services, and therefore a database."""
+"""Checks that acceptance test files that share a local database do not use the same order ids or SKUs."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ ID = re.compile(r"(?<![A-Za-z0-9-])([A-Z]{1,3}\d+)(?![A-Za-z0-9])")
 
 
 def test_no_two_files_on_the_shared_stack_use_the_same_id():
-    """The files that share a process can vary between runs, so a reused id would cause only intermittent failures."""
+    """A reused id would fail only intermittently, because which test files share a database varies between runs."""
     shared = {path.name: text for path in FILES if "Stack.running(" not in (text := path.read_text())}
     named = [(id, name) for name, text in shared.items() for id in set(ID.findall(text))]
     assert len(shared) > 1

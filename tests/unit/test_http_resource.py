@@ -16,7 +16,7 @@ ADA: dict[str, Any] = {"name": "Ada", "email": "ada@example.org", "registeredAt"
 
 
 def put(id: str = examples.CUSTOMER_ID, headers: dict[str, str] | None = None, **changes: Any) -> func.HttpRequest:
-    """Return a PUT request for the customer `ADA`, with `changes` applied."""
+    """Return a PUT request whose body is the example customer `ADA`, with the fields in `changes` replaced."""
     return request(json.dumps(ADA | changes).encode(), method="PUT", headers=headers or {}, id=id)
 
 

@@ -90,7 +90,7 @@ async def test_only_a_resend_costs_an_extra_read(properties, legacy_markers, cal
 
 
 async def test_the_hook_gets_the_delivery_that_was_passed_in():
-    """The telemetry callback must get the `Delivery` object itself, because tracing and replay match on identity."""
+    """The telemetry hook must not get a copy of the `Delivery`, because tracing and replay compare object identity."""
     receiver = Receiver(trust_original_message_id=True)
     (resend,) = deliveries_in(Delivery(source="q", message_id="r1", body=b"{}", properties=RESEND))
     await receiver.consumer.consume(resend)

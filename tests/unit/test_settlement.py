@@ -75,6 +75,6 @@ def test_protobuf_reads_the_requests_that_are_encoded_by_hand(length: int) -> No
 
 
 def test_the_client_does_not_import_protobuf() -> None:
-    """Importing protobuf beside the worker's own copy can crash the process."""
+    """The Functions worker loads its own copy of protobuf, and importing a second copy can crash the process."""
     code = "import sys, shared.transports.settlement; sys.exit('google.protobuf' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0  # noqa: S603

@@ -39,7 +39,7 @@ async def run() -> dict[str, Any]:
 
 
 class AlwaysLocked(set[str]):
-    """A set of lock tokens in which every token except "unknown" is always valid, even after a settlement."""
+    """A fake set of valid Service Bus lock tokens. It contains every token but "unknown", even after settlement."""
 
     def __contains__(self, token: object) -> bool:
         return token != "unknown"
@@ -108,7 +108,7 @@ def test_a_batch_span_is_a_child_of_the_host_span_and_links_to_its_producers(inv
 def test_database_requests_are_child_spans_of_their_invocation(
     report: dict[str, Any], invocations: list[dict[str, Any]]
 ) -> None:
-    """A new message needs one commit, and a batch needs one per partition.
+    """A new message needs one Cosmos DB commit. An Event Hubs batch needs one for each Cosmos DB partition key.
 
     A duplicate that is found in the cache, or a message without an id, needs no database request.
     """
@@ -164,7 +164,7 @@ def test_metric_attributes_contain_no_message_ids_or_partition_keys(report: dict
 def test_log_lines_have_fields_and_belong_to_their_trace(
     report: dict[str, Any], invocations: list[dict[str, Any]]
 ) -> None:
-    """The fields become `customDimensions`, and the trace and span ids correlate a record with its trace."""
+    """Application Insights shows log attributes as `customDimensions`, and links a log to its trace by the ids."""
     lines = [line for line in report["logs"] if (line["attributes"] or {}).get("event")]
     events = [(line["attributes"]["event"], line["attributes"]["outcome"]) for line in lines]
     assert events[:4] == [

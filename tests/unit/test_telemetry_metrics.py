@@ -81,7 +81,7 @@ def test_lag_is_recorded_for_failed_deliveries_too(listener: Listener) -> None:
 
 
 def test_session_rejections_are_counted_by_whether_the_session_is_blocked(listener: Listener) -> None:
-    """A rejected message either halts its Service Bus session, which needs an operator at once, or is skipped."""
+    """A rejection may block later messages in its Service Bus session. If it does, an operator must act at once."""
     for stopped in (True, False, True):
         listener.telemetry.hook(line_broken(stopped=stopped))
     counts = {point.attributes["thoseBehind"]: point.sum for point in listener.metrics()["idempotency.lines.broken"]}
@@ -117,7 +117,7 @@ def test_retries_failed_settlements_and_parked_events_are_counted_by_cause(liste
 
 
 def test_effect_duration_distinguishes_performed_from_found(listener: Listener) -> None:
-    """`found` means that the external call was not repeated: its provider confirmed an earlier, unrecorded call."""
+    """`found` means that a call was skipped, because the external service confirmed an earlier, unrecorded attempt."""
     for event in (effect_done(), effect_done(), effect_done("found")):
         listener.telemetry.hook(event)
     what = {"consumer": "place_order", "effect": "charge"}
@@ -162,7 +162,10 @@ def test_a_sweep_records_zero_if_no_message_is_overdue(listener: Listener) -> No
 
 
 def test_relay_retries_are_counted_by_cause(listener: Listener) -> None:
-    """The cases are a broker outage, a missing role, a bug, and a database failure, which has no destination."""
+    """Sending outbox messages is retried after a broker outage, a missing role, a bug and a database failure.
+
+    The database failure is reported without a destination.
+    """
     refusal = relay_retrying(OSError("no claim"), SendRefusal.NOT_ALLOWED)
     for event in (relay_retrying(), refusal, relay_retrying(KeyError()), relay_retrying(destination=None)):
         listener.telemetry.hook(event)

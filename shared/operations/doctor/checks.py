@@ -12,7 +12,8 @@ from ...app import Service
 from ..errors import InvalidRequest, ServiceUnavailable
 from ..services import Services, causes
 
-_NO_TOKEN = "client-error"  # noqa: S105 - the SDK's error condition for a missing hub or an invalid key
+# The Event Hubs SDK reports this error condition for a missing event hub or an invalid key.
+_NO_TOKEN = "client-error"  # noqa: S105 - an error code, not a password
 _TIMEOUT = 20.0
 """The timeout in seconds for each check. The checks run concurrently, so this also limits the whole run."""
 

@@ -1,4 +1,4 @@
-"""Lists and opens the input files of a replay, on this machine or in the app's storage account."""
+"""Lists and opens the files of messages for the `replay` command, on this machine or in the app's storage account."""
 
 import asyncio
 import tempfile
@@ -48,7 +48,7 @@ def files_at(place: Path) -> Sequence[File]:
 
 
 async def blobs_at(services: Services, container: str, prefix: str) -> Sequence[File]:
-    """The blobs whose names start with `prefix`. Raises `InvalidRequest` or `ServiceUnavailable`."""
+    """List the blobs whose names start with `prefix`. Raises `InvalidRequest` or `ServiceUnavailable`."""
     if not container:
         raise InvalidRequest("The container is missing. Write blob:<container>/<prefix>.")
     async with services.calling(Service.STORAGE, container):
@@ -78,7 +78,7 @@ def _on_disk(path: Path) -> File:
 
 @asynccontextmanager
 async def _downloaded(services: Services, container: ContainerClient, name: str) -> AsyncIterator[BinaryIO]:
-    """Download a blob to a temporary file, because a capture file can be as large as 500 MB."""
+    """Download a blob to a temporary file, because an Event Hubs Capture file can be as large as 500 MB."""
     with tempfile.TemporaryFile() as file:
         async with services.calling(Service.STORAGE, name, timeout=None):
             download = await container.download_blob(name, read_timeout=_READ_SECONDS)

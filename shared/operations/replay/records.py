@@ -1,4 +1,4 @@
-"""Defines the types that the readers of all replay file formats share."""
+"""Defines the types for reading messages from files for the `replay` command. All file formats share them."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -23,7 +23,7 @@ class Record:
     line: int
     """The line on which the entry starts or, in an Avro file, the record's number. Both count from 1."""
     deliveries: tuple[Delivery, ...] = ()
-    """The message, or the CloudEvents in it."""
+    """The entry's message or, if the message contains CloudEvents, one `Delivery` for each event."""
     unreadable: str | None = None
     """Why the entry is not a valid message. The text never quotes the entry's values."""
     captured_at: datetime | None = None

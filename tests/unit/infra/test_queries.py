@@ -126,7 +126,7 @@ def test_each_alert_loads_its_query_which_has_a_timestamp_only_for_several_perio
 
 
 def test_one_stalled_partition_exceeds_the_threshold_of_the_unread_events_alert():
-    """The alert must fire if half of one partition's events are unread.
+    """The alert must fire if half of the events in one Event Hubs partition are unread.
 
     Each hub may have only one consumer group, because the alert compares incoming and outgoing event counts.
     Reads by a second group would raise the outgoing count and hide the unread events.

@@ -37,7 +37,10 @@ def services_with(**clients: Any) -> Any:
 
 
 async def check_broker(topology: Mapping[str, Any], about: str) -> list[str]:
-    """Start a local Service Bus with this topology, run the checks selected by `about`, and return their output."""
+    """Start a local Service Bus with this topology, and return the output of some `doctor` checks against it.
+
+    Only the checks whose description starts with `about` are run.
+    """
     async with ServiceBus.serving(topology) as bus:
         namespace = KeyedNamespace(bus.connection_string)
         return await lines(service_bus, services_with(administration=lambda: administration(namespace)), about)
