@@ -41,7 +41,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=9, help="number of rounds (default 9)")
     rounds = parser.parse_args().rounds
-    imported()  # write any missing .pyc files
+    imported()  # This first run is not measured. It writes any missing .pyc files.
     with tempfile.TemporaryDirectory() as empty_cache:
         variants = {"compiled": (), "not compiled": ("-B", "-X", f"pycache_prefix={empty_cache}")}
         samples: dict[str, list[list[float]]] = {name: [] for name in variants}

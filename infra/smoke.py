@@ -35,8 +35,6 @@ _POLL_SECONDS = 10
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """The message counts of a queue."""
-
     active: int
     """Messages that are waiting or locked."""
     dead: int

@@ -30,7 +30,7 @@ class Desk:
         database: str,
         insights: str | None,
     ) -> None:
-        """`storage` is a function that creates the storage account's clients. This object closes them in `close`.
+        """`storage` is a function that creates the storage account's clients. `close` closes those clients.
 
         `database` is the name of the Cosmos DB database.
         """

@@ -29,8 +29,8 @@ settings.load_profile("project")
 # inputs for a given seed would depend on which modules earlier tests imported.
 providers._get_local_constants = lambda: providers._local_constants
 
-# Collect garbage less often. At the default of 2,000 allocations, a collection runs in the middle of every scenario
-# that the simulation tests generate, and moves its short-lived objects to an older generation, which slows the tests.
+# Collect garbage less often. At the default of 2,000 allocations, a collection runs during every generated simulation
+# test. It moves that test's short-lived objects to an older generation, which slows the tests.
 gc.set_threshold(50_000)
 
 
@@ -50,7 +50,7 @@ def pytest_collection_finish():
     # The local Functions host patches the Service Bus and Event Hubs SDKs when a test starts it in this process.
     # Apply those patches now, so that results do not depend on the order of the tests.
     if {"azure.servicebus", "azure.eventhub"} & sys.modules.keys():
-        from local.host.listeners import sdk_tuning  # slow to import
+        from local.host.listeners import sdk_tuning  # imported only when needed, because it is slow to load
 
         sdk_tuning.apply()
 

@@ -1,4 +1,4 @@
-"""Helpers for telemetry tests: a `Telemetry` with in-memory exporters, and an example of each event."""
+"""Helpers for telemetry tests: a `Telemetry` with in-memory exporters, and an example of each telemetry event."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -146,7 +146,7 @@ def settlement_failed() -> SettlementFailed:
 
 
 def parked(delivery: Delivery | None = None) -> Parked:
-    """Return the telemetry event for a malformed message that was saved for an operator (parked)."""
+    """Return the telemetry event for a malformed message that was set aside for an operator to review."""
     delivery = delivery or examples.delivery(b"secret body", attempt=2, correlation_id="c-9")
     return Parked(consumer="place_order", delivery=delivery, reason=Reason.MALFORMED)
 
@@ -179,7 +179,10 @@ def effect_done(how: str = "performed") -> EffectDone:
 
 
 def claim_left(*, needs_a_person: bool = False, seconds: float = 400.0) -> ClaimLeft:
-    """Return the telemetry event for a message whose worker leased it to make an external call, but never committed."""
+    """Return the telemetry event for a message that was left unfinished.
+
+    A worker took a lease on the message in order to make an external call, but never committed the result.
+    """
     return ClaimLeft(
         consumer="place_order",
         source="orders",
@@ -251,7 +254,7 @@ def relay_retrying(
 
 
 def everything() -> list[Event]:
-    """Return an example of every event type and every outcome."""
+    """Return an example of every type of telemetry event, and of every outcome of processing a message."""
     return [
         ended(Processed({"secret": "result"})),
         ended(Duplicate(None, NOON)),

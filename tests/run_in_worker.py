@@ -47,7 +47,7 @@ async def main(invoked: str | None, message_id: str | None) -> dict[str, Any]:
 
 
 def message(message_id: str | None, function: wire.Function) -> wire.Invoke:
-    """Build the invocation for an order message. One without an id is dead-lettered before any database call."""
+    """Build the invocation for an order. A message without an id is dead-lettered before any database call."""
     named = {"MessageId": wire.TypedData(string=message_id)} if message_id else {}
     return wire.Invoke(
         invocation_id="1",
@@ -96,7 +96,7 @@ def health_request(function: wire.Function) -> wire.Invoke:
 
 
 REQUESTS = {"health": health_request, "record_movement": keyless_event}
-"""The invocation builder for each function name. Other functions get a Service Bus message."""
+"""Maps a function's name to the helper that builds its invocation. Unlisted functions get a Service Bus message."""
 
 
 if __name__ == "__main__":

@@ -28,7 +28,7 @@ from ..messages import DAY
 from .order import CACHE_SIZE, document_of
 
 _LOCK_SECONDS = 60.0
-"""The duration of the broker's message lock."""
+"""The broker's message lock duration, as reported to idemkit."""
 _POLL_SECONDS = 0.05
 _GRACE_SECONDS = 60
 """How long a Cosmos DB item is kept after idemkit's lock on it (the lease) has expired.

@@ -4,7 +4,7 @@
 param networkName string
 param scopeName string
 param endpointPrefix string
-@description('Address space of the new virtual network.')
+@description('CIDR range from which the two new subnets are allocated. Ignored if existing subnets are given.')
 param addressSpace string
 @description('Resource id of an existing subnet for the app. Set both this and endpointSubnetId, or neither.')
 param appSubnetId string

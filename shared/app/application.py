@@ -29,7 +29,7 @@ class _Registry(ConsumerApi):
     declarations: Declarations
     _function_builders: list[FunctionBuilder]
     _closed_reason: str | None = None
-    """The error text for declaring a consumer too late, such as after start-up. None while declaring is allowed."""
+    """The error message to raise if a consumer is declared too late, such as after start-up. None until then."""
 
     def _configure(
         self, database: str | None, topology: Topology | Path | str | None, connections: Connections | None
@@ -145,8 +145,8 @@ class IdempotentBlueprint(_Registry, func.Blueprint):
     """A `Blueprint` with the decorators and arguments of `IdempotentApp`.
 
     When registered on an `IdempotentApp` or another blueprint, it shares the parent's configuration. When registered on
-    a plain `FunctionApp`, it opens its own connections, and adds its own maintenance timers and the change feed
-    functions that send its published messages.
+    a plain `FunctionApp`, it opens its own connections. It then also adds its own maintenance timers, and the change
+    feed functions that send its published messages.
     """
 
     def __init__(

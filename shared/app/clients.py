@@ -91,7 +91,7 @@ class AzureClients:
 
     def open_table(self, table: Table, hook: Hook, clock: Clock) -> "TableStore":
         """Return a document store that is backed by an Azure table. This makes no network request."""
-        from ..stores.table import TableStore  # imported here so that other apps do not load the Tables SDK
+        from ..stores.table import TableStore  # imported here so that apps without tables do not load their SDK
 
         clients = self.storage(table=table.name)
         self._opened.push_async_callback(clients.close)

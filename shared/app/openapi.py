@@ -35,7 +35,7 @@ _RAW = {str: "text/plain", bytes: "application/octet-stream", Delivery: "*/*"}
 _KEYWORDS = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
 _ARRAY_KEYWORDS = {"minLength": "minItems", "maxLength": "maxItems"}
 _DROPPED = frozenset({"decimal_places", "max_digits"})
-"""Keywords to remove because they are not JSON Schema. Pydantic emits them for types with a custom validator."""
+"""Non-standard keywords to remove from generated schemas. Pydantic emits them for types with a custom validator."""
 
 
 def openapi_document(app: object) -> _Object:

@@ -13,8 +13,10 @@ _FIELDS = {
     "latest_state": {"version"},
     "entity_id": {"deleted"},
 }
-"""The top-level document fields that the library writes when each option is used. A consumer with that option cannot
-use a container that is partitioned by one of these fields."""
+"""Maps each consumer option to the top-level document fields that the library writes when the option is used.
+
+A consumer with that option cannot use a container that is partitioned by one of these fields.
+"""
 _ADD_DOCUMENTS = ("publishes", "effects", "versions", "sessions")
 _NEVER_A_KEY = (bool, bytes, list, dict)
 

@@ -36,8 +36,8 @@ _MAX_LINKS = 8
 _SAMPLES = 20
 """The number of messages per dead-letter reason that `find` caches.
 
-The command's recommended next step depends on the content of these messages. The cache avoids opening a second
-connection to read them.
+After listing messages, the CLI reads a few of them to recommend what the operator should do next. The cache avoids
+opening a second connection for that.
 """
 _ADDED_BY_BROKER = frozenset({"DeadLetterReason", "DeadLetterErrorDescription"})
 _BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
@@ -189,7 +189,7 @@ class _Queue:
             yield [received[number] for number in sorted(received)]
 
     def opened(self, message: ServiceBusReceivedMessage) -> OpenMessage:
-        async def remove(state: str) -> None:  # noqa: ARG001 - a dead-lettered message has no state to set
+        async def remove(state: str) -> None:  # noqa: ARG001 - `state` is only stored for Event Hubs events
             await self._call("complete_message", message)
             del self._locked[message.sequence_number or 0]
 

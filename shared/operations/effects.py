@@ -84,11 +84,11 @@ async def close(services: Services, name: str, audit: Audit | None) -> Pending:
 
 
 async def relist(services: Services, audit: Audit | None, gaps: Gaps) -> AsyncIterator[Pending]:
-    """Repair the markers that version 0.1.0 wrote for messages that were refused after an external call completed.
+    """Repair the markers that version 0.1.0 wrote for messages that were rejected after an external call completed.
 
     Those markers expire and are missing from `effects list`. Each is rewritten so that it is listed and has no TTL, and
     its previous state is yielded. If `audit` is None, nothing is written. A marker that changes during the scan is
-    skipped and noted in `gaps`.
+    skipped, and a warning about it is added to `gaps`.
     """
     for container in _containers_with_claims(services):
         async with aclosing(services.queries.markers_of_schema(container, EXPIRING_SCHEMA)) as markers:
@@ -136,7 +136,7 @@ async def _change(
 ) -> Pending:
     """Apply `change` to the record of a message's external calls.
 
-    A dry run validates the change first, so that an invalid request leaves no audit record.
+    The change is first tried as a dry run, so that an invalid request fails before an audit record is written.
     """
     item = await _by_name(services, name)
     change = partial(change, _consumer(services, item), item.partition, item.stored.id)

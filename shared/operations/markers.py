@@ -21,7 +21,7 @@ from .services import Services
 _MAX_DOCUMENTS = 100
 """The maximum number of documents to read from one partition.
 
-When the search goes on to the messages that handlers published, this also limits how many it looks up at a time.
+The search also finds the markers of messages that a handler published. It looks up at most this many of them at a time.
 """
 _MAX_UNINDEXED = 1_000
 _MAX_DEPTH = 4
@@ -30,7 +30,7 @@ _SHOWN_DOCUMENTS = 20
 _INTERNAL_ID = re.compile(rf"{MARKER_PREFIX}|{OUTBOX_PREFIX}|(line|version)-[0-9a-f]{{40}}$")
 """Matches the ids of the library's own documents.
 
-Apps may also use the prefixes `line-` and `version-`, as in `line-1`, so these match only if a digest follows.
+Apps may also use the prefixes `line-` and `version-`, as in `line-1`, so these match only if a 40-digit hash follows.
 """
 
 
@@ -49,7 +49,10 @@ def published_id(stored: Stored) -> str:
 
 
 class MarkerSearch:
-    """Searches all of the app's containers for markers. If a search limit is reached, a note is added to `gaps`."""
+    """Searches all of the app's containers for deduplication markers.
+
+    If the search reaches a limit, it records in `gaps` that the results may be incomplete.
+    """
 
     def __init__(self, services: Services, gaps: Gaps) -> None:
         self.documents: list[str] = []
@@ -108,7 +111,7 @@ class MarkerSearch:
                     yield marker_id
 
     async def _from_any_source(self, id: str, *, scan: bool) -> list[Stored]:
-        """Find markers by their stored message id. With `scan`, also search containers that do not index it.
+        """Find markers by their message id field. With `scan`, also search containers that have no index on that field.
 
         This query is needed because a marker's key cannot always be computed from the message id alone. The key of an
         HTTP request also includes the caller, and the key of a CloudEvent also includes the event's source.

@@ -1,7 +1,7 @@
 """Connects to the table and blob container that hold parked events (rejected events saved for an operator).
 
-The storage SDKs are imported on first use. Importing them at startup would slow it down, because they make up a tenth
-of the app's imports, and most instances never park an event.
+The storage SDKs are imported on first use, to shorten startup. They make up a tenth of the app's imports, and most
+instances never park an event.
 """
 
 from dataclasses import dataclass, field

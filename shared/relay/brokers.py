@@ -22,7 +22,10 @@ class Brokers:
     """The app's Service Bus namespace and Event Hubs namespace."""
 
     def __init__(self, service_bus: Callable[[], Namespace], event_hubs: Callable[[], Namespace]) -> None:
-        """Each argument returns a namespace's connection settings. It is called, and may raise, on first use."""
+        """Each argument is a function that returns a namespace's connection settings.
+
+        It is not called until the namespace is first used, so any error in the settings is raised then.
+        """
         self._namespaces = service_bus, event_hubs
         self._service_bus: ServiceBus | None = None
         self._event_hubs: EventHubs | None = None
@@ -45,7 +48,7 @@ class Brokers:
         return self._event_hubs
 
     async def close(self) -> None:
-        """Close the clients and credentials that the senders share. Close the senders first."""
+        """Close the clients and credentials that the senders share. The caller must close the senders first."""
         for broker in (self._service_bus, self._event_hubs):
             if broker:
                 await broker.close()

@@ -46,7 +46,7 @@ _OVERDUE = timedelta(minutes=5)
 It is longer than a change feed invocation takes. The periodic `sweep` sends only messages that are at least this old.
 """
 _STALLED = timedelta(seconds=10)
-"""How long messages wait in a blocked change feed before they are sent without it.
+"""How long a message waits before the relay bypasses a blocked change feed to send it.
 
 If one failing destination blocks the change feed, the other destinations' messages that are at least this old are
 queried from the store and sent. A healthy change feed sends sooner, so this rarely duplicates another instance's send.
@@ -58,7 +58,7 @@ The process that committed the message is already sending it. The wait is long e
 it usually avoids a second send.
 """
 _MAX_IDS = 100
-"""The most ids that a store reads in one request."""
+"""The maximum number of document ids to pass to one `read_many` call."""
 _DEFAULT_RETENTION = RetentionWindow(7 * 24 * 60 * 60)
 """How long the record of a sent message is kept by default, so that operators can look it up."""
 
@@ -121,8 +121,8 @@ class OutboxRelay:
             await self.clock.sleep(_HEAD_START - max(min(dispatched), 0))
         if repeated or dispatched or any(entry.staged_at <= now - _OVERDUE for entry in entries):
             entries = await self._still_unsent(entries)
-        # Skip permanently refused messages: the change feed delivers them again after every update to their document.
-        # Only the periodic `sweep` retries them.
+        # Skip messages that were marked as impossible to send. The change feed delivers them again after every update
+        # to their document, but only the periodic `sweep` should retry them.
         await self._rounds.see_through(
             [entry for entry in entries if not entry.refused], patience, self._send_to_other_destinations
         )

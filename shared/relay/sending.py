@@ -24,7 +24,7 @@ class Sendings:
 
 
 async def send_all(outlet: Outlet, entries: Sequence[Unsent], memory: Memory) -> Sendings:
-    """Send messages in order. A refused message only holds back later messages of its own partition.
+    """Send messages in order. If one is refused, only later messages from the same outbox partition may be held back.
 
     Errors are not raised. Even an unexpected exception is returned as `failure`, with the unsent messages in `left`.
     """
@@ -53,14 +53,14 @@ async def send_all(outlet: Outlet, entries: Sequence[Unsent], memory: Memory) ->
             waiting = [entry for entry in waiting if entry not in accepted]
     except TransientFailure as failure:
         results.failure = failure
-    except Exception as error:  # noqa: BLE001 - raised later, once the successful sends are recorded
+    except Exception as error:  # noqa: BLE001 - a caller records the successful sends, and then raises this
         results.failure = error
     results.left += waiting
     return results
 
 
 async def _request(outlet: Outlet, waiting: Sequence[Unsent], memory: Memory, *, alone: bool) -> list[Unsent]:
-    """Send the first message and possibly later ones in one request. Return those that the broker acknowledged."""
+    """Send one batch of messages from the start of `waiting`. Return those that the broker acknowledged."""
     candidates: list[tuple[Unsent, Outgoing]] = []
     # A handler can publish two messages with the same id. Acknowledgements are matched to messages by id, so the second
     # message must go in a later request.

@@ -61,8 +61,9 @@ A point read of a small document costs 1 RU. A query costs at least 2.3 RU in ev
 each document: 25 documents were reported to cost 7 to 9 RU (azure-cosmos-dotnet-v3, discussion 3610).
 """
 _COMMIT_SECONDS = 10.0
-"""The commit timeout. It is well below a 60 s message lock, and twice Cosmos DB's own 5 s limit for a batch (Microsoft
-Learn, "Transactional batch operations").
+"""The commit timeout, which is well below a Service Bus lock duration of 60 s.
+
+It is twice Cosmos DB's own 5 s limit for a batch (Microsoft Learn, "Transactional batch operations").
 """
 
 
@@ -70,10 +71,10 @@ Learn, "Transactional batch operations").
 class CosmosStore:
     """Reads and writes documents in one Cosmos DB container. Implements the `Store` protocol.
 
-    A document is treated as expired once its TTL has passed by either `clock` or the database's clock. If `clock` is
-    ahead, a read can report a marker as missing while the database still has it, so creating that marker again fails
-    with a conflict. The consumer then retries until the database expires the marker too, which takes only as long as
-    the clock skew, normally seconds.
+    A document is treated as expired once its TTL has passed according to either `clock` or the database's clock. If
+    `clock` is ahead, a read can report a marker as missing while the database still has it. Creating that marker again
+    then fails with a conflict, and the consumer retries until the database expires the marker too. This takes only as
+    long as the clock skew, normally seconds.
     """
 
     container: ContainerProxy
@@ -176,8 +177,8 @@ class CosmosStore:
         bodies = Intake(self.partition_property, _LIMITS).bodies(partition, operations)
         batch = list(map(_sdk_operation, operations, bodies))
         trips = RoundTrips(name, self.container.id, self.clock, self._session)
-        # Always pass the session token. Otherwise the SDK hashes the partition key in Python to choose one, which takes
-        # a tenth of the call's CPU time.
+        # Always pass the session token. Otherwise the SDK hashes the partition key in Python to look up a cached token,
+        # which takes a tenth of the call's CPU time.
         key, token = self._key.value(partition), self._session.token()
         failed_status: int | None = None
         try:
@@ -198,24 +199,27 @@ class CosmosStore:
         return await self._oldest_in_range("outbox", "unsent", since, until)
 
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """Return the first 100 markers on which a worker holds a lease that expires in this time range."""
+        """Return the first 100 markers whose lease expires in this time range.
+
+        A worker takes a lease on a message's marker before it makes an external call for that message.
+        """
         return await self._oldest_in_range("marker", "claimedUntil", since, until)
 
     async def lowest(self, member: str, *, above: str, below: str) -> str | None:
         """Return the lowest value of the indexed field `member` between two exclusive bounds, or None."""
-        query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above AND c.{member} < @below ORDER BY c.{member}"  # noqa: S608 - not user input
+        query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above AND c.{member} < @below ORDER BY c.{member}"  # noqa: S608 - `member` is not user input
         return await _first(
             member, self._query("lowest", (query, {"above": above, "below": below}), retry_first_page=True)
         )
 
     async def highest(self, member: str) -> str | None:
         """Return the highest value of the indexed field `member`, or None if no document has it."""
-        query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above ORDER BY c.{member} DESC"  # noqa: S608 - not user input
+        query = f"SELECT TOP 1 * FROM c WHERE c.{member} > @above ORDER BY c.{member} DESC"  # noqa: S608 - `member` is not user input
         return await _first(member, self._query("highest", (query, {"above": ""}), retry_first_page=True))
 
     def having(self, member: str, value: str) -> AsyncIterator[Document]:
         """Yield the documents in all partitions whose field `member` equals `value`."""
-        query = f"SELECT * FROM c WHERE c.{member} = @value"  # noqa: S608 - not user input
+        query = f"SELECT * FROM c WHERE c.{member} = @value"  # noqa: S608 - `member` is not user input
         return self._query("having", (query, {"value": value}), retry_first_page=True)
 
     async def _oldest_in_range(
@@ -226,7 +230,7 @@ class CosmosStore:
         Only one page is requested, because updates between two pages could make the query skip documents.
         """
         query = (
-            f"SELECT TOP {MOST_WAITING} * FROM c WHERE c.type = @type "  # noqa: S608 - not user input
+            f"SELECT TOP {MOST_WAITING} * FROM c WHERE c.type = @type "  # noqa: S608 - no user input is inserted
             f"AND c.{member} >= @since AND c.{member} <= @until ORDER BY c.{member}"
         )
         values = {"type": type, "since": since.timestamp(), "until": until.timestamp()}

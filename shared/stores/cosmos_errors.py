@@ -84,9 +84,10 @@ def partition_failure(error: Exception, container: str, key: PartitionKey, parti
 
 
 def status_of(error: Exception) -> int:
-    """Return the status code of the failed batch operation or else of the request, or 0 if there was no response.
+    """Return the error's HTTP status code, or 0 if there was no response.
 
-    A failure to get a token counts as 401, even if the identity provider returned 400.
+    If one operation of a batch failed, this is that operation's status code. A failure to get a token counts as 401,
+    even if the identity provider returned 400.
     """
     if isinstance(error, ClientAuthenticationError):
         return _UNAUTHORISED

@@ -21,7 +21,7 @@ _SECONDS = 180.0
 
 
 async def purge(table: TableRequests, *, seconds: float = _SECONDS, page_size: int = 1_000) -> int:
-    """Scan for about `seconds`, from where the last run stopped, and return the number of deleted rows.
+    """Delete expired rows for about `seconds`, starting where the last run stopped. Return how many were deleted.
 
     A row is kept if it changes between the scan and the delete. Raises `TransientFailure`.
     """

@@ -20,7 +20,7 @@ from ..idempotency import (
 
 
 class End(StrEnum):
-    """The values of the `outcome` attribute."""
+    """The values of the `outcome` telemetry attribute, which says how the processing of a message ended."""
 
     PROCESSED = "processed"
     DUPLICATE = "duplicate"
@@ -33,7 +33,7 @@ class End(StrEnum):
 
 
 def end_in(event: DeliveryEnded) -> End:
-    """Return the `outcome` attribute of a delivery: `failed` if it raised an exception."""
+    """Return the value of the `outcome` telemetry attribute. It is `failed` if processing raised an exception."""
     match event.outcome:
         case Processed():
             return End.PROCESSED
@@ -74,7 +74,10 @@ def fault_in(event: Held) -> str:
 
 
 def waits_for(event: ClaimLeft) -> str:
-    """Return `person` if an operator must resolve an unfinished message, or `message` if a redelivery can finish it."""
+    """Return the telemetry value that says what is needed to finish a message whose worker never committed it.
+
+    The value is `person` if an operator must act, or `message` if a redelivery is enough.
+    """
     return "person" if event.needs_a_person else "message"
 
 

@@ -1,4 +1,4 @@
-"""Keeps a failure in telemetry from failing a delivery."""
+"""Catches exceptions from telemetry code, so that they cannot make message processing fail."""
 
 import logging
 from collections.abc import Callable

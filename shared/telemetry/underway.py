@@ -9,7 +9,7 @@ from ..idempotency import Delivery, DeliveryEnded
 
 @dataclass(slots=True)
 class Underway:
-    """The state of one function invocation."""
+    """The messages that one function invocation received, and their outcomes so far."""
 
     consumer: str
     deliveries: Sequence[Delivery]
@@ -20,7 +20,7 @@ class Underway:
 
     @property
     def only(self) -> Delivery | None:
-        """The invocation's delivery if it has exactly one, otherwise None."""
+        """The message that the invocation received, or None unless it received exactly one."""
         return self.deliveries[0] if len(self.deliveries) == 1 else None
 
     def end_of(self, delivery: Delivery) -> DeliveryEnded | None:

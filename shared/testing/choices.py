@@ -1,4 +1,7 @@
-"""Makes and records the scheduling choices in one run of `verify`. Replaying the same choices reproduces the run."""
+"""Chooses which call runs next, and whether to inject a fault, at each step of one run of `verify`.
+
+The choices are recorded, and replaying them reproduces the run.
+"""
 
 from collections.abc import Sequence
 from random import Random

@@ -16,12 +16,15 @@ from .messages import Input, Message, Request, Tick, encode
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A function that can receive a test's input: a consumer, or another HTTP function that the app generates."""
+    """A function to which a test can send a message or request.
+
+    It is either a consumer or an HTTP function that the app generates, such as the GET endpoint of a resource.
+    """
 
     name: str
     source: str
     trigger: Trigger | None = None
-    """The consumer's trigger type, or None for an HTTP function that the app generates, such as a resource's GET."""
+    """The consumer's trigger type, or None for a generated HTTP function that is not a consumer."""
     methods: Collection[str] = ()
     group: str = ""
     subjects: Collection[str] = ()
@@ -59,7 +62,7 @@ class Router:
         self._numbers = itertools.count(1)
 
     def address(self, sent: Input, now: datetime) -> Sequence[Envelope]:
-        """Return one envelope for each function that receives a test's input. Raises `LookupError` if there is none."""
+        """Return a copy of `sent` addressed to each function that receives it. Raises `LookupError` if none does."""
         number = next(self._numbers)
         match sent:
             case Message():
@@ -73,7 +76,7 @@ class Router:
                 return [Envelope(timer, Tick(sent.name, due), max(now, due))]
 
     def subscribers(self, message: Message, now: datetime) -> Sequence[Envelope]:
-        """Return one envelope for each of the app's own consumers that receives a published message."""
+        """Return a copy of a published message addressed to each of the app's own consumers that receives it."""
         return _envelopes([each for each in self._receivers if each.source == message.source], message, now, 0)
 
     def _message(self, message: Message, now: datetime, number: int) -> Sequence[Envelope]:
@@ -99,7 +102,7 @@ class Router:
         headers["content-length"] = str(len(body))
         headers |= {name.lower(): value for name, value in request.headers.items()}
         routes = [each for each in self._targets if method in each.methods]
-        # The host prefers a literal segment to a parameter, and a parameter to a catch-all.
+        # Try routes in the same order as the Functions host: literal segments, then parameters, then catch-alls.
         routes.sort(key=lambda each: [("{*" in part, "{" in part) for part in each.source.split("/")])
         given = url.path.strip("/")
         for path, target in itertools.product((given.removeprefix("api/"), given), routes):

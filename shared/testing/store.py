@@ -1,4 +1,7 @@
-"""Provides an in-memory container that a test can inspect. A `Gate` function can delay or fail each of its calls."""
+"""Provides an in-memory replacement for a Cosmos DB container, whose documents a test can inspect.
+
+Each call to the container passes through a `Gate` function, which can delay the call or make it fail.
+"""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import fields
@@ -23,11 +26,14 @@ from .comparison import show
 from .messages import PublishedMessage
 
 _BOOKKEEPING = ("version", "line")
-"""The `type` values of the documents in which the library tracks versions and sessions."""
+"""The `type` values of the documents in which the library tracks entity versions and Service Bus sessions."""
 
 
 class GatedStore:
-    """An in-memory container that sends each call through `gate`, and each committed outbox message to `publish`."""
+    """An in-memory replacement for a Cosmos DB container.
+
+    Each call passes through `gate`, which can delay it or make it fail. Committed outbox messages go to `publish`.
+    """
 
     _limits = Limits()
 

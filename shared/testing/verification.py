@@ -1,4 +1,4 @@
-"""Defines `verify`, which runs a few messages under many orderings and faults and reports any wrong result."""
+"""Defines `verify`, which processes a few messages many times, in different orders and with injected faults."""
 
 import asyncio
 from collections import Counter
@@ -30,7 +30,10 @@ _MAX_SYSTEMATIC = 2_000
 This covers every possibility for about ten messages. With more messages, it tries a random sample.
 """
 _SHRINK_RUNS = 1_000
-"""The limit on runs for each stage of simplifying a failure: removing messages, and removing races and faults."""
+"""The maximum number of runs for each of the two stages in which `verify` reduces a failure to a minimal example.
+
+The first stage removes messages. The second removes races and faults.
+"""
 _UNUSABLE = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
 _REUSED_ID = (Reason.FINGERPRINT_MISMATCH, Reason.IDENTITY_MISMATCH)
 
@@ -46,7 +49,7 @@ class Verification:
     """The statistics of a successful `verify`."""
 
     schedules: int
-    """The number of runs. Each follows one schedule: an ordering of the handlers' calls, with the faults to inject."""
+    """How many times the messages were run, each time with its own order of handler calls and injected faults."""
     faults: Mapping[str, int]
     """How often each kind of fault was injected."""
     outcomes: Mapping[str, int]
@@ -68,12 +71,16 @@ async def verify(
 ) -> Verification:
     """Run the app's handlers under duplicates, concurrent delivery, crashes and lost responses.
 
-    Each run follows a schedule: one ordering of the handlers' calls, with the faults to inject. External calls
-    (effects) are always faked, so neither they nor the look-ups of their results reach a real service.
+    Each run follows a schedule: one ordering of the handlers' calls, with the faults to inject. External calls that
+    are declared as effects are always faked, so neither they nor the look-ups of their results reach a real service.
 
-    Raises `AssertionError`, with the shortest failing schedule found, if a handler raises an exception, if an effect is
-    repeated or made without a matching commit, or if the documents and published messages could not have resulted from
-    processing each message once, one at a time.
+    Raises `AssertionError`, with the shortest failing schedule found, in these cases:
+
+    * A handler raises an exception.
+    * An effect is repeated, or is made without a matching commit.
+    * The documents and published messages could not have resulted from processing each message once, one at a time.
+
+    Arguments:
 
     * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
     * `documents`: a `(container, partition, document)` tuple for each document that exists at the start.
@@ -102,7 +109,7 @@ async def verify(
                 short = await search.shorten(failure)
                 text = report(short.violation, {label: labelled[label] for label in short.plan}, short.steps, seed)
                 raise AssertionError(text) from short.violation.cause
-            await asyncio.sleep(0)  # lets the caller's timeout fire
+            await asyncio.sleep(0)  # Yield to the event loop, so that the caller's timeout can cancel the search.
     return Verification(search.runs, dict(search.faults), dict(search.outcomes))
 
 
@@ -231,7 +238,8 @@ class _Search:
 def _phases(plan: _Plan) -> Iterator[list[Job]]:
     """Split the input messages into consecutive groups. The messages within a group may run concurrently.
 
-    A timer that catches up on missed runs makes many commits, so it runs alone, after the messages listed before it.
+    A timer function that catches up on missed runs commits many times in one invocation. It therefore gets a group of
+    its own, after the messages that are listed before it.
     """
     phases: list[list[Job]] = [[]]
     for envelopes in plan.values():
@@ -250,7 +258,7 @@ def _phases(plan: _Plan) -> Iterator[list[Job]]:
 def _check_published(jobs: Sequence[Job]) -> None:
     """Fail if a subscriber cannot read or identify a message that the app published.
 
-    A business rejection is allowed.
+    It is not a failure if the subscriber's handler reads the message and rejects it for a business reason.
     """
     for job in jobs:
         for each in job.outcomes if job.ancestors else ():

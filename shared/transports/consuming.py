@@ -25,7 +25,7 @@ class Consumes(Protocol):
         ...
 
     async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float) -> list[Outcome]:
-        """Process the deliveries and return their outcomes in order. If this raises, they must all be redelivered.
+        """Process the messages and return their outcomes in order. If this raises, all of them must be redelivered.
 
         `patience` is the number of seconds for which failures are retried.
         """

@@ -30,7 +30,10 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 CLAIM_EXPIRY = timedelta(minutes=1)
 """The age at which a worker's claim (its lock on a message) has certainly expired, unless it was renewed."""
 KEY_EXPIRY = timedelta(days=2)
-"""An age above `keys_honoured_for`, the time for which the payment provider is assumed to keep an idempotency key."""
+"""The age at which the app assumes that the payment provider has forgotten an idempotency key.
+
+It is longer than the app's `keys_honoured_for` setting.
+"""
 MAX_CONCURRENT_CALLS = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]["maxConcurrentCalls"]
 
 
@@ -71,7 +74,7 @@ async def test_killed_before_the_call(desk, provider):
 
 
 async def test_killed_during_the_call(desk, provider):
-    """The redelivery keeps asking the provider about the unfinished charge, and does not start a second one."""
+    """The next worker polls the payment provider for the unfinished charge, and does not start a second one."""
     await provider.fault(order_id="T2", hold=True)
     await place(desk, "T2")
     await until_called(desk, "T2")
@@ -88,7 +91,7 @@ async def test_killed_during_the_call(desk, provider):
 
 
 async def test_killed_after_the_charge_before_the_confirmation(desk, provider):
-    """The worker dies before it stores the charge's result. The redelivery fetches the receipt from the provider."""
+    """The worker dies before it stores the charge's result. The next worker gets it from the payment provider."""
     await provider.fault(order_id="T3", when="after", hold=True)
     await place(desk, "T3")
     await until_called(desk, "T3")
@@ -100,7 +103,10 @@ async def test_killed_after_the_charge_before_the_confirmation(desk, provider):
 
 
 async def test_killed_after_the_confirmation_before_the_settlement(desk, provider):
-    """The receipt is committed, but the message was not completed. The redelivery is a duplicate."""
+    """The worker dies after it commits the payment receipt, but before it completes the Service Bus message.
+
+    The redelivered message is recognized as a duplicate.
+    """
     await provider.fault(order_id="T4", when="after", hold=True)
     await place(desk, "T4")
     await until_called(desk, "T4")
@@ -133,7 +139,7 @@ async def test_charge_whose_response_times_out_is_found_by_look_up(desk, provide
 
 
 async def test_provider_outage_is_retried_within_one_delivery(desk, provider):
-    """The provider first drops connections and then returns 503."""
+    """The payment provider first drops connections and then returns 503."""
     ids = ["T6-a", "T6-b", "T6-c"]
     before = (await desk.stack.service_bus.statistics())[PAYMENTS]
     await provider.fault(drop=True, times=9)

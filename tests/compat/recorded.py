@@ -18,8 +18,8 @@ def files_of(release):
     """Return the text of a release's recorded files, by name.
 
     A name is `path` for a source file, `page#number` for a documentation example, or `init/path` for a file that the
-    `init` command created. All are kept in one JSON file. If they were separate files, git could mistake one for a
-    renamed source file, and apply a fork's edits to it when the fork merges this repository.
+    `init` command created. All are kept in one JSON file, because git could mistake a separate copy for a renamed
+    source file. When a fork merged this repository, git would then apply the fork's edits to the copy.
     """
     return json.loads((folder_of(release) / "files.json").read_text())
 

@@ -16,7 +16,7 @@ async def test_a_hundred_operations_fit(subject: Subject) -> None:
 
 
 async def test_a_hundred_and_one_operations_are_too_many(subject: Subject) -> None:
-    """The limit is checked before any request is sent."""
+    """The limit of 100 operations per batch is checked before any request is sent."""
     with pytest.raises(TooLarge, match=r"101 operations.* 100"):
         await commit(subject, *(create(str(number)) for number in range(101)))
     assert subject.events == []
@@ -25,7 +25,7 @@ async def test_a_hundred_and_one_operations_are_too_many(subject: Subject) -> No
 
 @pytest.mark.parametrize("letter", ["x", "é", "注", '"'])
 async def test_the_largest_document_fits_and_more_does_not(subject: Subject, letter: str) -> None:
-    """The limit applies to encoded bytes, not to characters."""
+    """The document size limit applies to encoded bytes, not to characters."""
     room = subject.document_bytes - 2048
     width = 2 if letter == '"' else len(letter.encode())
     await commit(subject, create("small"), create("large", text=letter * (room // width)))

@@ -1,4 +1,7 @@
-"""Tests that function_app.py declares the same app as the `shop` blueprint, which earlier releases used."""
+"""Tests that the two ways to declare the sample app are equivalent.
+
+One is function_app.py. The other, which earlier releases used, is to register the `shop` blueprint.
+"""
 
 import json
 import subprocess

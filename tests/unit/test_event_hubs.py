@@ -54,7 +54,7 @@ class Lot:
 
 @dataclass
 class Warehouse:
-    """A stock movement consumer whose document store, clock and storage for rejected events the test controls."""
+    """A stock movement consumer with fakes for its document store, its clock and its storage for rejected events."""
 
     lot: Lot = field(default_factory=Lot)
     clock: ManualClock = field(default_factory=ManualClock)
@@ -303,7 +303,10 @@ def with_effect(perform: Any) -> dict[str, Any]:
 
 
 async def test_a_batch_is_retried_while_another_worker_has_claimed_one_event(warehouse: Warehouse) -> None:
-    """If the function returned normally and the other worker then died, the event would be lost."""
+    """Another worker has a lease on one event, but may die before it commits.
+
+    If the function returned normally, the checkpoint would move past that event, which could then be lost.
+    """
 
     async def die(_: str) -> str:
         raise CancelledError

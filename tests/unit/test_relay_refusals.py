@@ -40,7 +40,7 @@ async def test_a_refused_message_is_parked_and_the_others_are_sent(bench: RelayB
 
 
 async def test_a_parked_message_can_be_sent_again(bench: RelayBench) -> None:
-    """When an operator restores the document's `unsent` field, the message is sent with its original id."""
+    """To retry a refused message, an operator restores its outbox document's `unsent` field. The id stays the same."""
     (entry,) = await bench.publish("bad")
     sender = bench.senders["events"]
     sender.refuses["bad"] = TOO_LARGE
@@ -82,7 +82,10 @@ async def test_key_waits_blocks_later_messages_of_the_same_partition_and_destina
 
 
 async def test_the_change_feed_does_not_retry_a_blocking_message(bench: RelayBench) -> None:
-    """Recording a refusal updates the document and triggers the change feed again, so resending then could loop."""
+    """Recording the broker's refusal updates the outbox document, which triggers the change feed again.
+
+    If the change feed function then resent the message, it could loop forever.
+    """
     entries = await bench.publish("bad", to="in-line")
     sender = bench.senders["in-line"]
     sender.refuses["bad"] = TOO_LARGE
@@ -105,7 +108,7 @@ async def test_sweeps_retry_a_blocking_message_without_marking_or_reporting_it_a
 
 
 async def test_blocked_messages_are_sent_in_order_once_the_refusal_ends(bench: RelayBench) -> None:
-    """Once the backlog is sent, new messages are sent without waiting."""
+    """After the blocked messages have been sent, new messages are no longer held back."""
     entries = await bench.publish("bad", "b", to="in-line")
     bench.senders["in-line"].refuses["bad"] = TOO_LARGE
     relay = bench.relay()
@@ -179,7 +182,7 @@ async def test_a_missing_destination_parks_all_messages_after_one_request(bench:
 
 
 async def test_an_undeclared_destination_is_retried_for_ten_minutes_and_then_parked(bench: RelayBench) -> None:
-    """During a deployment, another version of the app may declare the destination."""
+    """Retrying can help during a deployment, when another version of the app may know the destination."""
     entries = await bench.publish("a")
     relay = bench.relay(outlets={})
     with pytest.raises(SendingRefused, match="does not declare this destination"):

@@ -35,7 +35,7 @@ _STANDARD_FIELDS = set(vars(logging.makeLogRecord({}))) | {"message"}
 
 
 def enormous() -> Delivery:
-    """Return a delivery with very long ids, which some protocols allow."""
+    """Return a received message with very long ids, which some protocols allow."""
     return examples.delivery(message_id=LONG, correlation_id=LONG, source=LONG)
 
 
@@ -64,7 +64,7 @@ EVENTS = [*everything(), ended(Rejected(Reason.MALFORMED, LONG)), retrying(), se
 
 @pytest.mark.parametrize("event", [enlarged(event) for event in EVENTS], ids=lambda event: type(event).__name__)
 def test_log_fields_and_messages_are_truncated(event: Event, caplog: pytest.LogCaptureFixture) -> None:
-    """Ids are limited to 256 characters, descriptions and errors to 1,024, and the whole message to under 2,000."""
+    """Ids are limited to 256 characters, descriptions and errors to 1,024, and the log message to under 2,000."""
     with caplog.at_level(logging.DEBUG, logger="idempotency"):
         Listener().telemetry.hook(event)
     [record] = caplog.records

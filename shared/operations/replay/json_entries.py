@@ -36,7 +36,7 @@ def entries_in(file: BinaryIO, limit: int, encoding: str | None = None) -> Itera
         raise Damaged(f"The file is truncated, or is not valid {encoding}.") from error
     finally:
         if not file.closed:
-            text.detach()  # the caller closes the file
+            text.detach()  # Keep the text wrapper from closing the file, which belongs to the caller.
 
 
 def _lines(text: TextIO, limit: int, newline: str) -> Iterator[tuple[int, str]]:

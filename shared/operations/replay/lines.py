@@ -18,7 +18,7 @@ from .records import Record
 
 SUFFIXES = (".jsonl", ".ndjson", ".json")
 _MAX_ENTRY = 4 * 2**20
-"""The maximum length of one message's JSON in characters, unless the consumer accepts bodies that need more.
+"""The maximum length of one message's JSON, in characters. Twice the consumer's body size limit is used if larger.
 
 The length is limited because parsing can use 30 bytes of memory per character.
 """
@@ -63,7 +63,7 @@ class LineReader:
     max_body_bytes: int
     encoding: str | None = None
 
-    def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:  # noqa: ARG002 - required by `Read`
+    def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:  # noqa: ARG002 - protocol requires `name`
         limit = max(_MAX_ENTRY, 2 * self.max_body_bytes)
         for line, text in entries_in(file, limit, self.encoding):
             try:

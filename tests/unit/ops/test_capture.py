@@ -97,7 +97,7 @@ def test_a_file_that_is_not_avro_is_reported_as_damaged() -> None:
 
 
 def test_only_keyless_consumers_need_the_default_path_format() -> None:
-    """For events without a message id, a consumer uses the partition and sequence number to detect duplicates.
+    """A keyless consumer accepts events without a message id, and deduplicates them by partition and sequence number.
 
     Capture records the partition only in the file's path, so such a consumer needs the default path format.
     """
