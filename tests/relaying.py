@@ -168,5 +168,5 @@ class RelayBench:
         return [event for event in self.events if isinstance(event, kind)]
 
     def sent_again(self) -> list[bool]:
-        """For each `OutboxSent` event, return whether another sender is known to have sent the message too."""
+        """For each message that was sent, return whether its `OutboxSent` telemetry event reports a duplicate send."""
         return [event.again for event in self.events_of(OutboxSent)]

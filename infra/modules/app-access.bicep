@@ -1,6 +1,7 @@
 // Assigns all roles of the app's managed identity.
 param principalId string
-@description('If true, assigns Azure Service Bus Data Owner, which the plan needs to read queue lengths. If false, the app can only receive and send.')
+// If this is false, the app can only receive and send Service Bus messages.
+@description('If true, assigns Azure Service Bus Data Owner, which target-based scaling needs to read queue lengths.')
 param targetBasedScaling bool
 @description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object

@@ -5,7 +5,7 @@ param name string
 param lockDuration string
 param maxDeliveryCount int
 param requiresSession bool
-@description('The rules of this subscription in topology.json, as returned by items().')
+@description('The filter rules of this subscription in topology.json. Each item is { key: rule name, value: rule }.')
 param rules array
 
 resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' existing = {

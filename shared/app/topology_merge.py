@@ -71,7 +71,7 @@ class TopologyMerge:
 
 
 def describe_faults(error: ValidationError) -> str:
-    """List each invalid setting of a topology by its path in the file."""
+    """Return an error message that lists each invalid setting with its JSON path in topology.json."""
     faults = []
     for each in error.errors():
         path = ".".join(str(step) for step in each["loc"] if step != "[key]") or "topology"

@@ -48,9 +48,9 @@ class Operator:
         return {"advice": step.advice, "command": command, "arguments": step.arguments}
 
     def finish(self, result: Mapping[str, Any], gaps: Gaps | None = None) -> None:
-        """Print `result` if --json is set. Also print the notes and errors in `gaps`, which say why it is incomplete.
+        """Print `result` if --json is set, and report any reasons why the result is incomplete.
 
-        If `gaps` has errors, the first one is raised.
+        `gaps` holds those reasons, as notes and errors. The first error is raised, and everything else is printed.
         """
         gaps = gaps or Gaps()
         errors = {"error": " ".join(map(str, gaps.errors))} if gaps.errors else {}

@@ -29,7 +29,7 @@ from .pending_operations import offered
 from .rendering import Renderer, section_of
 
 _ROWS = 100
-"""The number of rows on one page of a list."""
+"""The number of table rows that the console shows per page."""
 _CAUSES, _CAUSE_LENGTH = 5, 200
 _MAX_AUDIT_ROWS = 1_000
 _SHOWN_ELSEWHERE = ("name", "description", "property_names")
@@ -37,8 +37,6 @@ _SHOWN_ELSEWHERE = ("name", "description", "property_names")
 
 @dataclass(frozen=True, slots=True)
 class Page[Row]:
-    """One page of a list."""
-
     rows: Sequence[Row]
     number: int
     last: int
@@ -85,7 +83,7 @@ class Pages:
         counts = Counter[str]()
         for group in groups:
             counts[group.command] += group.count
-        # Start the charts at the latest start time, so that they show a period for which every consumer has data.
+        # Each consumer's data may begin at a different time. Chart only the period for which all of them have data.
         since = max((each.since for each in consumers if each.since), default=None)
         times = {each.consumer: each.processed for each in consumers if each.since}
         values = {

@@ -35,7 +35,7 @@ _ALIASES = {"claims": "effects", "lines": "sessions", "story": "history"}
 
 
 def section_of(request: web.Request) -> str:
-    """The first segment of the URL path, with an old alias replaced by the current name."""
+    """Return the first segment of the URL path. If it is the former name of a page, return the current name instead."""
     first = request.path.split("/")[1]
     return _ALIASES.get(first, first)
 
@@ -79,7 +79,7 @@ class Renderer:
 
 
 def explanation(error: InvalidRequest | ServiceUnavailable) -> tuple[int, str]:
-    """The HTTP status and the text for an error."""
+    """Return the HTTP status code and the message that the console shows for an error."""
     if isinstance(error, InvalidRequest):
         return HTTPStatus.CONFLICT, str(error)
     return HTTPStatus.SERVICE_UNAVAILABLE, f"{error} It is safe to try again."

@@ -1,4 +1,7 @@
-"""Suggests what an operator should do about a dead-lettered or parked message, based on why it failed."""
+"""Suggests what an operator should do about a failed message, based on why it failed.
+
+The message is either in a dead-letter queue or "parked", which means that the app saved it in Table storage.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -73,10 +76,10 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
 async def _claim(
     services: Services, source: FailedMessages, declared: Declared, message: FailedMessage
 ) -> StoredClaim | None:
-    """Read the record of the message's external calls (its claim), if it has one.
+    """Return the stored record of the external calls, such as payments, that were made for this message, or None.
 
-    If an external service refused a call, resubmitting does not help, because the consumer rejects every copy of the
-    message. `effects list` omits such messages, so the record is read directly.
+    The record shows whether an external service refused a call. If so, resubmitting does not help, because the consumer
+    rejects every copy of the message. The `effects list` command omits such messages, so the record is read directly.
     """
     consumer = declared.consumer
     if not isinstance(consumer, IdempotentConsumer) or not consumer.effects:
@@ -93,7 +96,7 @@ async def _claim(
 
 
 def _successor(services: Services, source: FailedMessages, message: FailedMessage) -> Declared | None:
-    """Guess which consumer replaced the removed or renamed consumer that parked this event.
+    """Guess which consumer should now handle a rejected event whose original consumer was removed or renamed.
 
     Returns the consumer that now reads the event's hub or HTTP route, or None if there is not exactly one.
     """

@@ -1,4 +1,4 @@
-"""Lists and unblocks sessions that are blocked by a failed message, and resubmits their messages in order."""
+"""Lists and unblocks Service Bus sessions that a failed message has blocked, and resubmits their messages in order."""
 
 from collections.abc import Mapping, Sequence
 from itertools import batched
@@ -49,7 +49,7 @@ async def find(services: Services) -> list[Pending]:
 
 
 async def unblock(services: Services, name: str, audit: Audit | None) -> Pending:
-    """Let a session continue without the messages that it waits for. They stay dead-lettered."""
+    """Let a Service Bus session continue without the failed messages that block it. They stay dead-lettered."""
     session = named(await find(services), name, "sessions")
     if audit:
         async with changing(services, audit, "unblock", session) as store:
@@ -69,7 +69,8 @@ class SessionOrder:
     ) -> list[tuple[int, Prediction]]:
         """Return an (index, prediction) pair for each message, in the order in which the messages must be resent.
 
-        A message's prediction is changed to SKIP if an earlier failed message would still block its session.
+        `predictions` says whether each message should be resent. A prediction is changed to SKIP (do not resend) if an
+        earlier failed message would still block the message's Service Bus session.
         """
         consumer = self._consumer
         if not isinstance(consumer, IdempotentConsumer) or not consumer.line:

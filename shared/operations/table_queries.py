@@ -82,8 +82,10 @@ class Queries(CosmosQueries):
     async def _newest(
         self, table: str, where: str, limit: int = MAX_RESULTS, *, markers: bool = False, **values: Any
     ) -> list[Stored]:
-        """The newest documents that match the filter. With `markers`, only documents that have a marker are
-        returned."""
+        """Return the newest documents that match `where`.
+
+        If `markers` is true, only documents that contain a deduplication marker are returned.
+        """
         found: list[Stored] = []
         async for page in self._scan(table, where, **values):
             found += (each for each in page if not markers or each.marker)

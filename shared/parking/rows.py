@@ -20,8 +20,8 @@ from ..transports.parking import ParkedEvent
 VERSION = 2
 """The format version of the row and its `Message` JSON.
 
-In older rows, which have no `Version` column, that JSON lacks `systemProperties`, `headers` and `query`. In the oldest
-rows it also lacks `meaning`.
+Older rows have no `Version` column, and their JSON lacks the fields `systemProperties`, `headers` and `query`. The
+oldest rows also lack the field named `meaning`.
 """
 MAX_BODY_BYTES = 64 * 1024
 """The size limit of a binary property. A larger body is stored in a blob."""
@@ -31,15 +31,15 @@ MAX_MESSAGE_CHARACTERS = 32 * 1024
 Table storage limits a string to this many UTF-16 code units. The column is ASCII, so each character is one unit.
 """
 _LONGEST_TEXT = 1024
-"""The length at which display columns, such as `Description`, are cut. The `Message` column is never cut.
+"""Display-only columns, such as `Description`, are truncated to this length. The `Message` column is never truncated.
 
-Seven display columns at four bytes per character, plus the largest `Message` and `Body`, use less than a quarter of the
+Seven such columns at four bytes per character, plus the largest `Message` and `Body`, use less than a quarter of the
 1 MiB that a row can hold.
 """
 _LONGEST_NAME = 100
-"""The maximum length of the consumer name, hub name and partition id that together form a row's `PartitionKey`.
+"""The maximum length of each part of a row's `PartitionKey`: the consumer name, the hub name and the partition id.
 
-It applies to each of the three, and keeps the key well below the 1 KiB limit.
+This keeps the key well below the 1 KiB limit.
 """
 _UNSAFE = re.compile(r"[^A-Za-z0-9_-]")
 _DIGEST_DIGITS = 40
@@ -48,7 +48,7 @@ _DIGEST_DIGITS = 40
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """The table row and blobs for one parked event."""
+    """The table row and blobs in which one rejected event is saved for an operator."""
 
     entity: dict[str, Any]
     """The row. `Message` holds everything except the body, as JSON.
@@ -60,7 +60,7 @@ class Row:
 
 
 def row_of(event: ParkedEvent) -> Row:
-    """Build the row for a parked event. A redelivery of the same event gets the same keys.
+    """Build the table row that stores a rejected event. A redelivery of the same event gets the same keys.
 
     The keys are derived from the consumer, the position in the hub, and the event's id and body. So each consumer gets
     its own row. If a hub is recreated, a different event at the same position also gets its own row.
@@ -143,7 +143,7 @@ def _name(name: object) -> str:
 
 
 def _encode_value(value: object) -> dict[str, str]:
-    """Encode a property value that JSON cannot represent, so that no value prevents an event from being parked."""
+    """Encode a property value that JSON cannot represent, so that a rejected event can always be saved."""
     if isinstance(value, bytes):
         return {"base64": base64.b64encode(value).decode()}
     return {type(value).__name__: str(value)}

@@ -24,21 +24,24 @@ Version 1 has no `outboxSchema` field, and has `destination` in place of `outbox
 
 
 def blocking(entry: Unsent) -> Operation:
-    """Build the write that makes later messages of the same partition and destination wait for this one."""
+    """Return an upsert that records that the broker refused `entry`, an outbox message.
+
+    Later messages with the same partition and destination then wait until `entry` is sent or discarded.
+    """
     id = _id(entry.destination)
     fields = {"outboxSchema": _SCHEMA, "outboxDestination": entry.destination, _WAITS_FOR: entry.id}
     return Upsert(id, {"id": id, "type": "outbox-wait", **fields})
 
 
 async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) -> list[Unsent]:
-    """Return the messages that can be sent to one destination without overtaking a refused message.
+    """Return the outbox messages for one destination that can be sent without overtaking one that the broker refused.
 
     Messages are left out if their partition is waiting for a refused message. If that message has since been sent or
     discarded, the messages that waited for it are added at the front. Raises `TransientFailure`.
 
     A document in the partition records which message was refused. If `lift` is true, that document is deleted once no
-    message is waiting any more. Pass True only for messages from the change feed, because other callers cannot know
-    whether newer messages are still waiting.
+    message is waiting any more. Set `lift` only if `entries` come from the Cosmos DB change feed, because other callers
+    cannot know whether newer messages are still waiting.
     """
     firsts = {entry.partition: entry for entry in reversed(entries)}
     waiting: set[str] = set()
@@ -47,7 +50,7 @@ async def in_turn(store: OutboxStore, entries: Sequence[Unsent], *, lift: bool) 
     async def check_block(partition: str, first: Unsent) -> None:
         bookmark = await latest_bookmark(store, partition)
         block = await store.read(partition, _id(first.destination), bookmark=bookmark)
-        if block is None or block.body[_WAITS_FOR] == first.id:  # the refused message itself is tried again
+        if block is None or block.body[_WAITS_FOR] == first.id:  # a refused message does not block its own retry
             return
         refused = await store.read(partition, block.body[_WAITS_FOR], bookmark=bookmark)
         if refused and entries_of([(partition, refused)]):

@@ -41,7 +41,7 @@ class Receipt:
     """True if the customer was charged, and False if the charge was declined. A decline is final."""
 
     def to_json(self) -> Json:
-        """Return the receipt as JSON. The library stores it, so that a retried handler does not charge again."""
+        """Return the receipt as JSON. The library stores it, so that a retry does not charge the customer again."""
         return {"chargeId": self.charge_id, "isTaken": self.is_taken}
 
     @classmethod
@@ -95,7 +95,7 @@ class HttpPayments:
         """Send a request and return the status and body of the response.
 
         Raises `TransientFailure` for a network error, a timeout, status 429 or any 5xx status except 501. If the
-        provider certainly did nothing, the exception is the subclass `NotPerformed`.
+        provider cannot have processed the request, as after a failure to connect, raises its subclass `NotPerformed`.
         """
         try:
             url = self._url().removesuffix("/") + path

@@ -22,7 +22,7 @@ class PriceChanged(Message):
     currency: Annotated[str, Field(pattern=r"\A[A-Z]{3}\Z")]
     """An ISO 4217 currency code."""
     revision: Annotated[int, Field(gt=0, lt=2**53)]
-    """The version number of this article's price. A single system sets all prices and increases it with each change.
+    """The version number of this article's price. The one system that sets prices increments it with each change.
 
     Timestamps cannot order the changes, because they can be equal and clocks differ.
     """

@@ -1,4 +1,4 @@
-"""Receives a parcel delivery company's webhook events about shipped parcels."""
+"""Handles the webhook that a delivery company calls when it has shipped a parcel."""
 
 from typing import Any, Self
 

@@ -5,13 +5,16 @@ The SDK's own tracking is not enough, because it ignores the token in the respon
 
 from collections.abc import Mapping
 
-SESSION_TOKEN = "x-ms-session-token"  # noqa: S105 - a header's name
+SESSION_TOKEN = "x-ms-session-token"  # noqa: S105 - this is the name of a header, not a secret
 _READ_SESSION_NOT_AVAILABLE = (404, "1002")
 _MAX_RANGES = 200
 """The most partition key ranges to keep session tokens for. That many tokens make a header of about 4 KB."""
 
 type _Tokens = dict[str, tuple[list[int], str]]
-"""Maps a partition key range id to ([version, log sequence number], session token). The numbers order the tokens."""
+"""Maps a partition key range id to ([version, log sequence number], session token).
+
+The two numbers are compared to tell which of two tokens is newer.
+"""
 
 
 class Session:
@@ -21,7 +24,7 @@ class Session:
         self._tokens: _Tokens = {}
 
     def observe(self, status: int, headers: Mapping[str, str]) -> None:
-        """Update the tokens from a response."""
+        """Record the session token in a Cosmos DB response."""
         if (status, headers.get("x-ms-substatus")) == _READ_SESSION_NOT_AVAILABLE:
             # The saved tokens are ahead of every replica, for example after the database was restored from a backup.
             # Keeping them would make every read fail.

@@ -13,7 +13,7 @@ _SELECT = "SELECT * FROM c WHERE "
 
 
 def field(names: Sequence[str]) -> str:
-    """Return the SQL for a field of document `c`. Bracket notation also works for keywords such as `order`."""
+    """Return the SQL for a field path, such as `c["order"]["id"]`. Brackets allow names that are SQL keywords."""
     return "c" + "".join(f"[{json.dumps(name)}]" for name in names)
 
 

@@ -28,7 +28,10 @@ _MAX_TTL = 2**31 - 1
 _MAX_IDS = 100
 """The most documents to read in one request. It equals Cosmos DB's batch limit and its default query page size."""
 MOST_WAITING = 100
-"""The most documents that a query for unsent messages (`unsent`) or leased markers (`claimed`) returns."""
+"""The most documents that a store's `unsent` or `claimed` query returns.
+
+`unsent` finds outgoing messages that have not been sent. `claimed` finds messages with unfinished external calls.
+"""
 _LONGEST_CHARACTER = 6
 """The most bytes that one character takes in JSON, which is the length of an escaped control character."""
 _LONGEST_NUMBER = 32
@@ -42,7 +45,7 @@ _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 _NEVER_EXPIRES = -1
 """The `ttl` of a document that never expires. Omitting `ttl` does the same, because the container's default is -1."""
 _SYSTEM_FIELDS = frozenset({"_rid", "_self", "_etag", "_ts", "_attachments", "_lsn", TTL})
-"""The system fields of a stored document, which the store manages."""
+"""Fields that Cosmos DB or the store sets. They are removed from a document's body when it is read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +71,8 @@ class Intake:
     def bodies(self, partition: str, operations: Sequence[Operation]) -> list[dict[str, Any] | None]:
         """Return the document for each operation, with its partition key and TTL filled in, or None for a delete.
 
-        Raises `TooLarge` if a limit is exceeded. Invalid Unicode is assumed to come from the incoming message, and
-        raises `Malformed`. `ValueError` and `TypeError` indicate a bug in the calling code.
+        Raises `TooLarge` if a limit is exceeded. Raises `Malformed` for invalid Unicode, which is assumed to come from
+        the incoming message. `ValueError` and `TypeError` indicate a bug in the calling code.
         """
         check_partition(partition)
         if not operations:

@@ -55,19 +55,19 @@ class TableStore(Unindexed):
     partition_property: str
     """The partition key path, such as `orderId`. The store sets this field in every document."""
     clock: Clock = field(default_factory=SystemClock)
-    """Used to set and check expiry times."""
+    """The clock that the store uses to set and check the expiry times of rows."""
     hook: Hook = silent
     """Receives a telemetry event (`StoreCall`) for every request."""
     timeout: float = 10.0
     """The request timeout in seconds, which is twice the service's time limit for one page of a query."""
     max_scanned: int = 10_000
-    """The most documents that one `find` may scan."""
+    """The most documents that one call of `find` may read while it searches a partition for matches."""
     _expired: dict[Place, str] = field(init=False, repr=False, compare=False, default_factory=dict)
-    """The ETags of expired rows seen by reads. With the ETag, a later create can overwrite the row at the first try.
+    """The ETags of expired rows that reads have found. With the ETag, a create can overwrite such a row in one request.
 
-    Expired rows are common because the store also writes them on purpose: to check at commit that a document is still
-    missing (`get(..., for_update=True)`), it inserts a row that has already expired. A consumer of a session-enabled
-    queue can need this check for every message.
+    Expired rows are common, because the store also writes them on purpose. If `get(..., for_update=True)` finds no
+    document, the commit must fail if that document has been created since. The store checks this by inserting a row
+    that has already expired. A consumer of a session-enabled queue can need this check for every message.
     """
 
     @property
@@ -102,7 +102,7 @@ class TableStore(Unindexed):
         return {id: document for (_, id), document in found.items()}
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        """Read documents from several partitions, one request each. A single filter with `or` would scan the table."""
+        """Read documents from any partitions, with one request per document. A query with `or` would scan the table."""
         check_places(places)
         documents = await for_each(places, lambda place: self.read(*place))
         return {place: document for place, document in zip(places, documents, strict=True) if document}
@@ -141,7 +141,8 @@ class TableStore(Unindexed):
         """
         writes, contradiction = fold(operations, Intake(self.partition_property, LIMITS).bodies(partition, operations))
         if contradiction:
-            # If an earlier operation conflicts with a stored row, raise that conflict instead.
+            # Two operations on one document contradict each other, so the commit must fail. Only the first failing
+            # operation is reported, so check whether an earlier one conflicts with a stored row.
             await self._check(partition, writes)
             raise contradiction
         expired = {each.id: etag for each in operations if (etag := self._expired.pop((partition, each.id), None))}

@@ -21,8 +21,9 @@ class FakeEffects:
         """`fakes` maps the names of effects (external calls) to their fake responses.
 
         * `real`: if true, an effect without a fake runs the handler's own callable.
-        * `repeatable`: if true, an idempotency key gets the same response in every run. The library can then also ask
-          the fake whether any call succeeded, which replaces the operator who would check that in production.
+        * `repeatable`: if true, an idempotency key gets the same response in every run. Every effect also gets a fake
+          `look_up` function, which says whether an earlier call succeeded. In production, an operator would have to
+          check that for an effect that has no `look_up`.
         """
         self.fakes = fakes
         self.calls: list[EffectCall] = []
@@ -121,7 +122,7 @@ class FakeEffects:
 
 
 def _placeholder(shape: object, text: str) -> object:
-    """Build a dummy value that matches the effect's `result_shape`."""
+    """Build a dummy result for a faked external call, in the structure that the call's `result_shape` declares."""
     if isinstance(shape, Mapping):
         return {name: _placeholder(each, text) for name, each in shape.items()}
     if isinstance(shape, list):

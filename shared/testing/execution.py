@@ -1,8 +1,8 @@
-"""Runs a list of messages under one schedule: a sequence of choices that sets the order of calls and the faults.
+"""Simulates the concurrent processing of messages, with injected races and faults.
 
-Every delivery pauses when it calls the store, an external service or the broker. The schedule then picks what happens
-next. Option 0 continues the delivery that ran last, so a schedule of zeros processes the messages one at a time. Every
-other choice introduces one race or one fault.
+Every delivery pauses when it calls the store, an external service or the broker. A list of integers, the schedule, then
+selects what happens next. A 0 continues the delivery that ran last, so a schedule of zeros processes the messages one
+at a time. Any other number introduces one race or one fault.
 """
 
 import asyncio
@@ -71,7 +71,7 @@ class Job:
     ancestors: tuple["Job", ...] = ()
     """The chain of messages that led to this one, starting with the message whose handler published it."""
     index: int = 0
-    """The position of this message among all those that were published while handling `ancestors[0]`."""
+    """If a handler published this message, its position among the messages published while handling `ancestors[0]`."""
     delayed: bool = False
     """Whether this message, or one of its ancestors, was published with a delay."""
     deliveries: list["Attempt"] = field(default_factory=list)
@@ -83,8 +83,8 @@ class Job:
     def decided_at(self) -> int:
         """The simulation step at which this message's handler last committed, or last read if it never committed.
 
-        `verify` compares a concurrent run with sequential runs. Processing the messages in the order of this number is
-        the most likely way to get the same result.
+        `verify` looks for a sequential order of the messages that gives the same result as the concurrent run. Sorting
+        the messages by this step gives the order that is most likely to match.
         """
         return self.last_commit or self.last_read
 
@@ -177,8 +177,8 @@ class Execution:
             if lane is None or lane not in busy:
                 deliveries.append(partial(self._dequeue, entry))
                 busy.add(lane)
-        # Do not advance time while a call is pending. Do not advance it either while one delivery is retrying and
-        # another is queued: the first may need the queued message, and would time out before it arrives.
+        # Do not advance the virtual clock while a call is pending, or while one delivery is retrying and another is
+        # queued. The retrying delivery may depend on the queued message, and would time out before that is processed.
         waits = deliveries and any(each.retrying and not each.disturbed for each in self._running)
         timer = self._sandbox.loop.next_timer()
         if calls or waits or timer is None or not self._running:
@@ -211,7 +211,8 @@ class Execution:
             assert isinstance(attempt, Attempt)  # noqa: S101 - an Execution creates only Attempts
             parent = attempt.job
             parent.published.append(message)
-            # Deliver at most one delayed message per chain, or a handler that reschedules itself would run forever.
+            # Do not deliver a delayed message that results, directly or indirectly, from another delayed message.
+            # Otherwise a handler that reschedules itself would run forever.
             if self._route and not (message.due and parent.delayed):
                 for envelope in self._sandbox.router.subscribers(message.as_input(), parent.envelope.sent_at):
                     label = f"{parent.label}.{len(parent.published)} ({envelope.target.name})"

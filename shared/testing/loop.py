@@ -50,7 +50,10 @@ class Loop(asyncio.AbstractEventLoop):
         self._time = 0.0
 
     def run_until_idle(self) -> None:
-        """Run callbacks until none is ready. Time does not pass. May be called from a task of another loop."""
+        """Run callbacks until none is ready. Virtual time does not advance.
+
+        It is safe to call this from a task that runs on another event loop.
+        """
         ready = self._ready
         if not ready:
             return
@@ -124,7 +127,7 @@ class Loop(asyncio.AbstractEventLoop):
         return asyncio._get_running_loop() is self
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Ignore the error, because simulated crashes abandon tasks on purpose."""
+        """Ignore asyncio's error reports, because a simulated crash leaves tasks unfinished on purpose."""
 
     def _refuse(self, *_args: Any, **_options: Any) -> NoReturn:
         raise RealIOError(

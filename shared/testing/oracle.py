@@ -77,9 +77,9 @@ class Oracle:
         self._results: dict[Hashable, _Result | None] = {}
 
     def check(self, execution: Execution, *, undisturbed: bool) -> None:
-        """Check the run that the sandbox has just finished. Raises `Violation` if its result is wrong."""
+        """Check the simulated run that has just finished. Raises `Violation` if its result is wrong."""
         self._check_effects(execution.jobs)
-        # Read all results first, because replaying a serial order resets the sandbox.
+        # Read all results first, because replaying the messages resets the in-memory stores.
         observed = [(group, self._result(group.jobs, group.partitions)) for group in _groups(execution.jobs)]
         for group, actual in observed:
             if (details := self._mismatch(group, actual)) is None:
@@ -109,8 +109,8 @@ class Oracle:
 
         Otherwise, return the differences between `actual` and the most similar sequential result.
 
-        Raises `Violation` if the documents and messages match, but the run made an extra external call and did not
-        reverse it.
+        Raises `Violation` if the documents and messages match, but the actual run made an external call that the
+        sequential run did not make, and did not undo it.
         """
         tried: dict[tuple[Job, ...], _Result | None] = {}
         unreversed: list[str] = []
@@ -173,9 +173,10 @@ class Oracle:
 
 
 def _unreversed(jobs: Sequence[Job], actual: _Result, serial: _Result) -> Iterator[str]:
-    """Describe each extra external call that a handler found with `work.completed_effect` but did not reverse.
+    """Yield an error message for each external call, such as a payment, that the handler should have undone.
 
-    A call is extra if the actual run made it and the one-at-a-time (`serial`) run did not.
+    This applies when an earlier attempt made a call that the one-at-a-time run (`serial`) did not need. The call is
+    reported if the handler later found it with `work.completed_effect`, but made no further call to undo it.
     """
     for job in jobs:
         extra = actual.steps[job.label] - serial.steps[job.label]
@@ -224,7 +225,7 @@ def _causal_orders(jobs: Sequence[Job]) -> Iterator[tuple[Job, ...]]:
 def _groups(jobs: Sequence[Job]) -> list[_Group]:
     """Group the messages whose handlers access the same partition.
 
-    If a chain of published messages leaves a partition and returns to it, the partitions in between join the group.
+    Handlers can publish messages that lead from partition A to partition B and back to A. B then joins A's group.
     """
     groups: list[_Group] = []
     for job in jobs:

@@ -6,11 +6,11 @@ type Numbers = tuple[int, ...]
 type Fails = Callable[[Numbers, Numbers], bool]
 """A function that runs a test case and returns whether it fails.
 
-Its two lists of integers select the test's inputs, and the order of calls and faults.
+It takes two lists of integers. The first selects the test's inputs. The second selects the order of calls and faults.
 """
 
 _MAX_TRIES = 3_000
-"""The limit on candidates that one call of `shortest` tries."""
+"""The maximum number of simplified test cases that one call of `shortest` runs."""
 
 
 def shortest(plan: Numbers, schedule: Numbers, fails: Fails) -> tuple[Numbers, Numbers]:

@@ -1,7 +1,7 @@
 """Passes an HTTP request to a consumer, and converts the outcome to a response.
 
 A client that got no response retries with the same `Idempotency-Key` and gets the original response (IETF draft "The
-Idempotency-Key HTTP Header Field", 07).
+Idempotency-Key HTTP Header Field", version 07).
 """
 
 import hashlib
@@ -45,7 +45,7 @@ class HttpConsumer[M]:
     observe: Observe = unobserved
     """Wraps each request, for example in a tracing span."""
     caller: Callable[[func.HttpRequest], str | Awaitable[str | None] | None] | None = None
-    """Returns the name of the client that sent a request. Each client has its own set of idempotency keys.
+    """A function that returns the name of the client that sent a request. Each client has its own idempotency keys.
 
     If it returns no name, the response is 401. Only a hash of the name is stored. By default, `caller_of` identifies
     the client by its principal or function key.
@@ -78,7 +78,7 @@ async def _consume[M](exposed: HttpConsumer[M], request: func.HttpRequest) -> fu
 
 
 def response_to(outcome: Outcome, respond: Respond) -> func.HttpResponse:
-    """Return the HTTP response for an outcome."""
+    """Convert the consumer's outcome for a request, such as `Processed` or `Duplicate`, to an HTTP response."""
     match outcome:
         case Processed(result=result):
             return granted(respond(result))
@@ -102,7 +102,7 @@ def delivery(
     headers: Collection[str] = (),
     credential_parameters: Collection[str] = (),
 ) -> Delivery:
-    """Convert a request to a delivery. The idempotency key is unique per caller and route.
+    """Convert a request to a `Delivery` object. The idempotency key needs to be unique only for its caller and route.
 
     The method, path and query string are included in the content hash (fingerprint) that detects a reused key. The
     delivery's properties are the route parameters and the client's trace context.
@@ -120,8 +120,8 @@ def delivery(
     )
     if not received.query:
         return received
-    # Release 69464a0 left the query string out of the content hash. Keep that form in `legacy`, so that a retry still
-    # matches a marker written by that release.
+    # Version 0.1.0 (commit 69464a0) left the query string out of the content hash. `legacy` keeps the request in that
+    # form, so that a retry still matches a marker written by that version.
     return replace(received, meaning=(*received.meaning, json.dumps(received.query)), legacy=((received,),))
 
 

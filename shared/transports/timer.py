@@ -1,8 +1,8 @@
 """Converts each timer run to a message whose id is its scheduled time. Such a message is called an occurrence.
 
-The host can run a timer twice if an instance dies or loses its lock. After downtime it runs once for all missed times,
-and it never retries a failed run. Use `consume` to process one occurrence per run, or `catch_up` to also process every
-occurrence that was missed since the last processed one.
+The Functions host can fire a timer twice if an instance dies or loses its lock. After downtime it fires only once,
+however many runs were missed, and it never retries a failed run. Use `consume` to process one occurrence per run, or
+`catch_up` to also process every occurrence that was missed since the last processed one.
 """
 
 from collections.abc import AsyncGenerator, Callable
@@ -88,11 +88,15 @@ class CatchUpConsumer[M]:
 
 
 async def consume[M](subscribed: TimerConsumer[M], timer: func.TimerRequest) -> None:
-    """Process one timer run. Raises `NoOccurrence`, `OccurrenceRejected` and the consumer's exceptions."""
+    """Process one timer run.
+
+    Raises `NoOccurrence` if the run has no scheduled time, and `OccurrenceRejected` if the handler rejects it. The
+    consumer's own exceptions propagate.
+    """
     consumer = subscribed.consumer
     due = due_in(timer, consumer.clock.now(), subscribed.every)
-    # A past-due run may be repeating one that committed and then crashed. With `attempt=2`, the consumer looks for the
-    # deduplication marker before it runs the handler.
+    # A past-due run may repeat an earlier run whose worker crashed after committing. With `attempt=2`, the consumer
+    # looks for the deduplication marker before it runs the handler.
     occurrence = Occurrence(subscribed.schedule, due).delivery(attempt=2 if timer.past_due else 1)
     _raise_unless_finished(await consumer.consume(occurrence, patience=PATIENCE))
 

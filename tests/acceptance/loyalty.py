@@ -18,7 +18,7 @@ from tests.docs.pages import ROOT, load, source_of
 from .desk import Desk
 
 TENANTS = ("before", "after")
-"""Each tenant's name says whether the worker dies before or after that tenant's commits are executed."""
+"""The worker is killed before the database executes the first tenant's commits, but after it executes the second's."""
 CARDS = [(tenant, member) for tenant in TENANTS for member in (0, 7)]
 PURCHASES = [{"tenant": tenant, "member": member, "points": p} for tenant, member in CARDS for p in (1, 10, 100)]
 
@@ -56,8 +56,8 @@ class Loyalty:
     async def assert_survives_a_kill(self, *, held, release, points):
         """Kill the worker during its commits, and check that every purchase counts exactly once.
 
-        `held()` returns the tenants whose commits are hanging, and `release()` lets those commits continue. `points()`
-        returns the points of each stored loyalty card.
+        `held()` returns the tenants whose commit requests the test has paused, and `release()` lets those requests
+        continue. `points()` returns the points of each stored loyalty card.
         """
         desk, stack = self.desk, self.desk.stack
 

@@ -54,7 +54,7 @@ async def test_an_old_price_changes_nothing_on_another_worker(desk, prices):
 
 
 async def test_killed_before_the_write_of_a_price(desk, prices):
-    """The batch is delivered again, and the newest price is written."""
+    """If the worker is killed before it writes a price, the batch is redelivered and the newest price is written."""
     await desk.stack.cosmos.fault(partition_key="R3", when="before", hold=True, drop=True, times=None)
     await prices.send("R3", [price("R3", 1), price("R3", 2)])
     await desk.until_held("R3")
@@ -79,7 +79,7 @@ async def test_a_replay_of_the_whole_hub_writes_nothing(desk, prices):
 
 
 async def test_a_price_that_cannot_be_read_is_parked(desk, prices):
-    """A valid event in the same batch is still processed."""
+    """A malformed event is saved for an operator (parked), and a valid event in the same batch is still processed."""
     await prices.send("R5", [(None, b'{"sku": "R5"'), price("R5", 1)])
     await prices.until_read()
     [row] = await prices.parked("R5")

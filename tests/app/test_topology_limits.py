@@ -47,7 +47,7 @@ def changed(place: tuple[str, ...], value: object) -> dict[str, Any]:
 
 
 def renamed(kind: str, name: str) -> dict[str, Any]:
-    """Return the sample's topology with the section `kind` reduced to its first entry, renamed to `name`."""
+    """Return the sample's topology, with only one entry in the section `kind`: the first one, renamed to `name`."""
     [first, *_] = VALID[kind].values()
     return changed((kind,), {name: first})
 
@@ -177,7 +177,7 @@ def test_a_message_ttl_that_needs_more_than_the_maximum_marker_ttl_is_rejected()
 
 @pytest.mark.parametrize("path", INVALID_PATHS)
 def test_an_invalid_or_reserved_partition_key_path_is_rejected(path: object) -> None:
-    """The partition key is written into every document, so it must not overwrite a Cosmos DB or marker field."""
+    """The partition key is set in every document, so it must not overwrite a field of Cosmos DB or of the library."""
     assert list(errors_of(changed(("containers", "orders", "partitionKeyPath"), path))) == [
         "containers.orders.partitionKeyPath"
     ]

@@ -40,7 +40,6 @@ class RefusingBroker:
     def __init__(self, respond: Responder) -> None:
         self.respond = respond
         self.received = 0
-        """The number of messages received."""
         self.connection_string = ""
         self._requests = RequestNodes()
         self._tokens = TokenCheck(lambda _path: True)

@@ -1,6 +1,6 @@
 """Tests parking (saving a rejected event for an operator) against Azurite.
 
-Any event must be stored exactly once, and a failure to store it must always be raised.
+Each event must be stored exactly once, whatever it contains. A failure to store it must always raise an exception.
 """
 
 import asyncio
@@ -165,7 +165,7 @@ async def test_any_event_can_be_parked(storage: str, changes: dict[str, Any]) ->
 
 
 async def test_a_missing_table_and_container_are_created_on_first_write(bench: ParkingBench) -> None:
-    """Concurrent writers may all try to create the table and the container. If deleted, both are created again."""
+    """Concurrent writers may all try to create the table and blob container. Both are recreated after a deletion."""
     for _ in range(2):
         with suppress(ResourceNotFoundError):
             await bench.clients.table.delete_table()

@@ -1,7 +1,7 @@
 """Tests how stores handle claims. A claim is a marker that leases a message to one worker while it is processed.
 
-Every store must protect a claim with its ETag, and the Cosmos DB and in-memory stores must also be able to query claims
-by the time at which their lease expires.
+Every store must check a claim's ETag before replacing it. The Cosmos DB and in-memory stores must also be able to query
+claims by the time at which their lease expires.
 """
 
 from datetime import UTC, datetime

@@ -80,8 +80,8 @@ async def test_consumer_has_its_handlers_name_and_its_sources_retention(name: st
             retention = TOPOLOGY.event_hub(hub).retention()
         case WebhookConsumer():
             retention = WEBHOOK_RETENTION
-        # For these consumers, the document that the handler creates is also the deduplication marker. It does not
-        # expire, so the TTL applies only to the tombstone that replaces it when it is deleted.
+        # For these consumers, the document that the handler creates is also the deduplication marker. That document
+        # never expires. If it is deleted, a placeholder (tombstone) keeps its id, and only the placeholder has a TTL.
         case HttpConsumer() | CatchUpConsumer():
             retention = DEFAULT_RETENTION
     consumer = declared.consumer
@@ -155,7 +155,7 @@ async def test_reconciliation_records_the_charge_of_a_crashed_worker(cosmos: Cos
 
 
 async def test_batch_of_movements_takes_one_commit_per_article(cosmos: Cosmos) -> None:
-    """When another worker retries the batch, it finds the markers with one query per SKU."""
+    """When another worker retries the batch of stock movements, it detects the duplicates with one query per SKU."""
     sent = [movement(f"{sku}-{n}", sku, quantity=1) for n in range(10) for sku in ("sku-1", "sku-2")]
     for retry, expected in ((0, {"Read": 2, "Batch": 2}), (1, {"Query": 2})):
         async with started(settings(cosmos)) as app:
@@ -184,7 +184,7 @@ async def test_invalid_storage_setting_is_a_transient_failure_at_the_first_deliv
 
 
 async def test_first_delivery_reports_all_invalid_settings() -> None:
-    """One error lists the settings of all services, for both queue and Event Hubs consumers."""
+    """A single error lists every missing app setting. This holds for both queue and Event Hubs consumers."""
     async with started({}) as app:
         for name in ("CosmosConnection", "AzureWebJobsStorage", *examples.SERVICES):
             with pytest.raises(TransientFailure, match=f"{name}: Expected"):

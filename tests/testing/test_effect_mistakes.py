@@ -1,4 +1,4 @@
-"""Tests that mistakes in a handler's external calls (effects) are reported, whether the call is real or faked."""
+"""Tests that the test tools report a handler's mistakes in making external calls, with real or fake services."""
 
 import asyncio
 from contextlib import suppress

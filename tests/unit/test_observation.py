@@ -1,4 +1,4 @@
-"""Tests that the `observe` telemetry context wraps a whole invocation.
+"""Tests that `observe`, the context manager that records telemetry, covers a whole function invocation.
 
 That includes settling messages, saving rejected events for an operator (parking) and sending outbox messages.
 """
@@ -107,7 +107,7 @@ async def test_relay_events_are_reported_inside_the_observation() -> None:
         observe=observe,
     )
     message = unsent_members()
-    # The message's destination is unknown. The function raises to get a retry, because a deployment may add it.
+    # The message's destination is unknown. A later deployment may add it, so the function raises to get a retry.
     with pytest.raises(SendingRefused):
         await feed.relay(relay, [func.Document.from_dict(message)], context())
     began, *reported, over = recorder.seen

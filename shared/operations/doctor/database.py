@@ -80,7 +80,7 @@ async def _check_commits(services: Services, container: str) -> None:
 
 
 async def _check_lease_container(services: Services) -> None:
-    """Check the lease container. The Functions host cannot create it when it connects without an account key."""
+    """Check the change feed lease container. The Functions host can create it only when using an account key."""
     try:
         properties = await services.queries.properties(services.topology.lease_container)
     except CosmosResourceNotFoundError:

@@ -26,9 +26,9 @@ _MAX_HEADER = 4_096
 class _Batch:
     entries: int
     report: Report
-    """The outcome counts for the entries of this batch that were replayed successfully."""
+    """Counts by outcome, such as processed or duplicate, for this batch's successfully replayed input entries."""
     retry: Sequence[int] = ()
-    """The indexes of the entries that did not succeed."""
+    """The indexes of the input entries whose replay failed. They are tried again when the replay resumes."""
     digest: str | None = None
 
 
@@ -106,7 +106,8 @@ class Journal:
                 self._load_line(line, positions)
         self._separator = "" if text.endswith(b"\n") else "\n"
         if positions and not self._unversioned_at:
-            # Add a microsecond, because this time is compared with `File.changed_at`, which may have been rounded up.
+            # The journal has lines in the older format, without hashes. Record when it was last written, to detect
+            # later changes to the input. Add a microsecond, because `File.changed_at` may have been rounded up.
             self._unversioned_at = path.stat().st_mtime + 1e-6
             self._append({"version": _VERSION, "unversionedAt": self._unversioned_at})
 

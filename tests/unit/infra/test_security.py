@@ -48,7 +48,7 @@ def test_local_authentication_is_disabled_and_tls_is_required(file, kind, path, 
 
 
 def test_every_service_with_keys_has_required_security_settings():
-    """A new resource type must be added either to REQUIRED or to `without_keys`."""
+    """Fails for a new resource type until it is listed in REQUIRED or, if it has no access keys, in `without_keys`."""
     known = {kind for _, kind, _, _ in REQUIRED}
     top_level = {one.type for file in FILES.values() for one in file.resources if one.type.count("/") == 1}
     without_keys = {
