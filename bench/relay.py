@@ -3,8 +3,8 @@
     python -m bench.relay [--messages 1000] [--rounds 3]
 
 Microsoft's SDKs talk to the local Cosmos DB and Service Bus servers, which run in separate processes. The messages
-are committed before the measurement starts. The table shows this process's CPU time, and the requests to the database
-and the broker, which do not depend on the machine.
+are committed before the measurement starts. The table shows this process's CPU time and the number of database and
+broker requests. The request counts are the same on every machine.
 """
 
 import argparse

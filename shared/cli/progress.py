@@ -40,6 +40,6 @@ class Bar:
         self._progress.stop()
 
     def advance(self, size: int, messages: int) -> None:
-        """Advance the bar by `size`, in the unit of `total`, and add `messages` to the message count."""
+        """Advance the bar by `size` (bytes or messages, like its total). Add `messages` to the count beside it."""
         self._messages += messages
         self._progress.update(self._task, advance=size, messages=self._messages)

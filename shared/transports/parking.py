@@ -17,7 +17,7 @@ class Position:
     sequence_number: int
     """The event's number within its partition. Event Hubs assigns it and never changes it."""
     part: int = 0
-    """If the Event Hubs event holds a batch of CloudEvents, the zero-based index of this one. Otherwise 0."""
+    """The zero-based index of a CloudEvent within an Event Hubs event that holds several. 0 if it holds only one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

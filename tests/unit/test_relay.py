@@ -15,7 +15,10 @@ def bench() -> RelayBench:
 
 
 async def test_published_messages_are_sent_and_marked(bench: RelayBench) -> None:
-    """Two messages need one send and one commit. Their outbox documents get a send time, no body and a 7-day TTL."""
+    """The relay sends both messages in one request, and marks them as sent in one commit.
+
+    That commit sets `sentAt`, removes the message body and sets a 7-day TTL on each outbox document.
+    """
     entries = await bench.publish("a", "b")
     bench.clock.advance(2)
     await bench.relay().relay(entries)
