@@ -42,7 +42,7 @@ from shared.idempotency import (
     TransientFailure,
     Unsent,
 )
-from shared.idempotency.work.outbox_documents import unsent_document
+from shared.idempotency.outbox.stored_messages import unsent_document
 from shared.telemetry import Telemetry
 from tests import examples
 from tests.clock import ManualClock

@@ -12,7 +12,7 @@ GROUPS = (
     "acceptance/test_(bulk|console|operators)",
     "local/host/",
     "simulation/test_schedules_apart",
-    "unit/ops/",
+    "operations/",
     "contract/",
     "local/demo/",
     "simulation/",

@@ -5,8 +5,8 @@ from collections.abc import Callable
 from pydantic import BaseModel
 
 from ..idempotency import Body, Json, Malformed, Rejection
+from ..idempotency.documents.ids import document_id
 from ..idempotency.partition_key import PartitionKey
-from ..idempotency.proof.document_ids import document_id
 from ..idempotency.serialization import to_json
 from .handles import Container
 from .parsing import body_parser

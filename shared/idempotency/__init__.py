@@ -1,13 +1,17 @@
 """Idempotent consumers: at-least-once delivery, effectively-once result, within the retention window.
 
-`__all__` is the API. Standard library only.
-Subpackages answer one question each: `identity` (what is it?), `proof` (was it done, or begun?), `work` (what does it
-do, inside the database and outside?), `flow` (how does it end?).
+`__all__` is the public API. This package needs only the standard library. Start reading at `pipeline.py`. Each
+subpackage implements one concept of the manual.
 """
 
-from . import _moved
 from .clock import Clock, SystemClock
+from .config import Handler
 from .consumer import IdempotentConsumer
+from .documents.unit_of_work import UnitOfWork
+from .effects.declaration import CannotSay, Claims, Done, Effect, LookUp, NotPerformed, Perform
+from .effects.reconciliation import reconcile
+from .effects.resolution import close_claim, lift_refusal, open_claims, read_claim, resolve, resolve_effect
+from .effects.stored_claims import Step, StoredClaim
 from .errors import (
     AlreadyExists,
     Blocked,
@@ -31,12 +35,6 @@ from .errors import (
     Unaccounted,
     Uncertain,
 )
-from .flow.holding import Holding
-from .flow.missing import unblock
-from .flow.parts import Handler
-from .flow.reconciling import reconcile
-from .flow.resolving import close_claim, lift_refusal, open_claims, read_claim, resolve, resolve_effect
-from .flow.stored_claims import Step, StoredClaim
 from .hooks import (
     ClaimLeft,
     DeliveryEnded,
@@ -62,13 +60,20 @@ from .identity.fingerprint import Fingerprint, Form
 from .identity.keys import DeduplicationKey, KeyPart
 from .identity.occurrence import Occurrence
 from .identity.selectors import ApplicationProperty, BodyField, Header, SystemProperty
-from .latest_state import LatestStateConsumer, State
+from .markers.cache import CompletedMarkers
+from .markers.claims import StepState
+from .markers.marker import Marker
+from .markers.placement import EntityAsMarker, InboxMarker, Placement
+from .markers.retention import RetentionWindow
+from .ordering.latest_state import LatestStateConsumer, State
+from .ordering.session_gaps import unblock
+from .ordering.sessions import AfterRejection, Line
+from .ordering.versions import Versions
+from .outbox.messages import Destination, DestinationKind, OutboxMessage, WhenRefused
+from .outbox.origin import Origin, downstream_headers
+from .outbox.stored_messages import Outgoing, Unsent
 from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected, Stale
-from .proof.cache import CompletedMarkers
-from .proof.claims import StepState
-from .proof.marker import Marker
-from .proof.placement import EntityAsMarker, InboxMarker, Placement
-from .proof.retention import RetentionWindow
+from .retries.loop import Holding
 from .store import (
     Body,
     ClaimStore,
@@ -83,15 +88,6 @@ from .store import (
     Store,
     Upsert,
 )
-from .work.effects import CannotSay, Claims, Done, Effect, LookUp, NotPerformed, Perform
-from .work.lines import AfterRejection, Line
-from .work.origin import Origin, downstream_headers
-from .work.outbox import Destination, DestinationKind, OutboxMessage, WhenRefused
-from .work.outbox_documents import Outgoing, Unsent
-from .work.unit_of_work import UnitOfWork
-from .work.versions import Versions
-
-_moved.register(__name__)
 
 __all__ = [
     "AfterRejection",

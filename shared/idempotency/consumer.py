@@ -6,33 +6,34 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from . import committer as many
+from . import pipeline as one
 from .clock import Clock, SystemClock
+from .config import Handler
+from .delivery_state import Course, Underway
+from .documents.shared_reads import Together
+from .effects.declaration import Claims, Effect
 from .errors import Contended, Rejection, Superseded
-from .flow import many, one
-from .flow.admission import Admission
-from .flow.course import Course, Underway
-from .flow.duplicate_rate import DuplicateRate
-from .flow.exceptions import ExceptionTypes, check_transient
-from .flow.failures import Failures
-from .flow.holding import Holding, hold
-from .flow.intake import Intake
-from .flow.missing import Sessions
-from .flow.parts import Handler
-from .flow.patience import Patience
-from .flow.together import Together
 from .hooks import Hook, silent
 from .identity.delivery import Delivery, Property
+from .identity.identification import Admission
+from .identity.identified_message import Intake
 from .identity.resend import identified
+from .markers.cache import CompletedMarkers
+from .markers.duplicate_rate import DuplicateRate
+from .markers.placement import InboxMarker, Placement
+from .ordering.session_gaps import Sessions
+from .ordering.sessions import Line
+from .ordering.versions import Versions
+from .outbox.messages import Destination
+from .outbox.origin import producers_trace
+from .outbox.stored_messages import Unsent
 from .outcome import Outcome
-from .proof.cache import CompletedMarkers
-from .proof.placement import InboxMarker, Placement
+from .retries.backoff import Patience
+from .retries.classification import ExceptionTypes, check_transient
+from .retries.history import Failures
+from .retries.loop import Holding, hold
 from .store import Store
-from .work.effects import Claims, Effect
-from .work.lines import Line
-from .work.origin import producers_trace
-from .work.outbox import Destination
-from .work.outbox_documents import Unsent
-from .work.versions import Versions
 
 _MAX_BODY_BYTES = 1024 * 1024
 """The largest event of Event Hubs Standard (Microsoft Learn, "Event Hubs quotas"); a queue of Service Bus Standard

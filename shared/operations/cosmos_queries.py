@@ -16,9 +16,9 @@ from azure.cosmos.http_constants import SubStatusCodes
 
 from ..app import Runtime
 from ..idempotency import Marker, TransientFailure
+from ..idempotency.documents.ids import OUTBOX_PREFIX
+from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.partition_key import PartitionKey
-from ..idempotency.proof.document_ids import OUTBOX_PREFIX
-from ..idempotency.proof.marker import MARKER_PREFIX
 from ..stores.cosmos_paging import Query
 from .errors import InvalidRequest
 

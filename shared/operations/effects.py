@@ -25,8 +25,8 @@ from ..idempotency import (
     lift_refusal,
     resolve_effect,
 )
-from ..idempotency.flow.stored_claims import EXPIRING_SCHEMA, relisted_state
-from ..idempotency.proof.marker import MARKER_PREFIX
+from ..idempotency.effects.stored_claims import EXPIRING_SCHEMA, relisted_state
+from ..idempotency.markers.marker import MARKER_PREFIX
 from .audit import Audit
 from .cosmos_queries import Stored
 from .errors import Gaps, InvalidRequest

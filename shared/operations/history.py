@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from itertools import chain
 
 from ..idempotency import Marker
-from ..idempotency.work.lines import AWAITED
-from ..idempotency.work.outbox_documents import field_of
+from ..idempotency.ordering.sessions import AWAITED
+from ..idempotency.outbox.stored_messages import field_of
 from . import sessions
 from .audit import find_actions
 from .cosmos_queries import Stored

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from itertools import chain, product
 
 from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Marker
-from ..idempotency.proof.document_ids import OUTBOX_PREFIX
-from ..idempotency.proof.marker import MARKER_PREFIX
-from ..idempotency.work.outbox_documents import field_of, message_id_of
+from ..idempotency.documents.ids import OUTBOX_PREFIX
+from ..idempotency.markers.marker import MARKER_PREFIX
+from ..idempotency.outbox.stored_messages import field_of, message_id_of
 from .cosmos_queries import MESSAGE_ID_PATH, Stored
 from .errors import Gaps, gather
 from .identification import entity_of, marker_id_of

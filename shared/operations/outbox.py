@@ -9,8 +9,8 @@ from typing import Any
 
 from ..app import Service
 from ..idempotency import Delete, Document, Replace, SendRefusal
-from ..idempotency.proof.document_ids import OUTBOX_PREFIX
-from ..idempotency.work.outbox_documents import field_of
+from ..idempotency.documents.ids import OUTBOX_PREFIX
+from ..idempotency.outbox.stored_messages import field_of
 from .audit import Audit
 from .cosmos_queries import Stored
 from .errors import InvalidRequest

@@ -14,7 +14,7 @@ from functools import partial
 from itertools import groupby
 
 from ..app import Declared, Service
-from ..idempotency.work.lines import REPLACES
+from ..idempotency.ordering.sessions import REPLACES
 from .audit import Audit, Subject
 from .edits import Edit, diff
 from .errors import InvalidRequest, first_line, gather

@@ -7,9 +7,9 @@ from typing import Any
 from ..app import Declared
 from ..idempotency import Delivery, IdempotentConsumer
 from ..idempotency import unblock as unblock_line
+from ..idempotency.ordering.sessions import AWAITED, line_id, position
 from ..idempotency.store import MOST_PLACES
 from ..idempotency.store_features import read_across
-from ..idempotency.work.lines import AWAITED, line_id, position
 from .audit import Audit
 from .identification import key_of, partition_of
 from .pending import WHY, Pending, Step, changing, named

@@ -7,7 +7,7 @@ from datetime import datetime
 from itertools import batched
 from typing import Any
 
-from ..idempotency.work.lines import AWAITED
+from ..idempotency.ordering.sessions import AWAITED
 from ..stores.table_rows import MESSAGE_ID, SCHEMA, VERSION, encode_key, row_key
 from .cosmos_queries import MAX_RESULTS, CosmosQueries, Stored
 from .errors import ServiceUnavailable

@@ -24,7 +24,7 @@ from ..idempotency import (
     Unsent,
     silent,
 )
-from ..idempotency.relay_check import register_relay
+from ..idempotency.outbox.relay_check import register_relay
 from .backlog import entries_of
 from .dispatcher import Dispatcher
 from .marks import Marks

@@ -45,7 +45,7 @@ from .settings import Settings as Settings
 from .shop import shop
 
 if TYPE_CHECKING:
-    from ..desk import Desk
+    from ..compat.desk import Desk
 
 FILE = Path(__file__).parents[1] / "openapi.json"
 
@@ -126,7 +126,7 @@ class App(Runtime):
 
     @functools.cached_property
     def desk(self) -> "Desk":
-        from ..desk import Desk
+        from ..compat.desk import Desk
 
         clients, insights = self.clients, self.environment.get("APPLICATIONINSIGHTS_CONNECTION_STRING")
         desk = Desk(clients.brokers, clients.storage, clients.cosmos, self.topology.database, insights)

@@ -29,9 +29,9 @@ from ..idempotency import (
     Upsert,
     silent,
 )
+from ..idempotency.documents.filters import matches
 from ..idempotency.partition_key import PartitionKey
 from ..idempotency.store import Where
-from ..idempotency.work.filters import matches
 from . import cosmos_sql
 from .cosmos_errors import commit_failure, is_absence, partition_failure, read_failure, status_of
 from .cosmos_paging import READ_SECONDS, Query

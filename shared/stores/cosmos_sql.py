@@ -4,9 +4,9 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
+from ..idempotency.documents.filters import LIBRARY_PREFIXES
 from ..idempotency.partition_key import PartitionKey
 from ..idempotency.store import Place, Where
-from ..idempotency.work.filters import LIBRARY_PREFIXES
 
 type Sql = tuple[str, dict[str, Any]]
 _SELECT = "SELECT * FROM c WHERE "

@@ -26,9 +26,9 @@ from ..idempotency import (
     Upsert,
     silent,
 )
+from ..idempotency.documents.filters import matches
 from ..idempotency.partition_key import PartitionKey
 from ..idempotency.store import TTL, Where
-from ..idempotency.work.filters import matches
 from .items import (
     MOST_WAITING,
     Intake,

@@ -25,9 +25,9 @@ from ..idempotency import (
     Upsert,
     silent,
 )
+from ..idempotency.documents.filters import matches
 from ..idempotency.partition_key import PartitionKey
 from ..idempotency.store import Where
-from ..idempotency.work.filters import matches
 from .items import Intake, check_ids, check_partition, check_places
 from .table_requests import RowMismatch, TableRequests, for_each
 from .table_rows import FIRST_MARKER, LIMITS, SCHEMA, Row, document_etag, encode_key, row_key

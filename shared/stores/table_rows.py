@@ -15,8 +15,8 @@ from typing import Any
 from urllib.parse import quote
 
 from ..idempotency import Document, TransientFailure
+from ..idempotency.markers.marker import FIELD, MARKER_PREFIX
 from ..idempotency.partition_key import field_at
-from ..idempotency.proof.marker import FIELD, MARKER_PREFIX
 from ..idempotency.store import TTL
 from .items import Limits, as_json, document_of
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..idempotency.work.outbox import CAUSATION_ID
+from ..idempotency.outbox.messages import CAUSATION_ID
 from .messages import PublishedMessage
 
 _MAX_VALUE_LENGTH = 160

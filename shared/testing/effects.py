@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any
 
 from ..idempotency import Done, Effect, IdempotentConsumer, Rejection, UnitOfWork
-from ..idempotency.work.effect_callables import EffectCallable, unwrap
-from ..idempotency.work.effects import Perform, step_id
+from ..idempotency.effects.callables import EffectCallable, unwrap
+from ..idempotency.effects.declaration import Perform, step_id
 from .calls import INVOCATION, Call, CallKind, Gate, Invocation
 from .messages import EffectCall
 

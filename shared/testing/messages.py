@@ -7,8 +7,8 @@ from datetime import datetime
 from typing import Any
 
 from ..idempotency import Outgoing, Property, Reason
+from ..idempotency.effects.declaration import step_id
 from ..idempotency.serialization import to_json
-from ..idempotency.work.effects import step_id
 
 _BATCH = "application/cloudevents-batch+json"
 

@@ -24,7 +24,7 @@ from ..idempotency import (
     TransientFailure,
     UnitOfWork,
 )
-from ..idempotency.work.origin import producers_trace
+from ..idempotency.outbox.origin import producers_trace
 from ..transports import http_answers
 from ..transports.signatures import SIGNATURE_CLOCK
 from .calls import INVOCATION, Call, Gate, Invocation

@@ -10,11 +10,11 @@ from functools import partial
 from typing import Any, cast
 
 from ..idempotency import Clock, Delete, Document, Operation, Place, Unsent, Upsert
+from ..idempotency.documents.ids import OUTBOX_PREFIX, document_id
+from ..idempotency.markers.claims import CLAIMED_UNTIL
+from ..idempotency.markers.marker import FIELD, MARKER_PREFIX
+from ..idempotency.markers.tombstones import is_tombstone
 from ..idempotency.partition_key import PartitionKey
-from ..idempotency.proof.claims import CLAIMED_UNTIL
-from ..idempotency.proof.document_ids import OUTBOX_PREFIX, document_id
-from ..idempotency.proof.marker import FIELD, MARKER_PREFIX
-from ..idempotency.proof.tombstones import is_tombstone
 from ..idempotency.serialization import to_json
 from ..idempotency.store import Where
 from ..stores import table_rows

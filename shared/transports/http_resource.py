@@ -28,8 +28,8 @@ from ..idempotency import (
     TooLarge,
 )
 from ..idempotency.identity.fields import json_of
+from ..idempotency.markers.tombstones import existing, recreate
 from ..idempotency.partition_key import partition_key_of
-from ..idempotency.proof.tombstones import existing, recreate
 from ..idempotency.store_features import latest_bookmark
 from .http import PATIENCE, response_to
 from .http_answers import Answer, Problem, answered, granted, refused

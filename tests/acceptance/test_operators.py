@@ -10,7 +10,7 @@ from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient
 
 from shared.idempotency import DeduplicationKey, Fingerprint, Marker, Uncertain
-from shared.idempotency.proof.claims import Claim, EffectRecord
+from shared.idempotency.markers.claims import Claim, EffectRecord
 from shared.operations.dead_letters import DeadLetters
 from shared.operations.errors import ServiceUnavailable
 from shared.operations.failed_messages import FailedMessage, OpenMessage

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from pydantic import ValidationError
 
+from shared.app.topology import Topology
 from shared.idempotency import Destination, DestinationKind, WhenRefused
-from shared.topology import Topology
 
 FILE = Path(__file__).parents[2] / "topology.json"
 

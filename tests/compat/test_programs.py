@@ -9,12 +9,12 @@ from types import ModuleType
 
 import azure.functions as func
 import pytest
+from shared.topology import Topology
 
 import shared.idempotency as lib
 from local.cosmos import Cosmos
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
-from shared.topology import Topology
 from shared.transports import service_bus
 from tests.compat.program import INBOX, deliver, event, nothing, text, word
 from tests.compat.record import run

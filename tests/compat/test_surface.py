@@ -17,6 +17,7 @@ INTERNAL = (
     *(f"shared.telemetry.{name}" for name in ("bounded", "*_lines", "ends", "harmless", "producers", "underway")),
     *(f"shared.stores.{name}" for name in ("items", "cosmos_errors", "cosmos_round_trips")),
     *(f"shared.transports.{name}" for name in ("json_slices", "settlement_messages")),
+    "shared.idempotency._moved",
     "shared.topology_limits",
     "shared.relay.memory",
 )

@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from local.dev.azurite import MANIFESTS, cache_folder
-from tests.unit.infra.compiler import compile_bicep
+from tests.infra.compiler import compile_bicep
 
 from .conftest import ROOT, run
 from .terminal import Terminal

@@ -21,7 +21,7 @@ from tests.settlement_service import serving
 from .conftest import APPS, ROOT, build, run
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-SAMPLE_FOLDERS = {"payments", "retail"}
+SAMPLE_FOLDERS = {"retail"}
 """The folders of `shared` that belong to the sample and are left out of the wheel."""
 APP = (APPS / "without_settlement.py").read_text()
 SETTLING = """

@@ -28,9 +28,9 @@ from shared.idempotency import (
     TransientFailure,
     Unsent,
 )
-from shared.payments.http import HttpPayments
 from shared.retail import payment_client as http
 from shared.retail.events import OrderPlaced, order_of
+from shared.retail.payment_client import HttpPayments
 from shared.retail.payments import CHARGE, Receipt, Till
 from shared.stores.memory import MemoryStore
 from tests import examples

@@ -4,7 +4,7 @@ from collections import defaultdict
 from typing import Any
 
 from shared.idempotency import Done, Marker, Refused
-from shared.idempotency.work.effects import idempotency_key
+from shared.idempotency.effects.declaration import idempotency_key
 
 from .database import MARKER, Commit, Database
 from .oracle import Violation

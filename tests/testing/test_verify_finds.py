@@ -9,7 +9,7 @@ import pytest
 from idempotent_consumers.testing import Request, verify
 
 from idempotent_consumers import Create, Effect, OutboxMessage, Refused, TransientFailure
-from shared.idempotency.flow.steps import Steps
+from shared.idempotency.effects.steps import Steps
 
 from .apps import add, bank, body, deposit, queue_app, real_call
 

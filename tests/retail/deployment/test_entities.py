@@ -8,9 +8,9 @@ import pytest
 from pydantic import TypeAdapter
 
 import function_app
-from shared.topology import Topology
+from shared.app.topology import Topology
 from shared.transports import service_bus
-from tests.unit.infra.tree import ROOT, at, files, text, topology
+from tests.infra.tree import ROOT, at, files, text, topology
 
 FILES = files()
 TOPOLOGY = Topology.read(ROOT / "topology.json")

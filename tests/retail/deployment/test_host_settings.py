@@ -5,10 +5,10 @@ import re
 from datetime import timedelta
 
 from shared.app import triggers
+from shared.app.topology import Topology
 from shared.idempotency import Holding
-from shared.topology import Topology
 from shared.transports import event_hubs, service_bus
-from tests.unit.infra.tree import ROOT, files
+from tests.infra.tree import ROOT, files
 
 from .test_entities import retries
 

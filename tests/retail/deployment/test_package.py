@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 import function_app
-from tests.unit.infra.package import (
+from tests.infra.package import (
     INDEX,
     LIBRARIES,
     LOAD,
@@ -21,7 +21,7 @@ from tests.unit.infra.package import (
     link_libraries,
     requirements,
 )
-from tests.unit.infra.tree import ROOT
+from tests.infra.tree import ROOT
 
 FUNCIGNORE = (ROOT / ".funcignore").read_text().splitlines()
 TOOLS = {"azd": azd_ignores(FUNCIGNORE), "Core Tools": core_tools_ignores(FUNCIGNORE)}
@@ -30,7 +30,7 @@ ADDED_BY_HOOKS = {".python_packages", "__pycache__"}
 """The folders that the scripts infra/hooks/package.* create."""
 LEFTOVERS = [
     "local/.run/traces.jsonl", ".venv/.ready", "local.settings.json", ".azure/dev/.env", ".git/config",
-    ".github/workflows/test.yml", "tests/unit/test_keys.py", ".hypothesis/x", ".mypy_cache/x", "dist/x.whl",
+    ".github/workflows/test.yml", "tests/conftest.py", ".hypothesis/x", ".mypy_cache/x", "dist/x.whl",
     ".idempotent-consumers/settings.json",
     "bench/README.md", ".vscode/tasks.json", ".devcontainer/devcontainer.json", "docs/decisions/0001.md",
 ]  # fmt: skip

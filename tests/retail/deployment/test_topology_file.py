@@ -5,7 +5,7 @@ from infra.smoke import body_of
 from shared.idempotency import Processed
 from shared.operations.topology_file import plan_update
 from shared.testing import Harness
-from tests.unit.infra.tree import ROOT, topology
+from tests.infra.tree import ROOT, topology
 
 DEPLOYMENT = topology()["deployment"]
 

@@ -3,11 +3,11 @@
 from dataclasses import replace
 
 from shared.idempotency import Claims, IdempotentConsumer, InboxMarker, Upsert
-from shared.idempotency.flow.claiming import Claiming
-from shared.idempotency.flow.effect_scope import EffectScope
-from shared.idempotency.flow.steps import Steps
-from shared.idempotency.proof.claims import Claim
-from shared.idempotency.work.documents import Documents
+from shared.idempotency.documents.staging import Documents
+from shared.idempotency.effects.claiming import Claiming
+from shared.idempotency.effects.scope import EffectScope
+from shared.idempotency.effects.steps import Steps
+from shared.idempotency.markers.claims import Claim
 from shared.relay.relay import OutboxRelay
 
 

@@ -1,0 +1,80 @@
+"""The import paths of earlier releases, and the modules that now define their names."""
+
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+
+_CORE = {
+    "cache": ["markers.cache"],
+    "delivery": ["identity.delivery"],
+    "fingerprint": ["identity.fingerprint"],
+    "keys": ["identity.keys"],
+    "latest_state": ["ordering.latest_state"],
+    "marker": ["markers.marker"],
+    "placement": ["markers.placement"],
+    "retention": ["markers.retention"],
+    "unit_of_work": ["markers.marker", "store", "documents.unit_of_work"],
+    "proof": [],
+    "proof.cache": ["markers.cache"],
+    "proof.claims": ["markers.claims"],
+    "proof.document_ids": ["documents.ids"],
+    "proof.marker": ["markers.marker"],
+    "proof.placement": ["markers.placement"],
+    "proof.retention": ["markers.retention"],
+    "proof.tombstones": ["markers.tombstones"],
+    "work": [],
+    "work.awaits": ["documents.awaits"],
+    "work.documents": ["documents.staging"],
+    "work.effect_callables": ["effects.callables"],
+    "work.effect_results": ["effects.results"],
+    "work.effects": ["effects.declaration"],
+    "work.filters": ["documents.filters"],
+    "work.lines": ["ordering.sessions"],
+    "work.origin": ["outbox.origin"],
+    "work.outbox": ["outbox.messages"],
+    "work.outbox_documents": ["outbox.stored_messages"],
+    "work.reads": ["documents.reads"],
+    "work.unit_of_work": ["documents.unit_of_work"],
+    "work.version_numbers": ["ordering.version_numbers"],
+    "work.versions": ["ordering.versions"],
+}
+ALIASES = {
+    **{f"idempotency.{old}": [f"idempotency.{each}" for each in new] for old, new in _CORE.items()},
+    "broker_settings": ["app.settings"],
+    "connection_strings": ["app.connection_strings"],
+    "desk": ["compat.desk"],
+    "payments": [],
+    "payments.http": ["retail.payment_client"],
+    "topology": ["app.topology"],
+    "topology_limits": ["app.topology_limits"],
+}
+"""Maps each old module to the modules that replace it. An empty list marks a package that no longer exists."""
+
+_ROOT = __name__.rsplit(".", 2)[0]
+
+
+class _Importer:
+    """Finds and loads the old modules. It is consulted last, so a file that a fork has kept takes precedence."""
+
+    def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
+        targets = ALIASES.get(name.removeprefix(f"{_ROOT}.")) if name.startswith(f"{_ROOT}.") else None
+        return None if targets is None else ModuleSpec(name, self, is_package=not targets)  # type: ignore[arg-type]
+
+    def create_module(self, _spec: ModuleSpec) -> None:
+        """Let Python create an empty module."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        targets = [import_module(f"{_ROOT}.{each}") for each in ALIASES[module.__name__.removeprefix(f"{_ROOT}.")]]
+        if len(targets) == 1:  # use the same object, so that a patch through the old path still takes effect
+            sys.modules[module.__name__] = targets[0]
+            return
+        for target in targets:
+            vars(module).update({name: value for name, value in vars(target).items() if not name.startswith("_")})
+
+
+def install() -> None:
+    """Make the old paths importable. Those of the core are also attributes of their packages, as they used to be."""
+    sys.meta_path.append(_Importer())
+    for old in _CORE:
+        import_module(f"{_ROOT}.idempotency.{old}")

@@ -1,0 +1,245 @@
+"""The document half of a unit of work: reads, staged writes, and the conditions that tie the writes to the reads."""
+
+import traceback
+from collections.abc import Awaitable, Mapping, Sequence
+from dataclasses import dataclass
+from inspect import markcoroutinefunction
+from typing import Any
+
+from ..errors import TooLarge, TransientFailure
+from ..markers.marker import FIELD
+from ..markers.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
+from ..partition_key import partition_key_of
+from ..serialization import to_json
+from ..store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
+from ..warn_once import warn_once
+from .awaits import Awaits, Pending
+from .expiry import has_inherited_ttl, with_ttl_tied_to_id
+from .filters import check_filter, matches
+from .ids import document_id
+from .reads import Reads
+
+
+@dataclass(frozen=True, slots=True)
+class _Fleeting:
+    """Created and removed again in one unit of work. Both are committed: only the create finds out what was there."""
+
+    create: Create
+
+    @property
+    def operations(self) -> list[Operation]:
+        return [self.create, Delete(self.create.id, None)]
+
+
+class Documents:
+    """The documents of one partition, as they will be after the commit."""
+
+    def __init__(self, store: Store, partition: str, bookmark: str | None) -> None:
+        self._partition = partition
+        self._partition_key = partition_key_of(store)
+        self._reads = Reads(store, partition, bookmark)
+        self._read = self._reads.documents
+        self._staged: dict[str, Operation | _Fleeting] = {}
+        self._guards: dict[str, list[Operation]] = {}
+        self.awaits = Awaits()
+        self.writes = 0
+        """How many document writes have been staged, counting each call."""
+        self.failure: TransientFailure | None = None
+        """The store's last failure, if any. It is not the message's fault."""
+
+    @markcoroutinefunction
+    def get(self, id: str, *, for_update: bool = False) -> Pending[dict[str, Any] | None]:
+        """Return a copy of a document in this partition, staged writes included, or None if it does not exist.
+
+        A later write to this document commits only if it is still as it was read; otherwise the handler runs again.
+        `for_update` applies that condition even if the handler does not write it, at the cost of a write.
+        """
+        return self.awaits.expect("get", self._get(id, for_update))
+
+    async def _get(self, id: str, for_update: bool) -> dict[str, Any] | None:
+        if document_id(id) not in self._staged:
+            await self._ask(self._reads.load(id))
+        if for_update:
+            self._guard(id)
+        body = self._current(id)
+        return None if body is None else _without_marker(body)
+
+    @markcoroutinefunction
+    def find(
+        self, where: Mapping[str, object] | None = None, *, limit: int = 100, for_update: bool = False
+    ) -> Pending[list[dict[str, Any]]]:
+        """Return the documents in this partition whose fields equal `where`, sorted by id, staged writes included.
+
+        Values are serialised as in documents, so they can be dates, decimals, enums or UUIDs.
+        Write a nested field as `"guest.name"`. Each result counts as read with `get`. A document that another message
+        adds before the commit is not detected. Raises `TooLarge` if more than `limit` (at most 1,000) match.
+        """
+        return self.awaits.expect("find", self._find(to_json(where or {}), limit, for_update))
+
+    async def _find(self, where: Where, limit: int, for_update: bool) -> list[dict[str, Any]]:
+        check_filter(where, limit)
+        # Each known document may match in the store and not here.
+        await self._ask(self._reads.load_matching(where, limit + 1 + len(self._read.keys() | self._staged.keys())))
+        bodies = map(self._current, sorted(self._read.keys() | self._staged.keys()))
+        found = [_without_marker(body) for body in bodies if body and matches(body, where)]
+        if len(found) > limit:
+            raise TooLarge(f"More than {limit} documents match `find`. Compare more fields or raise its limit.")
+        if for_update:
+            for document in found:
+                self._guard(document["id"])
+        return found
+
+    def create(self, document: object) -> None:
+        """Stage a new document: a dict, dataclass or pydantic model. If it exists, the handler runs again."""
+        id, body = _body_of(document)
+        if id in self._staged and self._current(id) is not None:
+            raise ValueError(f"Document {id!r} is staged already: replace it instead of creating it twice.")
+        may_exist = id not in self._staged and (id not in self._read or existing(self._read[id]))
+        self._stage(id, Create(id, body) if may_exist else self._write(id, body))
+
+    def upsert(self, document: object) -> None:
+        """Stage a document, whether or not it exists.
+
+        After `get`, the write is conditional on what was read, so no concurrent update is lost. Without `get`, it
+        overwrites whatever is stored, including a marker that the document carries.
+        """
+        id, body = _body_of(document)
+        self._stage(id, self._write(id, body))
+
+    def replace(self, document: object) -> None:
+        """Stage a new version of a document that `get` returned. If it has changed since, the handler runs again."""
+        id, body = _body_of(document)
+        self._require(id)
+        self._stage(id, self._write(id, body))
+
+    def delete(self, id: str) -> None:
+        """Stage the removal of a document that `get` returned. An entity that carries a marker leaves a tombstone."""
+        self._require(document_id(id))
+        if isinstance(staged := self._staged.get(id), Create):
+            self._stage(id, _Fleeting(staged))
+        elif read := self._read.get(id):
+            self._stage(id, tombstone_for(read) or Delete(id, read.etag))
+        else:
+            raise ValueError(f"Document {id!r} is staged by an upsert without a read: get it first to delete it.")
+
+    @property
+    def operations(self) -> list[Operation]:
+        """What to commit: the staged writes in order, then the guards of documents that are only read."""
+        operations: list[Operation] = []
+        for staged in self._staged.values():
+            if isinstance(staged, _Fleeting):
+                operations += staged.operations
+            else:
+                operations.append(staged)
+        return operations + [each for guard in self._guards.values() for each in guard]
+
+    async def tombstones_met(self, id: str, bookmark: str | None) -> dict[str, Document]:
+        """After a conflict on `id`: the tombstones in the way of documents that were created without a read."""
+        unread = [each.id for each in self.operations if isinstance(each, Create) and each.id not in self._read]
+        found = await self._ask(self._reads.peek(unread, bookmark)) if id in unread else {}
+        return {each.id: each for each in found.values() if is_tombstone(each.body)}
+
+    async def latest_bookmark(self) -> str | None:
+        """A bookmark that covers every commit from before this unit of work began."""
+        return await self._ask(self._reads.latest_bookmark())
+
+    @property
+    def has_unchecked_reads(self) -> bool:
+        """Whether the commit could succeed although something that was read is stale."""
+        return self._reads.has_queries or any(id not in self._staged and id not in self._guards for id in self._read)
+
+    async def confirm_reads(self) -> None:
+        """Raise `StaleRead` if a lagging replica served a read. For an outcome that no conditional write checks."""
+        await self._ask(self._reads.confirm())
+
+    def go_on_from(self, committed: Mapping[str, Document]) -> None:
+        """Treat documents as read: the previous commit of the batch left them so."""
+        self._read.update(committed)
+
+    def read_in(self, operations: Sequence[Operation], etags: Sequence[str] | None) -> dict[str, Document]:
+        """The documents that were read here, as a commit left them. Empty if the store returns no etags."""
+        left: dict[str, Document] = {}
+        for operation, etag in zip(operations, etags, strict=True) if etags else ():
+            if isinstance(operation, Delete):
+                left.pop(operation.id, None)
+            elif operation.id in self._read:
+                ttl = None if isinstance(operation, Upsert) else operation.ttl
+                left[operation.id] = Document(operation.id, self._as_stored(operation.body), etag, ttl)
+        return left
+
+    async def _ask[T](self, request: Awaitable[T]) -> T:
+        try:
+            return await request
+        except TransientFailure as failure:
+            self.failure = failure
+            raise
+
+    def _current(self, id: str) -> Body | None:
+        match self._staged.get(id):
+            case Create(body=body) | Upsert(body=body) | Replace(body=body):
+                return None if is_tombstone(body) else self._as_stored(body)
+            case None if read := existing(self._read.get(id)):
+                return read.whole
+        return None
+
+    def _require(self, id: str) -> None:
+        if self._current(id) is not None:
+            return
+        if id in self._staged:
+            raise ValueError(f"Document {id!r} is staged for deletion: it can only be created again.")
+        raise LookupError(f"Document {id!r} was not read or does not exist: get it before you replace or delete it.")
+
+    def _stage(self, id: str, operation: Operation | _Fleeting) -> None:
+        self._staged[id] = operation
+        self._guards.pop(id, None)
+        self.writes += 1
+
+    def _write(self, id: str, body: dict[str, Any]) -> Operation:
+        """The write that is conditional on all that is known of a document, and keeps its marker."""
+        read = self._read.get(id)
+        if isinstance(self._staged.get(id), Create | _Fleeting):
+            return Create(id, body)
+        if read is None:
+            return Create(id, body) if id in self._read else Upsert(id, body)
+        if is_tombstone(read.body):
+            return recreate(read, body)
+        if FIELD in read.body:
+            body[FIELD] = read.body[FIELD]
+            if body.get(TTL) != read.whole.get(TTL):
+                check_ttl(body)
+        return Replace(id, body, read.etag)
+
+    def _guard(self, id: str) -> None:
+        """Cosmos DB checks conditions only on writes: rewrite the document, or create and delete an absent one."""
+        if id not in self._staged:
+            read = self._read[id]
+            absent = _Fleeting(Create(id, {"id": id}))
+            self._guards[id] = [Replace(id, read.whole, read.etag)] if read else absent.operations
+
+    def _as_stored(self, body: Body) -> Body:
+        """With the fields that a handler may leave out, so that it finds the same before the commit and after it."""
+        return self._partition_key.fill(body, self._partition) if self._partition_key else body
+
+
+def _body_of(document: object) -> tuple[str, dict[str, Any]]:
+    """The id and a deep copy as JSON: what a handler changes after staging it is not committed."""
+    body = to_json(document)
+    if not isinstance(body, dict):
+        raise TypeError(f"A document is a dict, a dataclass or a pydantic model, not {type(document).__name__}.")
+    if FIELD in body:
+        raise ValueError(f"Field {FIELD!r} of a document belongs to the library. Rename your field.")
+    id = document_id(body.get("id"))
+    if has_inherited_ttl(document, id):
+        del body[TTL]
+        caller = traceback.extract_stack(limit=3)[0]
+        warn_once(
+            "%s: A document with a ttl was copied to another id. The copy does not inherit the ttl. "
+            'Give the copy "ttl": original["ttl"] to make it expire, or "ttl": None to remove this warning.',
+            f"{caller.filename}, line {caller.lineno}",
+        )
+    return id, body
+
+
+def _without_marker(body: Body) -> dict[str, Any]:
+    """The handler's own deep copy of a document."""
+    return with_ttl_tied_to_id({name: to_json(value) for name, value in body.items() if name != FIELD})

@@ -1,0 +1,128 @@
+"""What a handler stages. `UnitOfWork` is all it sees of the database: read a document, stage writes.
+
+The writes are committed together with the marker, in one partition, or not at all.
+"""
+
+from collections.abc import Awaitable, Sequence
+from inspect import markcoroutinefunction
+
+from ..effects.callables import EffectCallable
+from ..effects.declaration import Done, Effects, Perform, RecordedEffects
+from ..errors import TransientFailure
+from ..identity.delivery import Delivery
+from ..outbox.messages import Destination, OutboxMessage
+from ..outbox.origin import Origin
+from ..outbox.stored_messages import message_id, unsent_document
+from ..outcome import Json
+from ..store import Store, Upsert
+from .awaits import Pending
+from .ids import OUTBOX_PREFIX
+from .staging import Documents
+
+
+class UnitOfWork(Documents):
+    """The writes of one message, or of several that share a commit. A handler stages; the consumer commits."""
+
+    def __init__(
+        self,
+        store: Store,
+        partition: str,
+        *,
+        bookmark: str | None = None,
+        publishes: Sequence[Destination] = (),
+        effects: Effects | None = None,
+        origin: Origin | None = None,
+    ) -> None:
+        """The consumer creates it. `bookmark` comes from a failed commit, so that reads see the conflicting write."""
+        super().__init__(store, partition, bookmark)
+        self._publishes = {destination.name: destination for destination in publishes}
+        self._effects = effects
+        self._origin = origin
+        self._sequence = 0
+        self.published: list[tuple[str, str]] = []
+        """What the message at work has published: destinations and message ids, in order."""
+
+    @property
+    def origin(self) -> Origin:
+        """The message being processed. Raises `LookupError` if none was set."""
+        if self._origin is None:
+            raise LookupError("This unit of work has no message. Pass origin=.")
+        return self._origin
+
+    @property
+    def delivery(self) -> Delivery:
+        """The message as it arrived: its properties, system properties, declared headers and query string."""
+        return self.origin.delivery
+
+    def begin(self, origin: Origin) -> None:
+        """Set the message being processed. Called by the consumer."""
+        self._origin, self.published = origin, []
+
+    @property
+    def destinations(self) -> Sequence[str]:
+        """The names of the entities that the consumer declares in `publishes`."""
+        return tuple(self._publishes)
+
+    def publish(self, message: OutboxMessage) -> str:
+        """Stage a message, to be sent only if the commit succeeds. Returns its id.
+
+        Raises `LookupError` for an undeclared destination and `ValueError` for a repeated name. See also
+        `OutboxMessage.check`.
+        """
+        destination = self._publishes.get(message.destination)
+        if destination is None:
+            raise LookupError(
+                f"The consumer does not declare that it publishes to {message.destination!r}. "
+                "Add the destination to its publishes=[...]."
+            )
+        message.check(destination)
+        id = message_id(self.origin, message, len(self.published))
+        document = unsent_document(self.origin, message, id, sequence=self._sequence)
+        if (staged := OUTBOX_PREFIX + id) in self._staged:
+            raise ValueError(f"A message named {message.name!r} is published already: give each its own name.")
+        # Over what may be left of an earlier life: after the retention window a message causes the same ones again.
+        self._staged[staged] = Upsert(staged, document)
+        self._sequence += 1
+        id = message.message_id or id
+        self.published.append((message.destination, id))
+        return id
+
+    @markcoroutinefunction
+    def effect(self, name: str, perform: Perform, *, key: str | int | None = None) -> Pending[Json]:
+        """Make an external call once for this message. A later run of the handler gets its recorded result or refusal.
+
+        `name` is a declared effect. `perform` receives the idempotency key and must send the same request each time.
+        In a loop, pass each item's id as `key`. Each call costs one store round trip. Raises what `perform` raises,
+        and `Uncertain` if the outcome of an earlier call cannot be determined.
+        """
+        if isinstance(self._effects, RecordedEffects):
+            perform = EffectCallable.of(perform)  # now: under `gather`, the loop has ended before any step starts
+        return self.awaits.expect("effect", self._effect(name, perform, key))
+
+    async def _effect(self, name: str, perform: Perform, key: str | int | None) -> Json:
+        if self._effects is not None and key is None:
+            return await self._step(self._effects.effect(name, perform))
+        return await self._step(self._recorded(name).effect(name, perform, key))
+
+    @markcoroutinefunction
+    def completed_effect(self, name: str, *, key: str | int | None = None) -> Pending[Done | None]:
+        """Return the result of a call that this message has already made, or None. Never makes the call.
+
+        Use it on a branch that skips the effect, to reverse what an earlier run did. The commit then accounts for it.
+        """
+        return self.awaits.expect("completed_effect", self._completed_effect(name, key))
+
+    async def _completed_effect(self, name: str, key: str | int | None) -> Done | None:
+        return await self._step(self._recorded(name).completed_effect(name, key))
+
+    def _recorded(self, name: str) -> RecordedEffects:
+        if not isinstance(self._effects, RecordedEffects):
+            raise LookupError(f"The consumer declares no effect {name!r}. Add it to `effects`.")
+        return self._effects
+
+    async def _step[R](self, step: Awaitable[R]) -> R:
+        try:
+            return await step
+        except TransientFailure as failure:
+            self.failure = failure
+            raise

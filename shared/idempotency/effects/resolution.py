@@ -1,0 +1,151 @@
+"""What an operator can do about a message whose effects have started and that has not committed.
+
+Every change raises `LookupError` if it does not apply to the claim, and `CommitConflict` if the claim changed in the
+meantime. With `dry_run` it makes the same checks and writes nothing.
+"""
+
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from typing import cast
+
+from ..config import Parts, passed
+from ..errors import Refused, Rejection, Uncertain
+from ..markers.claims import EffectRecord
+from ..store import ClaimStore, Store
+from .declaration import Done, effect_of, idempotency_key, uncertain
+from .lease import over_claim
+from .results import storable
+from .stored_claims import StoredClaim, listed_claims
+
+
+async def open_claims[M](consumer: Parts[M]) -> AsyncIterator[StoredClaim]:
+    """The consumer's claims that no worker is processing, oldest first. Its store must be a `ClaimStore`."""
+    latest = consumer.clock.now() + consumer.claims.lease + consumer.claims.skew
+    async for stored in listed_claims(cast(ClaimStore, consumer.store), latest):
+        if stored.marker.consumer == consumer.name and _is_idle(consumer, stored):
+            yield stored
+
+
+async def read_claim[M](consumer: Parts[M], partition: str, marker_id: str) -> StoredClaim | None:
+    """One claim of the consumer, listed or not. None if there is none, or the message has committed."""
+    stored = await _read(consumer.store, partition, marker_id)
+    return stored if stored and stored.marker.consumer == consumer.name else None
+
+
+async def resolve_effect[M](
+    consumer: Parts[M],
+    partition: str,
+    marker_id: str,
+    step: str,
+    answer: Done | None,
+    *,
+    correct: bool = False,
+    dry_run: bool = False,
+) -> None:
+    """Record that a call happened (`Done(result)`) or did not (None). Resubmit the message afterwards.
+
+    `correct` allows changing an outcome that is already recorded. Raises `ValueError` for a result that cannot be
+    stored or does not have the effect's `result_shape`.
+    """
+    stored = await _idle_claim(consumer, partition, marker_id)
+    record = stored.marker.effects.get(step)
+    if record is None and correct:
+        record = _undone_record(consumer, stored, step)
+    if record is None:
+        known = ", ".join(stored.marker.effects) or "none"
+        raise LookupError(f"The message has no step {step!r}. Recorded steps: {known}.")
+    if not (record.in_doubt or record.invalid or correct):
+        raise LookupError(f"Step {step} is already recorded as {record.state}. Request a correction to change it.")
+    if answer is None and record.done and not record.resolved:
+        raise LookupError(f"The provider confirmed step {step}. If you have reversed the call, close the claim.")
+    if answer and (effect := effect_of(consumer.effects, step, record)):
+        effect.check_result(answer.result)
+    effects, refusal = _resolved(stored, step, record, answer)
+    if not dry_run:
+        await stored.rewrite(consumer.store, effects, refusal)
+
+
+async def lift_refusal[M](consumer: Parts[M], partition: str, marker_id: str, *, dry_run: bool = False) -> None:
+    """Let a refused or `Unaccounted` message run again: refused steps are retried, completed steps are not."""
+    stored = await _idle_claim(consumer, partition, marker_id)
+    if isinstance(stored.claim.refusal, Uncertain):
+        _require_no_doubt(stored)
+    effects = {step: record for step, record in stored.marker.effects.items() if not record.refusal}
+    if stored.claim.refusal is None and effects == stored.marker.effects:
+        raise LookupError("The message has no recorded refusal. Resubmit it.")
+    if not dry_run:
+        await stored.rewrite(consumer.store, effects, None)
+
+
+async def close_claim[M](consumer: Parts[M], partition: str, marker_id: str, *, dry_run: bool = False) -> None:
+    """Record that an operator reversed or completed the message's calls by hand. This cannot be undone.
+
+    The claim is no longer listed, and copies of the message are `Refused` for the retention window.
+    """
+    stored = await _idle_claim(consumer, partition, marker_id)
+    _require_no_doubt(stored)
+    refusal = Refused("An operator handled the external calls of this message and closed it. Discard this copy.")
+    marker = stored.taken_over(stored.marker.effects, refusal, closed=True)
+    if not dry_run:
+        operations = consumer.placement.with_marker(marker_id, marker, ())
+        await consumer.store.commit(partition, over_claim(operations, stored.document.etag))
+
+
+async def resolve(store: Store, partition: str, marker_id: str, effect: str, answer: Done | None) -> None:
+    """Resolve an in-doubt step of a rejected message. `resolve_effect` also validates and corrects results."""
+    stored = await _read(store, partition, marker_id)
+    record = stored.marker.effects.get(effect) if stored else None
+    # A claim without a refusal may have an owner who is just making the call.
+    if stored is None or stored.claim.refusal is None or record is None or record.done:
+        raise LookupError(f"Marker {marker_id} in partition {partition} has no step {effect!r} to resolve.")
+    await stored.rewrite(store, *_resolved(stored, effect, record, answer))
+
+
+def _resolved(
+    stored: StoredClaim, step: str, record: EffectRecord, answer: Done | None
+) -> tuple[dict[str, EffectRecord], Rejection | None]:
+    """The steps with the operator's answer, and the rejection that remains."""
+    effects = {other: each for other, each in stored.marker.effects.items() if other != step}
+    if answer:
+        is_operators = record.resolved or not record.done
+        result = storable(answer.result)
+        effects[step] = replace(record, done=True, result=result, refusal=None, invalid=None, resolved=is_operators)
+    for other, each in effects.items():
+        if each.in_doubt and stored.claim.refusal:
+            return effects, uncertain(other, each, idempotency_key(stored.partition, stored.marker.key, other))
+    return effects, None
+
+
+def _undone_record[M](consumer: Parts[M], stored: StoredClaim, step: str) -> EffectRecord | None:
+    """A step that was resolved as not done has no record left, so a correction starts from the declaration."""
+    for effect in consumer.effects:
+        if step == effect.name:
+            return EffectRecord(begun_at=stored.marker.processed_at)
+        if step.startswith(f"{effect.name}[") and step.endswith("]"):
+            return EffectRecord(begun_at=stored.marker.processed_at, item=step[len(effect.name) + 1 : -1])
+    return None
+
+
+async def _read(store: Store, partition: str, marker_id: str) -> StoredClaim | None:
+    document = await store.read(partition, marker_id)
+    return StoredClaim.of(partition, document) if document else None
+
+
+async def _idle_claim[M](consumer: Parts[M], partition: str, marker_id: str) -> StoredClaim:
+    stored = await read_claim(consumer, partition, marker_id)
+    if stored is None:
+        raise LookupError(f"No claim {marker_id} in partition {partition}. The message may have committed.")
+    if not _is_idle(consumer, stored):
+        raise LookupError("A worker may still be processing the message. Try again when its lease has expired.")
+    if stored.claim.closed and stored.claim.refusal:
+        raise LookupError("An operator has closed this claim. To repeat the work, send a message with a new id.")
+    return stored
+
+
+def _is_idle[M](consumer: Parts[M], stored: StoredClaim) -> bool:
+    return stored.claim.refusal is not None or not stored.claim.is_live(passed(consumer))
+
+
+def _require_no_doubt(stored: StoredClaim) -> None:
+    if steps := [step for step, record in stored.marker.effects.items() if record.in_doubt]:
+        raise LookupError(f"Resolve the in-doubt steps first: {', '.join(steps)}.")

@@ -1,0 +1,127 @@
+"""Claims as reconciliation and operators see them: read from the store, without their message."""
+
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
+from uuid import uuid4
+
+from ..errors import IdentityMismatch, Rejection, TransientFailure
+from ..markers.claims import CLAIMED_UNTIL, Claim, EffectRecord, StepState
+from ..markers.marker import FIELD, Marker
+from ..markers.placement import marker_in
+from ..outcome import Json
+from ..store import ClaimStore, Document, Replace, Store
+from .declaration import effect_name, idempotency_key, unaccounted, uncertain
+
+EXPIRING_SCHEMA = 2
+"""Claims of this schema were given a TTL once all their calls had completed, or one of them was refused."""
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_PAGE = 100
+"""Claims in a full response of `ClaimStore.claimed`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Step:
+    """One external call of a message."""
+
+    id: str
+    """`effect`, or `effect[item]`."""
+    effect: str
+    """The name of the declared effect."""
+    item: str | None
+    """The `key` that the handler passed."""
+    idempotency_key: str
+    """The key that the provider received."""
+    state: StepState
+    """What is known about the call."""
+    begun_at: datetime
+    """When the call was first claimed, UTC."""
+    result: Json = field(repr=False)
+    """The recorded result. For an invalid result, the start of its `repr`."""
+    detail: str | None
+    """Why the call was refused, or why its result is invalid."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoredClaim:
+    """A message that has started its effects and has not committed."""
+
+    partition: str
+    document: Document
+    marker: Marker
+    claim: Claim
+
+    @classmethod
+    def of(cls, partition: str, document: Document) -> "StoredClaim | None":
+        """None if the document holds no claim that this version can read."""
+        with suppress(IdentityMismatch, TransientFailure):
+            if (marker := marker_in(document)) and marker.claim:
+                return cls(partition, document, marker, marker.claim)
+        return None
+
+    @property
+    def steps(self) -> list[Step]:
+        """The recorded calls, oldest first."""
+        return [
+            Step(
+                id=step,
+                effect=effect_name(step, record),
+                item=record.item,
+                idempotency_key=idempotency_key(self.partition, self.marker.key, step),
+                state=record.state,
+                begun_at=record.begun_at,
+                result=record.result,
+                detail=record.refusal.description if record.refusal else record.invalid,
+            )
+            for step, record in sorted(self.marker.effects.items(), key=lambda each: each[1].begun_at)
+        ]
+
+    def taken_over(
+        self, effects: Mapping[str, EffectRecord], refusal: Rejection | None, *, closed: bool = False
+    ) -> Marker:
+        """The released claim under a new attempt id, so that an owner that is still running sees it as another's."""
+        claim = replace(self.claim, released=True, refusal=refusal, closed=closed)
+        return replace(self.marker, attempt_id=uuid4().hex, effects=effects, claim=claim)
+
+    async def rewrite(self, store: Store, effects: Mapping[str, EffectRecord], refusal: Rejection | None) -> None:
+        """Store the claim as listed and without a TTL. Raises `CommitConflict` if it changed since it was read."""
+        body = {name: value for name, value in self.document.body.items() if name != "ttl"}
+        body |= {FIELD: self.taken_over(effects, refusal).to_json(), CLAIMED_UNTIL: self.claim.until.timestamp()}
+        await store.commit(self.partition, [Replace(self.document.id, body, self.document.etag)])
+
+
+def relisted_state(stored: StoredClaim) -> tuple[Mapping[str, EffectRecord], Rejection] | None:
+    """The arguments for `rewrite` if this is a refused claim of `EXPIRING_SCHEMA` with a completed call; else None.
+
+    Such a claim is not listed and expires, although its completed call needs an operator. It does not record which
+    step was refused. If several steps have no result, all of them therefore stay in doubt.
+    """
+    effects, refusal = stored.marker.effects, stored.claim.refusal
+    done = [step for step, record in effects.items() if record.done]
+    if stored.document.body[FIELD].get("schema") != EXPIRING_SCHEMA or not (refusal and stored.claim.is_final and done):
+        return None
+    unfinished = [step for step in stored.steps if step.state is StepState.IN_DOUBT]
+    if len(unfinished) > 1:
+        first = unfinished[0]
+        return effects, uncertain(first.id, effects[first.id], first.idempotency_key)
+    refused = {step.id: replace(effects[step.id], refusal=refusal) for step in unfinished}
+    return {**effects, **refused}, unaccounted(done, f"the message then ended as {refusal.reason.value}", str(refusal))
+
+
+async def listed_claims(store: ClaimStore, until: datetime) -> AsyncIterator[StoredClaim]:
+    """The listed claims of a container whose lease ends by `until`, oldest first."""
+    since, seen = _EPOCH, set[tuple[str, str]]()
+    while True:
+        page = await store.claimed(since, until)
+        new = [(partition, document) for partition, document in page if (partition, document.id) not in seen]
+        for partition, document in new:
+            seen.add((partition, document.id))
+            since = max(since, datetime.fromtimestamp(document.body[CLAIMED_UNTIL], UTC))
+            if stored := StoredClaim.of(partition, document):
+                yield stored
+        if not new:
+            if len(page) < _PAGE:
+                return
+            # A full page with one timestamp must not hide the later claims.
+            since = max(since, datetime.fromtimestamp(page[-1][1].body[CLAIMED_UNTIL], UTC)) + timedelta.resolution

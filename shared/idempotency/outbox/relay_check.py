@@ -1,0 +1,24 @@
+"""Warns when a consumer publishes to a destination for which this process has no relay."""
+
+from collections.abc import Iterable
+
+from ..warn_once import warn_once
+
+_relayed: set[str] = set()
+
+
+def register_relay(destinations: Iterable[str]) -> None:
+    """Record that this process has a relay for the named destinations."""
+    _relayed.update(destinations)
+
+
+def check_relay(consumer: str, destination: str) -> None:
+    """Called after a commit with an outgoing message. The relay may run in another app, so this only warns."""
+    if destination not in _relayed:
+        warn_once(
+            "Consumer %s published a message to %s, but this process has created no OutboxRelay for that destination. "
+            "Unless another app relays this container, the message stays in the outbox. Create an OutboxRelay at "
+            "import, and call it from a change feed trigger (feed.relay) and from a timer (sweep).",
+            consumer,
+            destination,
+        )

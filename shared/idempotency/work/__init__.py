@@ -1,1 +1,0 @@
-"""What does it do? The writes that a handler stages."""

@@ -1,0 +1,115 @@
+"""Tests for the `idempotent-consumers topology` command."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.infra.arm import Deployment
+from tests.infra.compiler import compile_bicep
+
+FILE = Path("topology.json")
+APP = """
+from idempotent_consumers.app import Connections, IdempotentApp
+
+app = IdempotentApp(database="bank", connections=Connections(service_bus="Bus"))
+accounts = dict(container=app.container("my.accounts", partition_key="/accountId"), partition="account")
+app.setting("MailUrl")
+
+@app.on_queue("deposits", sessions=True, publishes=[app.topic("events")], **accounts)
+async def deposit(message: dict, work): ...
+
+@app.on_subscription("events", "mail", subject="Deposited", **accounts)
+async def mail(message: dict, work): ...
+
+@app.on_event_hub("rates", consumer_group="bank", **accounts)
+async def rate(message: dict, work): ...
+
+@app.on_http("accounts/{account}", **accounts)
+async def pay(message: dict, work): ...
+"""
+
+
+@pytest.fixture(autouse=True)
+def app(cli):
+    Path("function_app.py").write_text(APP)
+
+
+def test_check_fails_until_the_file_is_updated(cli):
+    code, result = cli("topology", "--check")
+    assert (code, FILE.exists()) == (1, False)
+    assert "add queues.deposits" in result["changes"]
+    assert cli("topology")[0] == cli("topology", "--check")[0] == 0
+    assert json.loads(FILE.read_text())["deployment"]["appSettings"] == {"MailUrl": {"variable": "MAIL_URL"}}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_update_keeps_existing_values_entities_and_formatting(cli, encoding):
+    own = {
+        "queues": {"deposits": {"lockDuration": "PT120S", "requiresSession": True}, "legacy": {}},
+        "eventHubs": {"rates": {"messageRetention": "PT48H"}},
+        "containers": {"my.accounts": {"partitionKeyPath": "/accountId", "indexedPaths": ["/day/?"]}},
+        "deployment": {"appSettings": {"MailUrl": {"default": "é"}}},
+    }
+    FILE.write_text(json.dumps(own, indent="\t"), encoding, newline="\r\n")
+    assert cli("topology")[1]["undeclared"] == ["queues.legacy"]
+    assert FILE.read_bytes().startswith(b'{\r\n\t"queues"')
+    after = json.loads(FILE.read_bytes())
+    assert after["queues"]["deposits"]["lockDuration"] == "PT120S"
+    assert after["queues"]["legacy"]["maxDeliveryCount"] == 10
+    assert after["eventHubs"]["rates"]["messageRetention"] == "P2D"
+    assert after["containers"]["my.accounts"]["indexedPaths"][:2] == ["/day/?", "/unsent/?"]
+    assert after["deployment"]["appSettings"] == own["deployment"]["appSettings"]
+
+
+def test_a_file_that_is_up_to_date_is_not_rewritten(cli):
+    cli("topology")
+    FILE.write_text(compact := json.dumps(json.loads(FILE.read_text()), sort_keys=True))
+    assert cli("topology")[1]["changes"] == []
+    assert FILE.read_text() == compact
+
+
+def test_removing_the_outbox_removes_its_always_ready_relay(cli):
+    cli("topology")
+    Path("function_app.py").write_text(APP.replace('publishes=[app.topic("events")], ', ""))
+    assert cli("topology")[1]["changes"] == ["update deployment.relays"]
+    assert json.loads(FILE.read_text())["deployment"]["relays"] == []
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        ('{"queues": {},}', "line 1"),
+        ('{"queues": {"q": {"lockDuration": "PT9M"}}}', "lockDuration"),
+        ('{"database": "other"}', "'other'"),
+        ('{"eventHubs": {"rates": {"messageRetention": "PT36H"}}}', "whole days"),
+        ('{"deployment": {"version": 2}}', "deployment.version 2"),
+        ('{"deployment": {"appsettings": {}}}', "deployment.appsettings"),
+        ('{"deployment": {"appSettings": {"A": {"default": 1}}}}', "appSettings.A.default"),
+        ('{"deployment": {"appSettings": {"A": {"requiredBy": ["male"]}}}}', "male"),
+        ('{"deployment": {"smokeTest": {"queue": "q", "body": {}}}}', "does not consume 'q'"),
+    ],
+)
+def test_an_invalid_file_is_reported_and_not_modified(cli, content, cause):
+    FILE.write_text(content)
+    code, result = cli("topology")
+    assert (code, FILE.read_text()) == (2, content)
+    assert cause in result["error"]
+
+
+def test_an_app_that_reads_a_different_topology_file_than_the_templates_is_rejected(cli):
+    Path("other.json").write_text("{}")
+    Path("function_app.py").write_text(APP.replace("database=", 'topology="other.json", database='))
+    assert "from other.json" in cli("topology", "--check")[1]["error"]
+
+
+def test_the_templates_provision_what_is_declared(cli):
+    cli("init")
+    deployed = Deployment(compile_bicep(Path("infra/main.bicep")), environmentName="dev", location="westeurope")
+    assert deployed.of("/queues")["deposits"]["requiresSession"] is True
+    assert deployed.of("/rules")["$Default"]["correlationFilter"] == {"label": "Deposited"}
+    assert deployed.of("/consumergroups").keys() == {"bank"}
+    assert deployed.of("sqlDatabases/containers").keys() == {"my.accounts", "leases"}
+    for expected in ("function:relay_my_accounts_outbox", "Bus__fullyQualifiedNamespace", "MailUrl"):
+        assert f'"{expected}"' in json.dumps(deployed.of("Web/sites"))
+    assert "accounts/{account}" in str(deployed.of("scheduledQueryRules")["rejected-messages"])

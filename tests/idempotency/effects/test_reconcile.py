@@ -1,0 +1,201 @@
+"""Claims whose messages do not come back: found out where somebody can be asked, and left to people where not."""
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+
+from shared.idempotency import (
+    ClaimLeft,
+    Claims,
+    Done,
+    Effect,
+    Processed,
+    Reason,
+    Rejected,
+    TransientFailure,
+    UnitOfWork,
+    reconcile,
+    resolve,
+)
+from tests.counter import Bench, delivery
+from tests.effect_bench import EffectBench, virtual_time
+from tests.idempotency.effects.test_effects import LEASE, Provider, paying
+
+
+async def dying(_: dict[str, Any], work: UnitOfWork) -> Any:
+    """A handler whose worker dies in the middle of a call."""
+
+    async def die(_: str) -> Any:
+        raise asyncio.CancelledError
+
+    return await work.effect("charge", die)
+
+
+async def marker_id(bench: Bench) -> str:
+    """Of the only claim there is."""
+    ((_, document),) = await bench.memory.claimed(datetime.fromtimestamp(0, UTC), datetime.max.replace(tzinfo=UTC))
+    return document.id
+
+
+async def left_behind(bench: Bench, provider: Provider, *, charged: bool = True, message_id: str = "m1") -> None:
+    """A worker dies in the middle of a call, before or after the provider has charged."""
+
+    async def die(key: str) -> Any:
+        if charged:
+            await provider.charge(key)
+        raise asyncio.CancelledError
+
+    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
+        return await work.effect("charge", die)
+
+    with pytest.raises(asyncio.CancelledError):
+        await bench.consumer(handler=handle, effects=(Effect(name="charge"),), claims=LEASE).consume(
+            delivery(message_id=message_id)
+        )
+
+
+def told(bench: Bench) -> list[tuple[str, bool]]:
+    """What was said of claims: message, and whether a person is needed."""
+    return [(event.message_id, event.needs_a_person) for event in bench.events if isinstance(event, ClaimLeft)]
+
+
+async def test_a_claim_that_may_live_is_left_alone() -> None:
+    """Its worker may be slow, and clocks differ."""
+    bench, provider = Bench(), Provider()
+    began = bench.clock.now()
+    await left_behind(bench, provider)
+    bench.clock.moment = began + LEASE.lease + LEASE.skew - timedelta(seconds=1)
+    await reconcile(bench.memory, [paying(bench, provider, look_up=provider.look_up)])
+    assert told(bench) == []
+
+
+@pytest.mark.parametrize("charged", [True, False])
+async def test_what_the_other_side_knows_is_written_down(charged: bool) -> None:
+    """The message, once sent again, goes on behind a charge that was made, and makes one that was not."""
+    bench, provider = Bench(), Provider(honours_keys=False)
+    await left_behind(bench, provider, charged=charged)
+    bench.clock.advance(1000)
+    await reconcile(bench.memory, [paying(bench, provider, look_up=provider.look_up)])
+    assert told(bench) == [("m1", False)]
+    # By now nobody can be asked, and nobody has to be.
+    assert isinstance(await paying(bench, provider).consume(delivery(attempt=2)), Processed)
+    assert (provider.calls, len(provider.charges), await bench.total()) == (1, 1, 1)
+
+
+@pytest.mark.parametrize(("answer", "calls"), [(Done({"receipt": "by phone"}), 1), (None, 2)])
+async def test_what_nobody_knows_waits_for_a_person(answer: Done | None, calls: int) -> None:
+    """Told at each run until somebody says what became of it; then the message can be sent again."""
+    bench, provider = Bench(), Provider(honours_keys=False)
+    consumer = paying(bench, provider)
+    await left_behind(bench, provider)
+    bench.clock.advance(1000)
+    for _ in range(2):
+        await reconcile(bench.memory, [consumer])
+    assert told(bench) == [("m1", True)] * 2
+    refused = await consumer.consume(delivery(attempt=2))
+    assert isinstance(refused, Rejected)
+    assert refused.reason is Reason.UNCERTAIN
+    ((partition, document),) = await bench.memory.claimed(bench.clock.now() - timedelta(days=1), bench.clock.now())
+    await resolve(bench.memory, partition, document.id, "charge", answer)
+    assert isinstance(await consumer.consume(delivery()), Processed)
+    assert (provider.calls, await bench.total()) == (calls, 1)
+    await reconcile(bench.memory, [consumer])
+    assert len(told(bench)) == 2
+
+
+async def test_a_provider_that_cannot_be_asked_now_is_asked_next_time() -> None:
+    """Its outage says nothing of the charge."""
+    bench, provider = Bench(), Provider(honours_keys=False)
+
+    async def down(_: str) -> Done | None:
+        raise TransientFailure("down")
+
+    await left_behind(bench, provider)
+    bench.clock.advance(1000)
+    await reconcile(bench.memory, [paying(bench, provider, look_up=down)])
+    await reconcile(bench.memory, [paying(bench, provider, look_up=provider.look_up)])
+    assert told(bench) == [("m1", False)] * 2
+    assert isinstance(await paying(bench, provider).consume(delivery(attempt=2)), Processed)
+    assert provider.calls == 1
+
+
+async def test_each_claim_is_judged_by_the_clocks_of_its_own_consumer() -> None:
+    """Others may be sure of theirs earlier; this one's owner may still be at work."""
+    bench, provider = Bench(), Provider(honours_keys=False)
+    began = bench.clock.now()
+    await left_behind(bench, provider)
+    bench.clock.moment = began + LEASE.lease + timedelta(seconds=1)
+    sure = bench.consumer(name="sure", effects=(Effect(name="charge"),), claims=Claims(skew=timedelta()))
+    await reconcile(bench.memory, [sure, paying(bench, provider, look_up=provider.look_up)])
+    assert told(bench) == []
+
+
+async def test_no_claim_hides_those_behind_it() -> None:
+    """Neither a page of claims of somebody else, nor one whose look-up is broken."""
+    bench, provider = Bench(), Provider()
+    for n in range(110):
+        others = bench.consumer(name="others", handler=dying, effects=(Effect(name="charge"),), claims=LEASE)
+        with pytest.raises(asyncio.CancelledError):
+            await others.consume(delivery(message_id=f"other-{n}"))
+        bench.clock.advance(1)
+    await left_behind(bench, provider)
+    await left_behind(bench, provider, message_id="m2")
+    bench.clock.advance(1000)
+    broken = [ZeroDivisionError()]
+
+    async def look_up(key: str) -> Done | None:
+        if broken:
+            raise broken.pop()
+        return await provider.look_up(key)
+
+    with pytest.raises(ExceptionGroup, match="reconciled"):
+        await reconcile(bench.memory, [paying(bench, provider, look_up=look_up)])
+    assert told(bench) == [("m1", False), ("m2", False)]
+
+
+@virtual_time
+async def test_a_message_that_comes_back_meanwhile_is_not_told_of() -> None:
+    """It has seen to its claim by itself."""
+    bench, provider = EffectBench(), Provider(honours_keys=False)
+    await left_behind(bench, provider)
+    await asyncio.sleep(1000)
+
+    async def look_up(key: str) -> Done | None:
+        back = paying(bench, provider, look_up=provider.look_up)
+        assert isinstance(await back.consume(delivery(attempt=2)), Processed)
+        return await provider.look_up(key)
+
+    await reconcile(bench.memory, [paying(bench, provider, look_up=look_up)])
+    assert (told(bench), provider.calls, await bench.total()) == ([], 1, 1)
+
+
+async def test_nobody_resolves_what_may_be_under_way() -> None:
+    """Its owner would call a second time, or another would."""
+    bench, provider = Bench(), Provider(honours_keys=False)
+    await left_behind(bench, provider)
+    with pytest.raises(LookupError, match="has no step"):
+        await resolve(bench.memory, "1", await marker_id(bench), "charge", None)
+
+
+async def test_there_is_nothing_to_say_of_what_is_done() -> None:
+    """Nor of what does not exist."""
+    bench, provider = Bench(), Provider()
+    await paying(bench, provider).consume(delivery())
+    with pytest.raises(LookupError, match="has no step"):
+        await resolve(bench.memory, "1", "marker-1", "charge", None)
+
+
+async def test_what_is_known_needs_nobody_to_resolve_it() -> None:
+    """The second of two effects is uncertain: a word on the first does not send the message on."""
+    bench, provider = Bench(), Provider(honours_keys=False)
+    consumer = paying(bench, provider, "charge", "ship")
+    provider.after = [TransientFailure("no answer")]
+    await consumer.consume(delivery())
+    await resolve(bench.memory, "1", await marker_id(bench), "charge", Done("by phone"))
+    provider.after = [TransientFailure("no answer")]
+    await consumer.consume(delivery())
+    with pytest.raises(LookupError, match="has no step"):
+        await resolve(bench.memory, "1", await marker_id(bench), "charge", Done("by phone"))
+    assert isinstance(await consumer.consume(delivery()), Rejected)

@@ -1,0 +1,204 @@
+"""Messages that build on each other, and one of them is refused: nothing behind it overtakes it without a word."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from shared.idempotency import (
+    AfterRejection,
+    Duplicate,
+    IdempotentConsumer,
+    Line,
+    LineBroken,
+    Processed,
+    Reason,
+    Refused,
+    Rejected,
+    Stale,
+    Superseded,
+    TransientFailure,
+    UnitOfWork,
+    unblock,
+)
+from shared.idempotency.ordering.sessions import REPLACES
+from tests.counter import Bench, delivery, kinds
+
+POISON = {"amount": 0}
+
+
+def stepping(bench: Bench, **changes: Any) -> IdempotentConsumer[dict[str, Any]]:
+    """A consumer of steps that refuses one of no amount, and fails on one that has none."""
+
+    async def step(message: dict[str, Any], work: UnitOfWork) -> Any:
+        if not message["amount"] and not bench.mended:
+            raise Refused("no amount")
+        account = await work.get("account")
+        work.upsert({"id": "account", "total": (account["total"] if account else 0) + 1})
+
+    return bench.consumer(handler=step, line=Line(3, **changes))
+
+
+class Mendable(Bench):
+    """A bench whose rules can be mended."""
+
+    mended = False
+
+
+def reason(outcome: object) -> Reason:
+    assert isinstance(outcome, Rejected)
+    return outcome.reason
+
+
+async def test_those_behind_a_refused_message_wait_for_it() -> None:
+    """In the dead letters, told why; once it has been sent again and processed, the line goes on."""
+    bench = Mendable()
+    steps = stepping(bench)
+    assert isinstance(await steps.consume(delivery(message_id="1")), Processed)
+    assert reason(await steps.consume(delivery(POISON, message_id="2"))) is Reason.REFUSED
+    blocked = await steps.consume(delivery(message_id="3"))
+    assert reason(blocked) is Reason.BLOCKED
+    assert isinstance(blocked, Rejected)
+    assert "Message 2" in blocked.description
+    assert isinstance(await steps.consume(delivery(message_id="1", attempt=2)), Duplicate)
+    assert isinstance(await steps.consume(delivery(message_id="3", account="other")), Processed)
+    bench.mended = True
+    for message_id, body in (("2", POISON), ("3", None)):
+        assert isinstance(await steps.consume(delivery(body, message_id=message_id)), Processed)
+    assert [event.stopped for event in bench.events if isinstance(event, LineBroken)] == [True]
+
+
+async def test_a_new_message_does_not_overtake_those_that_waited() -> None:
+    """The refused one is done, and one behind it still lies in the dead letters: it is next, and nobody else."""
+    bench = Mendable()
+    steps = stepping(bench)
+    for message_id, body in (("1", POISON), ("2", None)):
+        await steps.consume(delivery(body, message_id=message_id))
+    bench.mended = True
+    assert isinstance(await steps.consume(delivery(POISON, message_id="1")), Processed)
+    assert reason(await steps.consume(delivery(message_id="3"))) is Reason.BLOCKED
+    for message_id in ("2", "3", "4"):
+        assert isinstance(await steps.consume(delivery(message_id=message_id)), Processed)
+
+
+async def test_a_line_that_goes_on_says_what_it_lacks() -> None:
+    """As declared: the gap is written down and told, and nobody waits."""
+    bench = Mendable()
+    steps = stepping(bench, after_rejection=AfterRejection.GO_ON)
+    assert reason(await steps.consume(delivery(POISON, message_id="2"))) is Reason.REFUSED
+    assert isinstance(await steps.consume(delivery(message_id="3")), Processed)
+    assert [event.stopped for event in bench.events if isinstance(event, LineBroken)] == [False]
+
+
+@pytest.mark.parametrize("failure", [ZeroDivisionError(), TransientFailure("down")])
+async def test_the_last_delivery_is_refused_before_the_broker_does_it_silently(failure: Exception) -> None:
+    """Whatever made it fail: the broker would dead-letter it, and deliver the next."""
+    bench = Mendable()
+
+    async def fail(_: dict[str, Any], __: UnitOfWork) -> Any:
+        raise failure
+
+    broken = bench.consumer(handler=fail, line=Line(3))
+    with pytest.raises(type(failure)):
+        await broken.consume(delivery(message_id="2", attempt=2), patience=0)
+    assert reason(await broken.consume(delivery(message_id="2", attempt=3), patience=0)) is Reason.FAILED
+    assert reason(await stepping(bench).consume(delivery(message_id="3"))) is Reason.BLOCKED
+
+
+async def test_what_cannot_be_noted_comes_again() -> None:
+    """Otherwise the next would run past it."""
+    bench = Mendable()
+    bench.store.on_commit = [TransientFailure("down")] * 100
+    with pytest.raises(TransientFailure, match="cannot be recorded"):
+        await stepping(bench).consume(delivery(POISON, message_id="2"))
+    assert sum(bench.clock.slept) > 20
+
+
+async def test_a_message_that_cannot_be_read_stops_its_line_too() -> None:
+    """Its partition is known from its envelope."""
+    bench = Mendable()
+    steps = stepping(bench)
+    assert reason(await steps.consume(delivery(raw=b"{", message_id="2"))) is Reason.MALFORMED
+    assert reason(await steps.consume(delivery(message_id="3"))) is Reason.BLOCKED
+
+
+async def test_a_person_can_let_a_line_go_on() -> None:
+    """Without what it lacks."""
+    bench = Mendable()
+    steps = stepping(bench)
+    await steps.consume(delivery(POISON, message_id="2"))
+    await unblock(bench.memory, "1", "add")
+    assert isinstance(await steps.consume(delivery(message_id="3")), Processed)
+    with pytest.raises(LookupError, match="does not wait"):
+        await unblock(bench.memory, "1", "add")
+
+
+def renamed(old, new, body=None):
+    return replace(delivery(body, message_id=new), properties={REPLACES: old or ""})
+
+
+async def test_a_rejection_blocks_later_events_of_the_same_call():
+    batch = [delivery(message_id="1"), delivery(POISON, message_id="2"), delivery(message_id="3")]
+    _, *rest = await stepping(Mendable()).consume_all(batch)
+    assert [reason(each) for each in rest] == [Reason.REFUSED, Reason.BLOCKED]
+
+
+async def test_later_events_of_the_same_call_wait_for_a_retry():
+    bench = Mendable()
+    with pytest.raises(KeyError):
+        await stepping(bench).consume_all([delivery({}, message_id="1"), delivery(message_id="2")])
+    assert await bench.total() == 0
+
+
+async def test_a_gap_during_a_database_outage_is_reported_and_recorded_later():
+    bench = Mendable()
+    steps = stepping(bench)
+    bench.store.on_read = [TransientFailure("down")] * 100
+    with pytest.raises(TransientFailure):
+        await steps.consume(delivery(message_id="1", attempt=3))
+    assert [event.stopped for event in bench.events if isinstance(event, LineBroken)] == [False]
+    bench.store.on_read = []
+    assert reason(await steps.consume(delivery(message_id="2"))) is Reason.BLOCKED
+    assert kinds([await steps.consume(delivery(message_id=id)) for id in "123"]) == [Processed] * 3
+
+
+@pytest.mark.parametrize(
+    ("bad", "fixed"),
+    [
+        (delivery(raw=b" " * 200, message_id="2"), delivery(message_id="2")),
+        (delivery(message_id=None), renamed(None, "2")),
+        (delivery({"amount": 7}, message_id="1"), renamed("1", "2", {"amount": 7})),
+        (delivery(POISON, message_id="wrong"), renamed("wrong", "2")),
+    ],
+    ids=["too large", "no id", "reused id", "wrong id"],
+)
+async def test_a_fixed_message_takes_its_old_position(bad, fixed):
+    steps = replace(stepping(Mendable()), max_body_bytes=100)
+    first, last = delivery(message_id="1"), delivery(message_id="3")
+    ends = [await steps.consume(each) for each in (first, bad, first, last, fixed, last)]
+    assert kinds(ends) == [Processed, Rejected, Duplicate, Rejected, Processed, Processed]
+
+
+async def test_a_renamed_message_keeps_its_position_if_it_is_rejected_again():
+    steps = stepping(Mendable())
+    for each in (delivery(POISON, message_id="old"), delivery(message_id="2"), renamed("old", "1", POISON)):
+        assert isinstance(await steps.consume(each), Rejected)
+    assert kinds([await steps.consume(delivery(message_id=id)) for id in "123"]) == [Processed] * 3
+
+
+async def test_two_messages_without_an_id_are_two_gaps():
+    steps = stepping(Mendable())
+    for amount in (1, 1, 2):
+        await steps.consume(delivery({"amount": amount}, message_id=None))
+    order = (renamed(None, "a"), renamed(None, "a"), delivery(), renamed(None, "b"), delivery())
+    assert kinds([await steps.consume(each) for each in order]) == [Processed, Duplicate, Rejected, *[Processed] * 2]
+
+
+async def test_an_awaited_message_that_ends_stale_unblocks_the_session():
+    async def overtaken(message, work):
+        raise Superseded("overtaken")
+
+    steps = stepping(Mendable())
+    await steps.consume(delivery(POISON))
+    assert isinstance(await replace(steps, handler=overtaken).consume(delivery(POISON)), Stale)
+    assert isinstance(await steps.consume(delivery(message_id="2")), Processed)
