@@ -73,7 +73,7 @@ from .outbox.messages import Destination, DestinationKind, OutboxMessage, WhenRe
 from .outbox.origin import Origin, downstream_headers
 from .outbox.stored_messages import Outgoing, Unsent
 from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected, Stale
-from .retries.loop import Holding
+from .retries.policy import Holding
 from .store import (
     Body,
     ClaimStore,

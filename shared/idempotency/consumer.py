@@ -32,7 +32,8 @@ from .outcome import Outcome
 from .retries.backoff import Patience
 from .retries.classification import ExceptionTypes, check_transient
 from .retries.history import Failures
-from .retries.loop import Holding, hold
+from .retries.loop import hold
+from .retries.policy import Holding
 from .store import Store
 
 _MAX_BODY_BYTES = 1024 * 1024

@@ -23,7 +23,8 @@ from ..identity.resend import identified
 from ..outcome import Outcome, Processed, Stale
 from ..retries.backoff import Patience
 from ..retries.history import Failures
-from ..retries.loop import Holding, hold
+from ..retries.loop import hold
+from ..retries.policy import Holding
 from ..serialization import to_json
 from ..store import Body, Create, Replace, Store
 from ..store_features import latest_bookmark
