@@ -1,0 +1,61 @@
+"""Reads the effective settings of the Functions host: host.json, and the app settings that override it.
+
+The host has no API for them. Like its .NET configuration, this module names a setting by its path in lower case, such
+as `extensions:servicebus:prefetchcount`.
+"""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+_MAX_BYTES = 256 * 1024
+_OVERRIDE = "azurefunctionsjobhost:"
+# Both patterns capture strings in order to keep them. A string or comment may lack its end, so that no text is scanned
+# twice.
+_STRING = r'("(?:[^"\\]|\\.)*+"?)'
+_COMMENT = re.compile(_STRING + r"|//[^\r\n]*+|/\*.*?(?:\*/|\Z)", re.DOTALL)
+_TRAILING_COMMA = re.compile(_STRING + r"|,(?=\s*+[]}])", re.DOTALL)
+
+
+def read_host_settings(environment: Mapping[str, str], folder: Path | None = None) -> Mapping[str, str] | None:
+    """Return each setting as text, or None if host.json is missing, unreadable, oversized or invalid.
+
+    Without `folder`, look where the worker runs the app. The Functions host sets the first variable below, Core Tools
+    also sets the second, and the local host sets only the working directory.
+    """
+    app_folder = environment.get("FUNCTIONS_APPLICATION_DIRECTORY") or environment.get("AzureWebJobsScriptRoot")
+    try:
+        return _read_file(Path(folder or app_folder or ".", "host.json")) | _overrides(environment)
+    except (OSError, ValueError, RecursionError):
+        return None
+
+
+def _read_file(path: Path) -> dict[str, str]:
+    if not path.is_file() or path.stat().st_size > _MAX_BYTES:
+        raise ValueError(f"{path} is missing or too large.")
+    raw = path.read_bytes()
+    text = raw.decode(json.detect_encoding(raw), errors="replace")
+    for pattern in (_COMMENT, _TRAILING_COMMA):
+        text = pattern.sub(lambda found: found[1] or " ", text)
+    if not isinstance(content := json.loads(text), dict):
+        raise ValueError(f"{path} does not contain a JSON object.")
+    return dict(_leaves(content))
+
+
+def _leaves(value: object, *path: str) -> Iterator[tuple[str, str]]:
+    if isinstance(value, dict) and (value or not path):
+        for name, inner in value.items():
+            yield from _leaves(inner, *path, name)
+    else:
+        yield ":".join(path).lower(), str(value)
+
+
+def _overrides(environment: Mapping[str, str]) -> dict[str, str]:
+    overrides: dict[str, str] = {}
+    for name, value in environment.items():
+        if (path := name.lower().replace("__", ":")).startswith(_OVERRIDE):
+            # If two spellings of a name disagree, the host may use either, so the setting gets no usable value.
+            path = path.removeprefix(_OVERRIDE)
+            overrides[path] = value if overrides.get(path, value) == value else ""
+    return overrides
