@@ -6,6 +6,7 @@ whether a real namespace or a stand-in is behind the connection setting.
 
 import asyncio
 import logging
+import math
 from contextlib import AsyncExitStack, suppress
 from datetime import timedelta
 
@@ -46,7 +47,10 @@ class ServiceBusListener:
         self._messages = messages
         self._name = messages.name
         self._source = source
-        self._free = asyncio.Semaphore(messages.options.max_concurrent_calls)
+        # With prefetch, .NET grants prefetchCount credits, and only a settlement returns one. An expired lock does not.
+        # The Python SDK grants more by itself, so the credits are counted here.
+        self._credits = messages.options.prefetch_count or math.inf
+        self._free = asyncio.Semaphore(min(messages.options.max_concurrent_calls, self._credits))
         self._receiving: asyncio.Task[None] | None = None
         self._working: set[asyncio.Task[None]] = set()
         self._opened = AsyncExitStack()
@@ -101,16 +105,28 @@ class ServiceBusListener:
 
     def _done(self, task: asyncio.Task[None]) -> None:
         self._working.discard(task)
-        self._free.release()
         if not task.cancelled() and (error := task.exception()):
             _log.error("%s: the host failed on a message", self._name, exc_info=error)
 
     async def _process(self, received: ServiceBusReceivedMessage) -> None:
         message = LockedMessage(self._receiver, received)
+        keeps_credit = False
         try:
             await self._messages.process(message)
+            keeps_credit = not message.settlement_attempted
         except WorkerLost as error:
             _log.warning("%s: message %s stays locked: %s", self._name, received.message_id, error)
         except asyncio.CancelledError:
             await self._messages.give_back(message)
             raise
+        finally:
+            self._free_slot(keeps_credit)
+
+    def _free_slot(self, keeps_credit: bool) -> None:
+        """Let the next message in, unless there are now fewer credits than slots."""
+        if keeps_credit:
+            self._credits -= 1
+        if not keeps_credit or self._credits >= self._messages.options.max_concurrent_calls:
+            self._free.release()
+        elif not self._credits:
+            _log.warning("%s has stopped: unsettled messages used up its prefetchCount. Set it to 0.", self._name)

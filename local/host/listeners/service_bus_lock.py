@@ -32,6 +32,8 @@ class LockedMessage:
         self._receiver = receiver
         self.received = received
         self.settled = False
+        # True even if the broker refused, for example because the lock had expired.
+        self.settlement_attempted = False
         # For as long as the SDK shows it: it hides the token of a settled message.
         self.lock_token = str(received.lock_token)
 
@@ -66,6 +68,7 @@ class LockedMessage:
         await self._receiver.renew_message_lock(self.received, timeout=SETTLE_DEADLINE)
 
     async def _settle(self, settlement: Awaitable[None]) -> None:
+        self.settlement_attempted = True
         async with asyncio.timeout(SETTLE_DEADLINE):
             await settlement
         self.settled = True
