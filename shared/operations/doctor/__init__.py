@@ -3,15 +3,26 @@
 import asyncio
 from collections.abc import Callable
 from itertools import chain
+from pathlib import Path
 
 from ..services import Services
-from . import database, event_hubs, service_bus
+from . import database, event_hubs, retries, service_bus
 from .checks import Finding, run_check
 
 
-async def run_checks(services: Services, report: Callable[[Finding], None]) -> list[Finding]:
-    """Run all checks concurrently, and report the results in the order in which the checks are defined."""
-    checks = chain(database.checks(services), service_bus.checks(services), event_hubs.checks(services))
+async def run_checks(
+    services: Services, report: Callable[[Finding], None], folder: Path | None = None
+) -> list[Finding]:
+    """Run all checks concurrently, and report the results in the order in which the checks are defined.
+
+    `folder` contains the app's host.json.
+    """
+    checks = chain(
+        database.checks(services),
+        service_bus.checks(services),
+        retries.checks(services, folder),
+        event_hubs.checks(services),
+    )
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(run_check(services, check)) for check in checks]
         for task in tasks:

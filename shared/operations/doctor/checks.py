@@ -22,14 +22,19 @@ class CheckFailed(Exception):
     """Raised when a check finds a problem. The exception's message describes the problem and how to fix it."""
 
 
+class CheckWarning(Exception):
+    """Raised when a check finds a setting that works but should be changed. It does not affect the exit code."""
+
+
 class Verdict(StrEnum):
     OK = "ok"
+    WARNING = "warning"
     FAILED = "failed"
     UNKNOWN = "unknown"
     """The check could not run, because the operator lacks the Azure role that it needs."""
 
 
-_MARKS = {Verdict.OK: "ok", Verdict.FAILED: "BAD", Verdict.UNKNOWN: "?"}
+_MARKS = {Verdict.OK: "ok", Verdict.WARNING: "warn", Verdict.FAILED: "BAD", Verdict.UNKNOWN: "?"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +50,10 @@ class Check:
     what: str
     role: Role
     run: Callable[[], Awaitable[str | None]]
-    """Performs the check and may return text to display. Raises `CheckFailed`, `PermissionError` or an SDK error."""
+    """Performs the check and may return text to display.
+
+    Raises `CheckFailed`, `CheckWarning`, `PermissionError` or an SDK error.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +70,8 @@ async def run_check(services: Services, check: Check) -> Finding:
     try:
         async with services.calling(check.role.service, timeout=_TIMEOUT):
             return Finding(check.what, Verdict.OK, await check.run())
+    except CheckWarning as warning:
+        return Finding(check.what, Verdict.WARNING, str(warning))
     except (CheckFailed, InvalidRequest, ServiceUnavailable) as error:
         if any(map(_is_forbidden, causes(error))):
             return Finding(check.what, Verdict.UNKNOWN, f"not checked, needs the role {check.role.name}")

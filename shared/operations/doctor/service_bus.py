@@ -18,7 +18,7 @@ from ..services import Services
 from .checks import Check, CheckFailed, Role
 from .retention import outlives
 
-_OWNER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Owner")
+OWNER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Owner")
 _RECEIVER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Receiver")
 _ALL = "all messages"
 _ACTIVE: Mapping[str, Any] = {"status": "Active"}
@@ -34,14 +34,14 @@ type Ask = Callable[[ServiceBusAdministrationClient], Awaitable[Any]]
 
 def checks(services: Services) -> Iterator[Check]:
     for what, ask, wanted in _entities(services):
-        yield Check(f"{what} matches the topology", _OWNER, partial(_check_entity, services, ask, wanted))
+        yield Check(f"{what} matches the topology", OWNER, partial(_check_entity, services, ask, wanted))
     for name, topic in services.topology.topics.items():
         for reader, each in topic.subscriptions.items():
             filters = {f"label = {rule.correlation_filter.label!r}" for rule in each.rules.values()} or {_ALL}
             compare = partial(
                 _check_entity, services, partial(_rules, name, reader), {"filter": " or ".join(sorted(filters))}
             )
-            yield Check(f"rules of subscription {name}/{reader} match the topology", _OWNER, compare)
+            yield Check(f"rules of subscription {name}/{reader} match the topology", OWNER, compare)
     for declared in services.consumers.values():
         match declared:
             case QueueConsumer(queue=name):
@@ -113,14 +113,19 @@ def _filter(rule: RuleProperties) -> str:
     return f"{text} with an action" if rule.action else text
 
 
-async def _check_entity(services: Services, ask: Ask, wanted: Mapping[str, Any]) -> None:
+async def read_entity(services: Services, ask: Ask) -> Any:
+    """Read deployed settings. Raises `PermissionError` without the role, and `CheckFailed` for a missing entity."""
     try:
         async with services.runtime.clients.brokers.service_bus().administration() as client:
-            found = await ask(client)
+            return await ask(client)
     except ClientAuthenticationError as error:  # Service Bus returns 401, not 403, if a role assignment is missing
         raise PermissionError from error
     except (ResourceNotFoundError, AttributeError):  # the SDK raises AttributeError if the queue is really a topic
         raise CheckFailed("It does not exist. Deploy the infrastructure.") from None
+
+
+async def _check_entity(services: Services, ask: Ask, wanted: Mapping[str, Any]) -> None:
+    found = await read_entity(services, ask)
     faults = [
         f"{name.replace('_', ' ')} is {_display(had)}, not {_display(value)}"
         for name, value in wanted.items()

@@ -1,0 +1,81 @@
+"""Reports how long each queue or subscription lets a failing message retry, and what prevents releasing it."""
+
+from collections.abc import Iterator
+from datetime import timedelta
+from functools import partial
+from operator import methodcaller
+from pathlib import Path
+
+from ...app.queue_limits import queue_limits
+from ...app.topology import Queue, Subscription
+from ...idempotency import IdempotentConsumer, LatestStateConsumer
+from ...idempotency.retries.policy import RESERVED_DELIVERIES, QueueLimits
+from ...transports.service_bus import PATIENCE, QueueConsumer, SubscriptionConsumer
+from ..services import Services
+from .checks import Check, CheckFailed, CheckWarning
+from .service_bus import OWNER, Ask, read_entity
+
+_WAITING_DELIVERY = timedelta(seconds=PATIENCE)
+
+
+def checks(services: Services, folder: Path | None) -> Iterator[Check]:
+    entity: Queue | Subscription
+    for name, declared in services.consumers.items():
+        match declared:
+            case QueueConsumer(queue=queue):
+                entity, ask = services.topology.queue(queue), methodcaller("get_queue", queue)
+            case SubscriptionConsumer(topic=topic, subscription=subscription):
+                entity = services.topology.topic(topic).subscriptions[subscription]
+                ask = methodcaller("get_subscription", topic, subscription)
+            case _:
+                continue
+        consumer = declared.consumer
+        longest = consumer.holding.longest if isinstance(consumer, IdempotentConsumer | LatestStateConsumer) else None
+        run = partial(_check, services, ask, entity, _release_limits(services, name, folder), longest)
+        yield Check(f"retries of {name}", OWNER, run)
+
+
+def _release_limits(services: Services, name: str, folder: Path | None) -> QueueLimits | None:
+    """Return the limits that the app assumes, or None if no setting would let this consumer release a message."""
+    declarations, consumer = services.runtime.declarations, services.consumers[name].consumer
+    if declarations.hand_wired or not consumer.holding.allows_release:
+        return None
+    if isinstance(consumer, IdempotentConsumer) and consumer.versions and consumer.versions.strict:
+        return None
+    return queue_limits(declarations.consumers[name], services.topology, services.target.settings, folder)
+
+
+async def _check(
+    services: Services, ask: Ask, entity: Queue | Subscription, limits: QueueLimits | None, longest: timedelta | None
+) -> str:
+    source = ""
+    try:
+        entity = await read_entity(services, ask)
+    except PermissionError:  # Few operators have the role. The check of the entity itself reports that it is missing.
+        source = "According to topology.json, "
+    deliveries = entity.max_delivery_count
+    total = deliveries * _WAITING_DELIVERY
+    text = f"{source}{deliveries} {'delivery lasts' if deliveries == 1 else 'deliveries last'} about {_duration(total)}"
+    if limits and not limits.advice and deliveries >= limits.max_deliveries:
+        released = limits.max_deliveries - RESERVED_DELIVERIES
+        with_releases = released * entity.lock_duration + (deliveries - released) * _WAITING_DELIVERY
+        text += f", or {_duration(with_releases)} with releases"
+        total = max(total, with_releases)
+    if longest and longest < total:
+        text += f", but a message is rejected after {_duration(longest)}"
+        text += " unless the database or an external service is down"
+    if limits and not limits.obstacle and deliveries < limits.max_deliveries:
+        raise CheckFailed(
+            f"{text}. The app counts on the {limits.max_deliveries} deliveries in topology.json when it releases a "
+            "message, so Service Bus can dead-letter it too early. Deploy the infrastructure."
+        )
+    if limits and limits.advice:
+        raise CheckWarning(f"{text}. Failing messages can hold up the others, because {limits.advice}")
+    return f"{text}."
+
+
+def _duration(time: timedelta) -> str:
+    minutes = time / timedelta(minutes=1)
+    if minutes < 2:
+        return f"{time.total_seconds():.0f} seconds"
+    return f"{minutes:.0f} minutes" if minutes < 120 else f"{minutes / 60:.1f} hours"
