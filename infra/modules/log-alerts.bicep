@@ -108,10 +108,10 @@ var logAlerts = [
   }
   {
     // The threshold is how long, in seconds, a message may stay unfinished after its handler began an external call.
-    // Redelivery takes minutes after a crash, and all ten delivery attempts take about 35 minutes during an outage.
-    // After an hour, no redelivery is expected, so an operator must resubmit the message.
+    // Redelivery takes minutes after a crash, and by default a failing message is rejected after an hour. After that,
+    // either an outage is still going on, or an operator must resubmit the message.
     name: 'claims-left'
-    description: 'A message with external calls was started an hour ago and has not completed. Run "idempotent-consumers effects list" and resubmit it; completed calls are not repeated.'
+    description: 'A message with external calls was started an hour ago and has not completed. Run "idempotent-consumers effects list" and follow its steps; completed calls are not repeated.'
     when: uses.cosmos
     query: loadTextContent('../queries/alerts/claims-left.kql')
     severity: error

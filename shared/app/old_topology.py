@@ -12,6 +12,8 @@ from .topology import Topology
 
 OLD_FILE = Path(__file__).resolve().parents[1] / "topology.json"
 """Where version 0.1 kept topology.json. This file can exist in a fork of the repository, but never in the wheel."""
+_RAISED_DELIVERIES = ("maxDeliveryCount", 10, 100)
+"""Version 0.1 shipped 10 and the current file has 100, so this difference is not a setting that the user made."""
 
 
 def old_file_conflict(declarations: Declarations) -> str | None:
@@ -35,6 +37,8 @@ def _missing(old: Mapping[str, Any], current: Mapping[str, Any], prefix: str = "
     for key, value in old.items():
         if key not in current:
             yield prefix + key
+        elif (key, value, current[key]) == _RAISED_DELIVERIES:
+            continue
         elif isinstance(value, dict):
             yield from _missing(value, current[key], f"{prefix}{key}.")
         elif any(item not in current[key] for item in value) if isinstance(value, list) else value != current[key]:

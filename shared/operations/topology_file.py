@@ -17,6 +17,8 @@ from .errors import InvalidRequest
 from .sample_deployment import SAMPLE_ENTRIES
 
 FILE_NAME = "topology.json"
+_NEW_MAX_DELIVERIES = 100
+"""Each release of a failing message uses a delivery, and the last ten deliveries are kept for outages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +65,7 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
         changes = [f"copy {key} from shared/{FILE_NAME}" for key in sections if previous.get(key) != content.get(key)]
         kept = {key: value for key, value in written.items() if key != "version" and SAMPLE_ENTRIES.get(key) != value}
     else:
-        changes = _complete_content(content, declarations.topology)
+        changes = _complete_content(content, _with_room_for_releases(declarations))
     content["deployment"] = deployment_section(declarations, kept)
     changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
     if not encoding.startswith("utf-8"):
@@ -71,6 +73,22 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
     declared = set(_entities(replace(declarations, configured=None).topology))
     undeclared = [entity for entity in _entities(declarations.topology) if entity not in declared]
     return TopologyUpdate(path, _formatted_like(before.decode(encoding), content), changes, undeclared)
+
+
+def _with_room_for_releases(declarations: Declarations) -> Topology:
+    """Return the app's topology, with more deliveries for the queues and subscriptions that the file does not list yet.
+
+    Entities with sessions keep the default, because their messages are never released.
+    """
+    listed = set(_entities(declarations.configured or Topology()))
+    content = declarations.topology.to_json()
+    entries = {f"queues.{name}": queue for name, queue in content["queues"].items()}
+    for name, topic in content["topics"].items():
+        entries |= {f"topics.{name}.subscriptions.{key}": each for key, each in topic["subscriptions"].items()}
+    for path, entry in entries.items():
+        if path not in listed and not entry["requiresSession"]:
+            entry["maxDeliveryCount"] = _NEW_MAX_DELIVERIES
+    return Topology.from_json(content)
 
 
 def _complete_content(content: dict[str, Any], topology: Topology) -> list[str]:

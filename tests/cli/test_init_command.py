@@ -69,7 +69,8 @@ def test_local_state_is_neither_deployed_nor_committed(cli, tool):
 def test_any_folder_gives_a_valid_name(cli, folder, name):
     cli("init", folder)
     assert yaml.safe_load(Path(folder, "azure.yaml").read_text())["name"] == name
-    assert json.loads(Path(folder, "topology.json").read_text())["database"] == name
+    topology = json.loads(Path(folder, "topology.json").read_text())
+    assert (topology["database"], topology["queues"]["orders"]["maxDeliveryCount"]) == (name, 100)
 
 
 def test_a_second_run_restores_only_what_is_missing(cli):

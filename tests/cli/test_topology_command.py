@@ -62,6 +62,24 @@ def test_update_keeps_existing_values_entities_and_formatting(cli, encoding):
     assert after["deployment"]["appSettings"] == own["deployment"]["appSettings"]
 
 
+def test_only_new_entries_without_sessions_allow_100_deliveries(cli):
+    more = """
+for queue in ("new", "omitted", "chosen"):
+    app.queue(queue)
+
+@app.on_subscription("events", "ordered", sessions=True, **accounts)
+async def ordered(message: dict, work): ...
+"""
+    Path("function_app.py").write_text(APP + more)
+    queues = {"omitted": {}, "chosen": {"maxDeliveryCount": 5}}
+    FILE.write_text(json.dumps({"queues": queues, "topics": {"events": {"subscriptions": {"old": {}}}}}))
+    assert cli("topology")[0] == cli("topology", "--check")[0] == 0
+    after = json.loads(FILE.read_text())
+    entries = after["queues"] | after["topics"]["events"]["subscriptions"]
+    deliveries = {name: entry["maxDeliveryCount"] for name, entry in entries.items()}
+    assert deliveries == {"new": 100, "mail": 100, "omitted": 10, "old": 10, "chosen": 5, "deposits": 10, "ordered": 10}
+
+
 def test_a_file_that_is_up_to_date_is_not_rewritten(cli):
     cli("topology")
     FILE.write_text(compact := json.dumps(json.loads(FILE.read_text()), sort_keys=True))

@@ -194,6 +194,11 @@ async def test_the_unchanged_entry_point_passes_the_provisioning_check(fork):
     assert "up to date" in await python(fork, "-c", HOOK)
 
 
+async def test_an_old_topology_that_was_never_edited_passes_the_provisioning_check(fork):
+    write_files(fork, {OLD_TOPOLOGY: files_of("69464a0")[OLD_TOPOLOGY]})
+    assert "up to date" in await python(fork, "-c", HOOK)
+
+
 async def test_an_unused_old_topology_is_reported_until_it_is_moved_and_then_deploys_as_before(fork):
     write_files(fork, {OLD_TOPOLOGY: json.dumps(edited_topology("69464a0"))})
     setting = "queues.orders.defaultMessageTimeToLive"

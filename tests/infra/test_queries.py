@@ -8,6 +8,7 @@ import pytest
 
 from shared.app.topology import Topology
 from shared.idempotency.errors import Reason, SendRefusal
+from shared.idempotency.retries.policy import RESERVED_DELIVERIES, Holding
 from shared.relay.relay import _OVERDUE
 from shared.transports.service_bus import PATIENCE
 
@@ -165,12 +166,11 @@ def test_the_outbox_alert_detects_a_stopped_sweep_and_tolerates_normal_delays():
     assert alert["threshold"] > (_OVERDUE + sweep_interval + ingestion_delay).total_seconds()
 
 
-def test_the_claims_alert_waits_longer_than_all_delivery_attempts_take():
-    """The alert on unfinished messages must not fire while Service Bus is still redelivering them after failures."""
+def test_the_claims_alert_waits_as_long_as_a_failing_message_is_retried():
+    """The alert on unfinished messages must not fire during ordinary retries, or during a half-hour outage."""
     (alert,) = [alert for alert in ALERTS if alert["name"] == "claims-left"]
-    subscriptions = [each for topic in TOPOLOGY.topics.values() for each in topic.subscriptions.values()]
-    deliveries = max(one.max_delivery_count for one in [*TOPOLOGY.queues.values(), *subscriptions])
-    assert alert["threshold"] > deliveries * PATIENCE
+    assert alert["threshold"] >= Holding().longest.total_seconds()
+    assert alert["threshold"] > RESERVED_DELIVERIES * PATIENCE
 
 
 def test_the_alerts_are_exactly_the_expected_ones():

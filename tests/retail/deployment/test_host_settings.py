@@ -43,7 +43,9 @@ def test_other_documented_defaults_match_the_code():
     assert {queue.lock_duration for queue in queues} == {
         timedelta(minutes=int(documented.pop("Lock duration").split()[0]))
     }
-    assert {str(queue.max_delivery_count) for queue in queues} == {documented.pop("Deliveries")}
+    for row, sessions in (("Deliveries", False), ("Deliveries with sessions", True)):
+        counts = {str(queue.max_delivery_count) for queue in queues if queue.requires_session == sessions}
+        assert counts == {documented.pop(row)}
     assert documented.pop("Retry budget, Service Bus") == f"{service_bus.PATIENCE:.0f} s"
     assert documented.pop("Retry budget, unexpected exceptions") == f"{Holding().seconds:.0f} s"
     assert documented.pop("Retry budget, Event Hubs") == f"{event_hubs.PATIENCE:.0f} s"
