@@ -1,6 +1,7 @@
 """Builds a consumer from a decorated handler, together with the adapter (transport) for its kind of trigger."""
 
 import functools
+import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
 from math import ceil
@@ -89,6 +90,7 @@ class ConsumerFactory:
             "parse": reader.parse,
             "partition": _partition(select, options.get("partition", lambda _: declaration.name)),
             "store": self.scope.stores[declaration.container.name],
+            "stream": declaration.trigger is Trigger.EVENT_HUB,
             "hook": self.hook,
             "clock": self.clock,
             "random": self.random,
@@ -207,6 +209,12 @@ def _parse_with(parse: Callable[[Delivery], Any], message_type: Any, delivery: D
         return parse(delivery)
     except ValidationError as error:
         raise Malformed(describe(error, message_type)) from None
+    except json.JSONDecodeError as error:
+        raise Malformed(f"The body is not valid JSON at line {error.lineno}, column {error.colno}.") from None
+    except UnicodeDecodeError as error:
+        raise Malformed(f"The body is not valid {error.encoding} at byte {error.start}.") from None
+    except RecursionError:
+        raise Malformed("The body is nested too deeply.") from None
 
 
 def _selector(declaration: ConsumerDeclaration, reader: MessageReader, given: Selector) -> Callable[[Delivery], object]:

@@ -71,8 +71,11 @@ class ConsumerOptions(TypedDict, total=False):
     """The largest body to accept, in bytes. A larger one is rejected without being parsed. Defaults to 1 MiB, or to 64
     KiB with `latest_state`."""
     holding: Holding
-    """Pass `Holding(seconds=..., tries=..., longest=...)` to set how long and how often a message is retried when its
-    handler raises an unexpected exception."""
+    """Pass `Holding(longest=...)` to set how long a failing message is retried. With `release=False`, `seconds=` or
+    `tries=`, a failing message always waits inside its invocation, even if that keeps other messages waiting."""
+    check_first: bool
+    """Pass True to read the marker before the handler runs, so that a copy of a finished message does not run it. This
+    costs one more request for each new message. By default, a copy may run the handler without any result."""
     transient: Sequence[type[Exception]]
     """The exception types to treat as temporary failures, such as `[ConnectionError]`. If the handler raises one, the
     message is retried as for `TransientFailure`."""

@@ -13,12 +13,14 @@ from typing import Any
 import azure.functions as func
 from azure.functions.decorators.function_app import FunctionBuilder
 
+from ..idempotency.retries.policy import QueueLimits
 from ..relay import feed
 from ..transports import event_hubs, http, http_resource, service_bus, webhooks
 from ..transports import timer as timers
 from ..transports.settlement import Settlement
 from .declarations import ConsumerDeclaration, Endpoint, ResourceDeclaration
 from .openapi import openapi_document
+from .queue_limits import queue_limits
 from .runtime import Runtime
 
 FEED_POLL_MILLISECONDS = 500
@@ -75,7 +77,8 @@ class _Functions:
         route = (name, source, declaration.methods, declaration.options.get("auth_level"))
         match self._runtime.consumers[declaration.name]:
             case service_bus.QueueConsumer() | service_bus.SubscriptionConsumer() as subscribed:
-                self._service_bus(name, subscribed)
+                limits = queue_limits(declaration, self._runtime.topology, self._runtime.environment)
+                self._service_bus(name, subscribed, None if self._runtime.declarations.hand_wired else limits)
             case event_hubs.StreamConsumer() as stream:
                 self._event_hub(name, stream, declaration.group)
             case http.HttpConsumer() as exposed:
@@ -133,9 +136,9 @@ class _Functions:
 
         self._route("openapi", endpoint.route, ["GET"], endpoint.auth_level, respond)
 
-    def _service_bus(self, name: str, subscribed: service_bus.Subscribed[Any]) -> None:
+    def _service_bus(self, name: str, subscribed: service_bus.Subscribed[Any], limits: QueueLimits | None) -> None:
         async def function(message: func.ServiceBusMessage, settlement: Settlement) -> None:
-            await service_bus.consume(subscribed, message, settlement)
+            await service_bus.consume(subscribed, message, settlement, limits=limits)
 
         binding: dict[str, Any] = {
             "arg_name": "message",

@@ -1,24 +1,17 @@
-"""One consumer: what it declares, and how it hands deliveries over. The flow itself is `flow/one.py`."""
+"""What a consumer declares. `pipeline.py` shows how it processes a message."""
 
-import asyncio
 import random
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
-from functools import partial
+from dataclasses import dataclass, field
 
-from . import committer as many
-from . import pipeline as one
 from .clock import Clock, SystemClock
-from .config import Handler
-from .delivery_state import Course, Underway
-from .documents.shared_reads import Together
+from .delivery_state import DeliveryState, reporting
 from .effects.declaration import Claims, Effect
-from .errors import Contended, Rejection, Superseded
+from .handler_run import Handler
 from .hooks import Hook, silent
 from .identity.delivery import Delivery, Property
-from .identity.identification import Admission
-from .identity.identified_message import Intake
 from .identity.resend import identified
+from .invocation import Invocation
 from .markers.cache import CompletedMarkers
 from .markers.duplicate_rate import DuplicateRate
 from .markers.placement import InboxMarker, Placement
@@ -29,12 +22,11 @@ from .outbox.messages import Destination
 from .outbox.origin import producers_trace
 from .outbox.stored_messages import Unsent
 from .outcome import Outcome
-from .retries.backoff import Patience
 from .retries.classification import ExceptionTypes, check_transient
-from .retries.history import Failures
-from .retries.loop import hold
-from .retries.policy import Holding
+from .retries.loop import Retries
+from .retries.policy import Holding, QueueLimits
 from .store import Store
+from .turns import Turns
 
 _MAX_BODY_BYTES = 1024 * 1024
 """The largest event of Event Hubs Standard (Microsoft Learn, "Event Hubs quotas"); a queue of Service Bus Standard
@@ -103,11 +95,15 @@ class IdempotentConsumer[M]:
     max_body_bytes: int = _MAX_BODY_BYTES
     """Larger bodies are rejected before parsing."""
     holding: Holding = field(default_factory=Holding)
-    """The retry policy for unexpected exceptions."""
+    """The limits for retrying a failing message."""
+    stream: bool = False
+    """Whether deliveries come from an event hub, where one failing event stops its whole hub partition."""
     transient: ExceptionTypes = ()
     """Exception types of the handler that mean "retry later", like `TransientFailure`."""
     dispatch: Callable[[Sequence[Unsent]], None] | None = None
     """Receives the outgoing messages of each commit: `OutboxRelay.dispatch`. Must not block or raise."""
+    check_first: bool = False
+    """Whether to read the marker before every handler run, at the cost of one more round trip for a new message."""
     cache: CompletedMarkers | None = None
     """Completed markers kept in the process, or None."""
     duplicate_rate: DuplicateRate = field(default_factory=DuplicateRate, repr=False, compare=False)
@@ -118,7 +114,8 @@ class IdempotentConsumer[M]:
     """Receives telemetry events."""
     random: Callable[[], float] = random.random
     """Uniform in [0, 1): jitter."""
-    _failures: Failures = field(init=False, repr=False, compare=False)
+    _retries: Retries = field(init=False, repr=False, compare=False)
+    _turns: Turns = field(init=False, repr=False, compare=False, default_factory=Turns)
     _sessions: Sessions[M] | None = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -130,7 +127,7 @@ class IdempotentConsumer[M]:
             raise ValueError(f"{self.name} declares two effects with the same name. Rename one.")
         check_transient(self.transient)
         object.__setattr__(self, "_sessions", Sessions(self, self.line) if self.line else None)
-        object.__setattr__(self, "_failures", Failures(self.clock))
+        object.__setattr__(self, "_retries", Retries(self, may_overtake=not self.effects))
 
     async def consume(self, delivery: Delivery, *, patience: float = _PATIENCE) -> Outcome:
         """Process a delivery with an effectively-once result.
@@ -139,67 +136,33 @@ class IdempotentConsumer[M]:
         `TransientFailure` or unexpected exception is raised, and the message must be redelivered. `Rejected` and `Busy`
         are returned, not raised: do not acknowledge them as processed.
         """
-        course = self._course(delivery)
-        await self._see_through((course,), patience)
-        return course.result()
+        (outcome,) = await self._process([delivery], patience, None)
+        return outcome
 
-    async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float = _PATIENCE) -> list[Outcome]:
+    async def consume_all(
+        self, deliveries: Sequence[Delivery], *, patience: float = _PATIENCE, queue: QueueLimits | None = None
+    ) -> list[Outcome]:
         """Process a batch, and return the outcomes that `consume` would give one by one.
 
         Deliveries of one partition share commits and keep their order. Partitions run concurrently. Raises like
-        `consume`, after all partitions have finished; committed deliveries are duplicates on the retry.
+        `consume`, after all partitions have finished; committed deliveries are duplicates on the retry. A caller that
+        passes `queue` must also handle `Released`.
         """
-        courses = [self._course(delivery) for delivery in deliveries]
-        await self._see_through(courses, patience)
-        return [course.result() for course in courses]
+        return await self._process(deliveries, patience, queue)
 
-    def _course(self, delivery: Delivery) -> Course:
-        return Course(identified(delivery, self.name, self.trust_original_message_id), received=delivery)
+    async def _process(
+        self, deliveries: Sequence[Delivery], patience: float, queue: QueueLimits | None
+    ) -> list[Outcome]:
+        trusted, deadline = self.trust_original_message_id, self.clock.monotonic() + patience
+        states = [DeliveryState(identified(each, self.name, trusted), each) for each in deliveries]
+        if self.line or (self.versions and self.versions.strict):
+            queue = None  # a message that waits for an earlier one would use up its deliveries
 
-    async def _see_through(self, courses: Sequence[Course], patience: float) -> None:
-        """Run deliveries to their ends, and tell them."""
-        started = self.clock.monotonic()
-        deadline = started + patience
+        async def run(some: Sequence[DeliveryState]) -> None:
+            invocation = Invocation(self, self._turns, deadline)
+            await self._retries.run(some, invocation.try_once, deadline, queue)
+            await invocation.release_claims()
 
-        async def run(some: Sequence[Course]) -> None:
-            settle = partial(self._settle_one if len(some) == 1 else self._settle_many, deadline=deadline)
-            left = deadline - self.clock.monotonic()
-            await hold(self, self.holding, self._failures, some, settle, left, probe=not self.effects)
-
-        try:
-            await (self._sessions.run(courses, run, deadline) if self._sessions else run(courses))
-        except asyncio.CancelledError as error:  # may come before a delivery is taken in, and is its end all the same
-            for course in courses:
-                course.error = course.error or error
-            raise
-        finally:
-            seconds = self.clock.monotonic() - started
-            for course in courses:
-                self.hook(course.ended(self.name, seconds))
-
-    async def _settle_one(self, courses: Sequence[Course], deadline: float) -> None:
-        (course,) = courses
-        if intake := await self._take_in(course, Admission(self, deadline)):
-            try:
-                course.outcome = await one.settle(self, intake, Patience(deadline, self.clock, self.random))
-            except (Rejection, Superseded, Contended) as refusal:
-                course.refused(refusal)
-            except BaseException as error:  # noqa: BLE001 - kept with its delivery, which is told of first
-                course.error = error
-
-    async def _settle_many(self, courses: Sequence[Course], deadline: float) -> None:
-        admission = Admission(self, deadline)
-        taken = [(course, intake) for course in courses if (intake := await self._take_in(course, admission))]
-        side_by_side = self if self.effects else replace(self, store=Together(self.store))
-        await many.settle_all(side_by_side, [Underway(course, intake) for course, intake in taken], deadline)
-
-    @staticmethod
-    async def _take_in(course: Course, admission: Admission[M]) -> Intake | None:
-        """Decide what a delivery is; None when that already is its end."""
-        try:
-            return await admission.admit(course)
-        except Rejection as rejection:
-            course.refused(rejection)
-        except Exception as error:  # noqa: BLE001 - a programming error, raised when the others are done
-            course.error = error
-        return None
+        with reporting(states, self.name, self.clock, self.hook):
+            await (self._sessions.run(states, run, deadline) if self._sessions else run(states))
+        return [state.result() for state in states]

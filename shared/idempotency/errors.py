@@ -81,6 +81,12 @@ class TooLarge(Rejection):
     """The body or the staged writes exceed a size limit."""
 
     reason = Reason.TOO_LARGE
+    excess_bytes = 0
+    """A store sets this if a commit exceeds its limit by a known amount, although each of its documents fits."""
+
+
+class Unstorable(ValueError):
+    """A value or id can never be stored. If a handler lets this escape, its message is rejected as `Failed` at once."""
 
 
 class Refused(Rejection):
@@ -131,16 +137,31 @@ class TransientFailure(Exception):
         self.retry_after = retry_after
 
     from_handler = False
-    """Set by the library if the handler raised it and the store did not. `Holding.longest` limits such waits."""
+    """Set by the library if the handler raised it and the store did not."""
+    from_provider = False
+    """Set by the library if an external call or its look-up raised it."""
     waits_for: str | None = None
     """Names what is missing, if known. Messages that wait for the same thing share one time limit."""
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether the database failed. Only such a failure is retried without the limit of `Holding.longest`."""
+        return not (self.from_handler or self.from_provider or isinstance(self, Unresolved))
 
 
 class Doubtful(TransientFailure):
     """A commit's response was lost. The marker shows whether it succeeded."""
 
 
-class Contended(TransientFailure):
+class Unresolved(TransientFailure):
+    """The database responds, but this message cannot be committed yet. The text never quotes the message's body."""
+
+
+class Released(TransientFailure):
+    """The retry policy has released the message. The function must return without settling it."""
+
+
+class Contended(Unresolved):
     """Another worker holds the message's claim. Retry later."""
 
 

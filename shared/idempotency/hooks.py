@@ -31,7 +31,7 @@ class DeliveryEnded:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retrying:
-    """Hook event: an attempt failed and will be retried within the invocation."""
+    """Hook event: an attempt failed and will be retried."""
 
     consumer: str
     """The consumer's name."""
@@ -42,7 +42,9 @@ class Retrying:
     cause: Exception
     """What went wrong."""
     delay: float
-    """Seconds until the next attempt."""
+    """Seconds until the next attempt. For a released message it is the lock duration, which is an upper limit."""
+    released: bool = False
+    """Whether the message is left to the broker, which redelivers it when its lock expires."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +97,7 @@ class Parked:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Held:
-    """Hook event: an unexpected exception outlasted the retry budget. The message must be redelivered."""
+    """Hook event: an invocation ends with an unexpected exception, so its message will be redelivered."""
 
     consumer: str
     """The consumer's name."""

@@ -99,6 +99,8 @@ class CosmosStore:
         """Return a document, or None if it is missing or expired. `bookmark` is a session token for the read."""
         check_partition(partition)
         check_id(id)
+        if id in (".", ".."):  # a point read has the id in its URL, where these would be taken for path segments
+            return (await self.read_many(partition, [id], bookmark=bookmark)).get(id)
         trips = RoundTrips("read", self.container.id, self.clock, self._session)
         key, token = self._key.value(partition), self._session.token(bookmark)
         try:

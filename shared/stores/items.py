@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..idempotency import Delete, Document, Malformed, Operation, Place, TooLarge, Upsert
+from ..idempotency.errors import Unstorable
 from ..idempotency.partition_key import MAX_EXACT_INTEGER, PartitionKey
 from ..idempotency.store import TTL
 
@@ -72,7 +73,8 @@ class Intake:
         """Return the document for each operation, with its partition key and TTL filled in, or None for a delete.
 
         Raises `TooLarge` if a limit is exceeded. Raises `Malformed` for invalid Unicode, which is assumed to come from
-        the incoming message. `ValueError` and `TypeError` indicate a bug in the calling code.
+        the incoming message, and `Unstorable` for a number that cannot be stored. Any other `ValueError` or `TypeError`
+        indicates a bug in the calling code.
         """
         check_partition(partition)
         if not operations:
@@ -118,9 +120,10 @@ class Intake:
                 raise TooLarge(f"Document {operation.id} measures {size} bytes; the limit is {self.limits.item_bytes}.")
             total += size + len(operation.id.encode()) + _ENVELOPE_BYTES
         if total > self.limits.request_bytes:
-            raise TooLarge(
-                f"The commit measures {total} bytes with its envelope; the limit is {self.limits.request_bytes}."
-            )
+            limit = self.limits.request_bytes
+            error = TooLarge(f"The commit measures {total} bytes with its envelope; the limit is {limit}.")
+            error.excess_bytes = total - limit
+            raise error
 
 
 def as_json(body: Mapping[str, Any]) -> str:
@@ -208,12 +211,12 @@ def _estimate_length(value: object, place: str = "") -> int:
             pass
         case int():
             if abs(value) > MAX_EXACT_INTEGER:
-                raise ValueError(
+                raise Unstorable(
                     f"The integer at {place} exceeds 2^53, so Cosmos DB would round it. Store it as a string."
                 )
         case float():
             if not math.isfinite(value):
-                raise ValueError(f"The number at {place} is not finite: JSON has no such number.")
+                raise Unstorable(f"The number at {place} is not finite: JSON has no such number.")
         case _:
             raise TypeError(f"The {type(value).__name__} at {place} is not JSON serializable.")
     return _LONGEST_NUMBER

@@ -76,6 +76,8 @@ def _message(event: Event, fields: Fields) -> str:
             return f"{event.consumer}: {fields['outcome']} {which}: {why}"
         case DeliveryEnded():
             return f"{event.consumer}: {fields['outcome']} {which}"
+        case Retrying(released=True):
+            return f"{event.consumer}: released {which}, to be retried within {event.delay:.0f} s: {why}"
         case Retrying():
             return f"{event.consumer}: retrying {which} in {event.delay:.2f} s: {why}"
         case SettlementFailed():
@@ -116,6 +118,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
                 **_delivery_fields(event.delivery, event.key),
                 "cause": cause_of(event),
                 "delay": round(event.delay, 4),
+                "released": True if event.released else None,
                 "error": bounded_text(text_of(event.cause)),
             }
         case Held():

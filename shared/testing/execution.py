@@ -13,7 +13,7 @@ from enum import StrEnum
 from functools import partial
 from typing import Any
 
-from ..idempotency import Busy, Doubtful, Outcome, Rejected, TransientFailure
+from ..idempotency import Busy, Doubtful, Outcome, Reason, Rejected, TransientFailure
 from .calls import INVOCATION, Call, CallKind, Invocation, Partition
 from .choices import Choices
 from .messages import PublishedMessage
@@ -240,9 +240,13 @@ class Execution:
         error = attempt.error
         if attempt.ended:
             return
+        failed = [each for each in attempt.outcomes if isinstance(each, Rejected) and each.reason is Reason.FAILED]
         if error and not isinstance(error, TransientFailure) and not attempt.disturbed:
             self.steps.append(Step(attempt.label, f"raises {type(error).__name__}"))
             self._violation = Violation.of_exception(error)
+        elif failed and attempt.count == 1:  # only a value that cannot be stored is rejected as Failed without a retry
+            self.steps.append(Step(attempt.label, "is rejected"))
+            self._violation = Violation("A handler writes a value that cannot be stored.", [failed[0].description])
         elif error or any(isinstance(outcome, Busy) for outcome in attempt.outcomes):
             self.steps.append(Step(attempt.label, f"is abandoned ({type(error).__name__ if error else 'Busy'})"))
             attempt.retrying = True

@@ -1,11 +1,11 @@
 """Passes a Service Bus message to a consumer, and then completes, abandons or dead-letters (settles) the message."""
 
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, timedelta
 from types import MappingProxyType
-from typing import assert_never
+from typing import Any, assert_never
 
 import azure.functions as func
 
@@ -20,6 +20,8 @@ from ..idempotency import (
     Stale,
     TransientFailure,
 )
+from ..idempotency.errors import Released
+from ..idempotency.retries.policy import QueueLimits
 from .auto_complete import expect_completion
 from .cloud_events import deliveries_in
 from .consuming import Consumes
@@ -134,7 +136,11 @@ class MessageRejected(Exception):
 
 
 async def consume[C: Consumes](
-    subscribed: Subscribed[C], message: func.ServiceBusMessage, settlement: Settles | None = None
+    subscribed: Subscribed[C],
+    message: func.ServiceBusMessage,
+    settlement: Settles | None = None,
+    *,
+    limits: QueueLimits | None = None,
 ) -> None:
     """Process a message. If a `settlement` client is given, also complete, dead-letter or abandon the message.
 
@@ -148,16 +154,20 @@ async def consume[C: Consumes](
     message fails, the error is reported to the consumer's `hook` callback but not raised. The message is redelivered
     when its lock expires, and is then skipped as a duplicate. A failure to dead-letter or abandon is reported and
     raised as `SettlementError`.
+
+    With `limits`, the retry policy may release a failing message: this function then returns without settling it. Pass
+    them only if the trigger has `auto_complete_messages=False`, because the host would otherwise complete the message.
     """
     received = deliveries(message, subscribed.source, subscribed.consumer.max_body_bytes)
     addressed = [delivery for delivery in received if is_for(subscribed.consumer.name, delivery)]
     lock_renewal: AbstractAsyncContextManager[None] = nullcontext()
     if settlement and subscribed.session_lock and message.session_id:
         lock_renewal = kept_locked(settlement, message.session_id, subscribed.session_lock)
-    with subscribed.observe(subscribed.consumer.name, subscribed.source, addressed):
+    options: dict[str, Any] = {"queue": limits} if limits and settlement else {}  # a custom consumer has no such option
+    with suppress(Released), subscribed.observe(subscribed.consumer.name, subscribed.source, addressed):
         async with lock_renewal:
             # The body may be a batch of events. If one fails, the rest still run. All share one time limit for retries.
-            outcomes = await subscribed.consumer.consume_all(addressed, patience=PATIENCE)
+            outcomes = await subscribed.consumer.consume_all(addressed, patience=PATIENCE, **options)
             settled = settlement_of(outcomes)
             if settlement:
                 await _settle(subscribed, message, settlement, settled)

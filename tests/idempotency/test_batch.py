@@ -146,7 +146,6 @@ async def test_entities_as_markers_fill_a_commit():
 
 
 async def test_handlers_run_once_for_each_event_of_a_large_batch(bench):
-    """And once more for each that has no place in a commit any more."""
     runs = []
 
     async def counted(message, work):
@@ -154,7 +153,7 @@ async def test_handlers_run_once_for_each_event_of_a_large_batch(bench):
         return await add(message, work)
 
     await bench.consumer(handler=counted).consume_all(many(120))
-    assert len(runs) == 122
+    assert len(runs) == 120
 
 
 async def test_what_a_commit_has_removed_is_gone_for_the_next(bench):

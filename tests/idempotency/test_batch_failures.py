@@ -42,7 +42,10 @@ async def test_markers_promised_and_never_found_are_transient(bench):
     async def read_many(partition, ids, *, bookmark=None):
         return {}
 
-    bench.store.read_many = read_many
+    async def read(partition, id, *, bookmark=None):
+        return await bench.memory.read(partition, id) if id == "account" else None
+
+    bench.store.read_many, bench.store.read = read_many, read
     with pytest.raises(TransientFailure, match="not yet readable"):
         await bench.consumer().consume_all(many(3), patience=5)
 
@@ -283,7 +286,7 @@ async def test_a_groups_reads_carry_the_bookmark_of_what_refused_it(bench):
     bench.store.bookmarks.clear()
     bench.store.on_commit = [PreconditionFailed("etag", index=3, bookmark="lsn 9")]
     await bench.consumer().consume_all([delivery(message_id=f"n{n}") for n in range(2)])
-    assert bench.store.bookmarks == [None, "lsn 9"]
+    assert bench.store.bookmarks == [None, "lsn 9", "lsn 9"]  # the check for a tombstone, and the handler's read
 
 
 async def test_races_are_counted_anew_after_a_commit(bench):

@@ -133,6 +133,7 @@ async def test_a_marker_promised_and_never_found_is_transient(bench):
     """If it stays invisible the delivery is given back; it is not processed and not called a duplicate."""
     consumer = bench.consumer()
     await consumer.consume(delivery())
+    bench.store.on_commit = [Conflict("there", index=0)]  # without a bookmark, no read can prove that it is absent
 
     async def read(partition, id, *, bookmark=None):
         return await bench.memory.read(partition, id) if id == "account" else None

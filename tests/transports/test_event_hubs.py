@@ -1,6 +1,5 @@
 """Tests that an Event Hubs batch succeeds only if every event was either processed or stored as rejected (parked)."""
 
-from asyncio import CancelledError
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -33,6 +32,7 @@ from tests.clock import ManualClock
 from tests.event_batches import FIRST, HUB, PARTITION, Sent, batch, context, movement, movement_body
 from tests.faulty_store import FaultyStore
 from tests.handlers import StockMovement, record_movement, sku_of
+from tests.idempotency.effects.test_effects import WorkerDied
 
 
 @dataclass
@@ -309,13 +309,13 @@ async def test_a_batch_is_retried_while_another_worker_has_claimed_one_event(war
     """
 
     async def die(_: str) -> str:
-        raise CancelledError
+        raise WorkerDied
 
     async def call_provider(key: str) -> str:
         return key
 
     sent = movements(3)
-    with pytest.raises(CancelledError):
+    with pytest.raises(WorkerDied):
         await warehouse.receive(sent[1], **with_effect(die), claims=Claims(lease=timedelta(seconds=2 * PATIENCE)))
     with pytest.raises(TransientFailure, match="claimed by another worker"):
         await warehouse.receive(*sent, **with_effect(call_provider))

@@ -1,7 +1,6 @@
 """Tests how each kind of Service Bus message is processed, and whether it is completed, abandoned or dead-lettered."""
 
 import re
-from asyncio import CancelledError
 from collections import Counter
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
@@ -30,6 +29,7 @@ from tests import examples
 from tests.clock import ManualClock
 from tests.faulty_store import FaultyStore
 from tests.handlers import PlaceOrder, order_id_of, place_order
+from tests.idempotency.effects.test_effects import WorkerDied
 from tests.settlement_service import SettlementService, client_of, serving
 
 
@@ -314,10 +314,10 @@ async def test_a_message_claimed_by_another_worker_is_abandoned(shop: Shop) -> N
     """
 
     async def die(_: str) -> str:
-        raise CancelledError
+        raise WorkerDied
 
     claimed = with_effect(die) | {"claims": Claims(lease=timedelta(seconds=3 * PATIENCE))}
-    with pytest.raises(CancelledError):
+    with pytest.raises(WorkerDied):
         await shop.receive(**claimed)
     await shop.receive(examples.service_bus_message(delivery_count=2), **claimed)
     assert shop.service.settled == [("abandon",)]

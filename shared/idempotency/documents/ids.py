@@ -1,5 +1,6 @@
 """Which ids documents may have: those that every store can keep, and that are nobody else's."""
 
+from ..errors import Unstorable
 from ..markers.marker import MARKER_PREFIX
 
 OUTBOX_PREFIX = "outbox-"
@@ -18,13 +19,13 @@ def document_id(id: object) -> str:
         problem = f"A document id must be a string, not {type(id).__name__}. Convert it with str(...)."
         raise ValueError(problem)
     if any(character in id for character in _FORBIDDEN):
-        raise ValueError(f"Document id {id[:40]!r} contains one of {_FORBIDDEN}: use a digest or an encoding.")
+        raise Unstorable(f"Document id {id[:40]!r} contains one of {_FORBIDDEN}: use a digest or an encoding.")
     try:
         size = len(id.encode())
     except UnicodeEncodeError:
-        raise ValueError(f"Document id {id[:40]!r} is not valid Unicode.") from None
+        raise Unstorable(f"Document id {id[:40]!r} is not valid Unicode.") from None
     if size > _MAX_BYTES:
-        raise ValueError(f"Document id {id[:40]!r}… is longer than {_MAX_BYTES} bytes: use a digest.")
+        raise Unstorable(f"Document id {id[:40]!r}… is longer than {_MAX_BYTES} bytes: use a digest.")
     if id.startswith((MARKER_PREFIX, OUTBOX_PREFIX)):
         raise ValueError(f"Document ids that begin with {MARKER_PREFIX!r} or {OUTBOX_PREFIX!r} belong to the library.")
     return id

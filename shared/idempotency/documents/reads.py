@@ -1,4 +1,4 @@
-"""What one unit of work has read: one version of each document, and whether those versions were current."""
+"""What the handlers of one group have read: one version of each document, and whether those versions were current."""
 
 from collections.abc import Mapping, Sequence
 
@@ -18,7 +18,15 @@ class StaleRead(PreconditionFailed):
 class Reads:
     """The read set. Every method raises the store's `TransientFailure`."""
 
-    def __init__(self, store: Store, partition: str, bookmark: str | None) -> None:
+    def __init__(
+        self,
+        store: Store,
+        partition: str,
+        bookmark: str | None,
+        uncommitted: Mapping[str, Document | None] | None = None,
+    ) -> None:
+        """`uncommitted` holds the writes of earlier messages of the group. They take precedence over the store."""
+        self._uncommitted = {} if uncommitted is None else uncommitted
         self._store = store
         self._partition = partition
         self._bookmark = bookmark
@@ -26,23 +34,30 @@ class Reads:
         self._confirmed = False
         self._latest: str | None = None
         self.documents: dict[str, Document | None] = {}
-        """By id; None for one that was absent."""
+        """The documents that were read from the store, by id. An absent one is None."""
 
     @property
     def has_queries(self) -> bool:
         return bool(self._queries)
 
+    def version(self, id: str) -> Document | None:
+        """Return a document that has been loaded, or None if it is absent."""
+        return self._uncommitted[id] if id in self._uncommitted else self.documents[id]
+
     async def load(self, id: str) -> None:
         """Read a document unless it is known. Of two concurrent reads, the first response counts."""
-        if id not in self.documents:
+        if id not in self.documents and id not in self._uncommitted:
             self.documents.setdefault(id, await self._store.read(self._partition, id, bookmark=self._bookmark))
 
-    async def load_matching(self, where: Where, limit: int) -> None:
-        """Read the documents that match a filter. Known documents keep their version."""
+    async def load_matching(self, where: Where, limit: int) -> list[Document]:
+        """Read the documents that match a filter, and return all known documents. Known ones keep their version."""
+        limit += len(self.documents.keys() | self._uncommitted.keys())  # each may match in the store and not here
         found = await find(self._store, self._partition, where, limit=limit, bookmark=self._bookmark)
         self._queries.append((dict(where), limit, {document.id: document.etag for document in found}))
         for document in found:
             self.documents.setdefault(document.id, document)
+        known = map(self.version, self.documents.keys() | self._uncommitted.keys())
+        return [each for each in known if each]
 
     async def peek(self, ids: Sequence[str], bookmark: str | None) -> Mapping[str, Document]:
         """Read documents without adding them to the read set."""

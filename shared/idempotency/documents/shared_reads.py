@@ -11,7 +11,7 @@ _REQUESTS_AT_ONCE = 8
 """Enough to hide a round trip, few enough for one connection pool and one instance."""
 
 
-class Together:
+class SharedReads:
     """The `Store` that they see."""
 
     def __init__(self, store: Store) -> None:

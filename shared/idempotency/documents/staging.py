@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from inspect import markcoroutinefunction
 from typing import Any
 
-from ..errors import TooLarge, TransientFailure
+from ..errors import TooLarge, TransientFailure, Unresolved
 from ..markers.marker import FIELD
 from ..markers.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
 from ..partition_key import partition_key_of
@@ -17,6 +17,7 @@ from .awaits import Awaits, Pending
 from .expiry import has_inherited_ttl, with_ttl_tied_to_id
 from .filters import check_filter, matches
 from .ids import document_id
+from .merging import UNCOMMITTED
 from .reads import Reads
 
 
@@ -34,11 +35,14 @@ class _Fleeting:
 class Documents:
     """The documents of one partition, as they will be after the commit."""
 
-    def __init__(self, store: Store, partition: str, bookmark: str | None) -> None:
+    def __init__(self, store: Store, partition: str, bookmark: str | None, reads: Reads | None = None) -> None:
         self._partition = partition
         self._partition_key = partition_key_of(store)
-        self._reads = Reads(store, partition, bookmark)
-        self._read = self._reads.documents
+        self._reads = reads or Reads(store, partition, bookmark)
+        self._read: dict[str, Document | None] = {}
+        self._unanswered: set[str] = set()
+        self._failed_read: TransientFailure | None = None
+        self._is_closed = False
         self._staged: dict[str, Operation | _Fleeting] = {}
         self._guards: dict[str, list[Operation]] = {}
         self.awaits = Awaits()
@@ -54,11 +58,14 @@ class Documents:
         A later write to this document commits only if it is still as it was read; otherwise the handler runs again.
         `for_update` applies that condition even if the handler does not write it, at the cost of a write.
         """
+        self._check_open()
         return self.awaits.expect("get", self._get(id, for_update))
 
     async def _get(self, id: str, for_update: bool) -> dict[str, Any] | None:
-        if document_id(id) not in self._staged:
-            await self._ask(self._reads.load(id))
+        if document_id(id) not in self._staged and id not in self._read:
+            self._unanswered.add(id)
+            await self._read_for_handler(self._reads.load(id))
+            self._read.setdefault(id, self._reads.version(id))
         if for_update:
             self._guard(id)
         body = self._current(id)
@@ -74,12 +81,15 @@ class Documents:
         Write a nested field as `"guest.name"`. Each result counts as read with `get`. A document that another message
         adds before the commit is not detected. Raises `TooLarge` if more than `limit` (at most 1,000) match.
         """
+        self._check_open()
         return self.awaits.expect("find", self._find(to_json(where or {}), limit, for_update))
 
     async def _find(self, where: Where, limit: int, for_update: bool) -> list[dict[str, Any]]:
         check_filter(where, limit)
-        # Each known document may match in the store and not here.
-        await self._ask(self._reads.load_matching(where, limit + 1 + len(self._read.keys() | self._staged.keys())))
+        # Each staged document may match in the store and not here.
+        for each in await self._read_for_handler(self._reads.load_matching(where, limit + 1 + len(self._staged))):
+            if matches(self._whole(each), where) or each.id in self._staged:
+                self._read.setdefault(each.id, each)
         bodies = map(self._current, sorted(self._read.keys() | self._staged.keys()))
         found = [_without_marker(body) for body in bodies if body and matches(body, where)]
         if len(found) > limit:
@@ -122,6 +132,18 @@ class Documents:
         else:
             raise ValueError(f"Document {id!r} is staged by an upsert without a read: get it first to delete it.")
 
+    def close(self) -> None:
+        """Refuse any further use. The consumer calls this when the handler has ended."""
+        self._is_closed = True
+
+    def raise_failed_read(self) -> None:
+        """Fail the run if the handler went on without a document that it had asked for."""
+        if self._failed_read:
+            raise self._failed_read
+        for id in self._unanswered:
+            if id not in self._read and isinstance(self._staged.get(id), Upsert):
+                raise Unresolved(f"The handler stopped waiting for document {id}, and would have overwritten it.")
+
     @property
     def operations(self) -> list[Operation]:
         """What to commit: the staged writes in order, then the guards of documents that are only read."""
@@ -153,8 +175,9 @@ class Documents:
         await self._ask(self._reads.confirm())
 
     def go_on_from(self, committed: Mapping[str, Document]) -> None:
-        """Treat documents as read: the previous commit of the batch left them so."""
-        self._read.update(committed)
+        """Treat documents as read, because their stored version is known."""
+        self._reads.documents.update(committed)
+        self._read.update({id: self._reads.version(id) for id in committed})
 
     def read_in(self, operations: Sequence[Operation], etags: Sequence[str] | None) -> dict[str, Document]:
         """The documents that were read here, as a commit left them. Empty if the store returns no etags."""
@@ -174,12 +197,29 @@ class Documents:
             self.failure = failure
             raise
 
+    async def _read_for_handler[T](self, request: Awaitable[T]) -> T:
+        try:
+            return await request
+        except TransientFailure as failure:
+            self.failure = self._failed_read = failure
+            raise
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise RuntimeError(
+                "The handler has already ended, so this call on `work` would have been lost. "
+                "Await every task that uses `work` before the handler returns."
+            )
+
+    def _whole(self, document: Document) -> Body:
+        return self._as_stored(document.whole) if document.etag == UNCOMMITTED else document.whole
+
     def _current(self, id: str) -> Body | None:
         match self._staged.get(id):
             case Create(body=body) | Upsert(body=body) | Replace(body=body):
                 return None if is_tombstone(body) else self._as_stored(body)
             case None if read := existing(self._read.get(id)):
-                return read.whole
+                return self._whole(read)
         return None
 
     def _require(self, id: str) -> None:
@@ -190,6 +230,7 @@ class Documents:
         raise LookupError(f"Document {id!r} was not read or does not exist: get it before you replace or delete it.")
 
     def _stage(self, id: str, operation: Operation | _Fleeting) -> None:
+        self._check_open()
         self._staged[id] = operation
         self._guards.pop(id, None)
         self.writes += 1

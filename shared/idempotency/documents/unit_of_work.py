@@ -17,11 +17,12 @@ from ..outcome import Json
 from ..store import Store, Upsert
 from .awaits import Pending
 from .ids import OUTBOX_PREFIX
+from .reads import Reads
 from .staging import Documents
 
 
 class UnitOfWork(Documents):
-    """The writes of one message, or of several that share a commit. A handler stages; the consumer commits."""
+    """The reads and writes of one run of a handler. The handler stages writes, and the consumer commits them."""
 
     def __init__(
         self,
@@ -32,13 +33,13 @@ class UnitOfWork(Documents):
         publishes: Sequence[Destination] = (),
         effects: Effects | None = None,
         origin: Origin | None = None,
+        reads: Reads | None = None,
     ) -> None:
         """The consumer creates it. `bookmark` comes from a failed commit, so that reads see the conflicting write."""
-        super().__init__(store, partition, bookmark)
+        super().__init__(store, partition, bookmark, reads)
         self._publishes = {destination.name: destination for destination in publishes}
         self._effects = effects
         self._origin = origin
-        self._sequence = 0
         self.published: list[tuple[str, str]] = []
         """What the message at work has published: destinations and message ids, in order."""
 
@@ -69,6 +70,7 @@ class UnitOfWork(Documents):
         Raises `LookupError` for an undeclared destination and `ValueError` for a repeated name. See also
         `OutboxMessage.check`.
         """
+        self._check_open()
         destination = self._publishes.get(message.destination)
         if destination is None:
             raise LookupError(
@@ -77,12 +79,11 @@ class UnitOfWork(Documents):
             )
         message.check(destination)
         id = message_id(self.origin, message, len(self.published))
-        document = unsent_document(self.origin, message, id, sequence=self._sequence)
+        document = unsent_document(self.origin, message, id, sequence=len(self.published))
         if (staged := OUTBOX_PREFIX + id) in self._staged:
             raise ValueError(f"A message named {message.name!r} is published already: give each its own name.")
         # Over what may be left of an earlier life: after the retention window a message causes the same ones again.
         self._staged[staged] = Upsert(staged, document)
-        self._sequence += 1
         id = message.message_id or id
         self.published.append((message.destination, id))
         return id
@@ -95,11 +96,13 @@ class UnitOfWork(Documents):
         In a loop, pass each item's id as `key`. Each call costs one store round trip. Raises what `perform` raises,
         and `Uncertain` if the outcome of an earlier call cannot be determined.
         """
+        self._check_open()
         if isinstance(self._effects, RecordedEffects):
             perform = EffectCallable.of(perform)  # now: under `gather`, the loop has ended before any step starts
         return self.awaits.expect("effect", self._effect(name, perform, key))
 
     async def _effect(self, name: str, perform: Perform, key: str | int | None) -> Json:
+        self.raise_failed_read()  # the request may have been computed from a default value
         if self._effects is not None and key is None:
             return await self._step(self._effects.effect(name, perform))
         return await self._step(self._recorded(name).effect(name, perform, key))
@@ -110,6 +113,7 @@ class UnitOfWork(Documents):
 
         Use it on a branch that skips the effect, to reverse what an earlier run did. The commit then accounts for it.
         """
+        self._check_open()
         return self.awaits.expect("completed_effect", self._completed_effect(name, key))
 
     async def _completed_effect(self, name: str, key: str | int | None) -> Done | None:

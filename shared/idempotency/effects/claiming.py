@@ -3,14 +3,14 @@
 from contextlib import suppress
 from dataclasses import replace
 
-from ..config import Parts
+from ..config import ConsumerConfig
+from ..conflicts import MarkerConflict
 from ..errors import Rejection, Superseded, TransientFailure, Unaccounted, Uncertain
-from ..identity.identified_message import Intake
+from ..identity.identified_message import IdentifiedMessage
 from ..markers.marker import Marker
-from ..retries.attempts import MarkerConflict
 from ..store import Document, Operation
 from .declaration import unaccounted
-from .lease import Lease
+from .lease import Lease, provider_failure
 from .scope import EffectScope
 from .steps import Steps
 
@@ -21,22 +21,22 @@ class Claiming[M]:
     Its methods raise `MarkerConflict` when the handler has to run again, because the claim is not what the run assumed.
     """
 
-    def __init__(self, parts: Parts[M], intake: Intake) -> None:
-        self._parts = parts
-        self._intake = intake
-        self._lease = Lease(parts, intake)
-        self._steps = Steps(parts, intake, self._lease)
+    def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage) -> None:
+        self._config = config
+        self._message = message
+        self._lease = Lease(config, message)
+        self._steps = Steps(config, message, self._lease)
         self._scope: EffectScope[M] | None = None  # of the last run, unless another owner's claim has outdated it
 
     def scope(self) -> EffectScope[M]:
         """Start a run of the handler."""
-        self._scope = EffectScope(self._parts.name, self._parts.effects, self._steps)
+        self._scope = EffectScope(self._config.name, self._config.effects, self._steps)
         return self._scope
 
     def saw(self, document: Document | None, marker: Marker | None) -> None:
         """Take note of the marker document, which allows this delivery to run."""
         etag = document.etag if document else None
-        if marker and marker.attempt_id != self._intake.attempt_id and etag != self._lease.etag:
+        if marker and marker.attempt_id != self._message.attempt_id and etag != self._lease.etag:
             self._steps.adopt(marker.effects)
             self._scope = None
         self._lease.etag = etag
@@ -101,7 +101,7 @@ class Claiming[M]:
             await self._lease.write(steps.records)
             if not await steps.look_up(step):
                 if step in scope.attempted and steps.is_repeatable(step):
-                    raise TransientFailure("An effect is in doubt. It will be retried with the same idempotency key.")
+                    raise provider_failure("An effect is in doubt. It will be retried with the same idempotency key.")
                 raise steps.uncertain(step)
         unused = steps.done() - scope.received
         if unused & scope.attempted:  # the handler went on as if the call had failed; the next run gets its result

@@ -11,12 +11,12 @@ from datetime import timedelta
 from typing import Any
 
 from ..clock import until_done
-from ..config import Parts
+from ..config import ConsumerConfig
+from ..conflicts import MarkerConflict
 from ..errors import CommitConflict, Doubtful, Rejection, TransientFailure
-from ..identity.identified_message import Intake
+from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import Claim, EffectRecord
 from ..markers.placement import marker_in
-from ..retries.attempts import MarkerConflict
 from ..store import Create, Operation, Replace
 
 _RENEWALS = 3
@@ -25,6 +25,12 @@ _RENEWALS = 3
 
 class CallTimeout(TransientFailure):
     """A call was cancelled without a response. Its request may still reach the provider."""
+
+
+def provider_failure(description: str) -> TransientFailure:
+    failure = TransientFailure(description)
+    failure.from_provider = True
+    return failure
 
 
 def over_claim(operations: list[Operation], etag: str | None) -> list[Operation]:
@@ -38,13 +44,13 @@ def over_claim(operations: list[Operation], etag: str | None) -> list[Operation]
 class Lease[M]:
     """Makes or takes over the claim of one delivery, renews it, and gives it up."""
 
-    def __init__(self, parts: Parts[M], intake: Intake) -> None:
+    def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage) -> None:
         self.etag: str | None = None
         """Of what stands where the marker belongs, as far as we know; None while nothing does."""
         self.is_held = False
         """Whether others may be waiting for us."""
-        self._parts = parts
-        self._intake = intake
+        self._config = config
+        self._message = message
         self._ends = 0.0  # on the clock's monotonic scale
         self._effects: Mapping[str, EffectRecord] = {}
         self._lost_a_response = False
@@ -52,7 +58,7 @@ class Lease[M]:
     @property
     def has_expired(self) -> bool:
         """Whether the last confirmed write is too old to start a call on."""
-        return self._parts.clock.monotonic() >= self._ends
+        return self._config.clock.monotonic() >= self._ends
 
     def over(self, operations: list[Operation]) -> list[Operation]:
         """A commit whose first operation creates the marker. Over a claim, it replaces the one we know and no other."""
@@ -67,18 +73,18 @@ class Lease[M]:
         closed: bool = False,
     ) -> None:
         """Make, take over, renew or give up the claim. Raises `MarkerConflict` when somebody else has written it."""
-        parts, intake, lease = self._parts, self._intake, self._parts.claims.lease
-        now, started = parts.clock.now(), parts.clock.monotonic()
+        config, message, lease = self._config, self._message, self._config.claims.lease
+        now, started = config.clock.now(), config.clock.monotonic()
         claim = Claim(until=now + lease, released=released, refusal=refusal, closed=closed)
-        marker = replace(intake.marker(None, now), effects=effects, claim=claim)
-        await self._commit(parts.placement.with_marker(intake.marker_id, marker, ()))
+        marker = replace(message.marker(None, now), effects=effects, claim=claim)
+        await self._commit(config.placement.with_marker(message.marker_id, marker, ()))
         self.is_held = not released and refusal is None
         self._ends, self._effects = started + lease.total_seconds(), dict(effects)
 
     async def _commit(self, operations: list[Operation]) -> None:
         while True:
             try:
-                (self.etag,) = await self._parts.store.commit(self._intake.partition, self.over(operations))
+                (self.etag,) = await self._config.store.commit(self._message.partition, self.over(operations))
             except Doubtful:
                 self._lost_a_response = self.is_held = True
                 raise
@@ -91,10 +97,10 @@ class Lease[M]:
 
     async def _recover_etag(self, bookmark: str | None) -> bool:
         """Whether a conflict was with our own write, whose response was lost. If so, continue from that write."""
-        intake = self._intake
-        document = await self._parts.store.read(intake.partition, intake.marker_id, bookmark=bookmark)
+        message = self._message
+        document = await self._config.store.read(message.partition, message.marker_id, bookmark=bookmark)
         marker = marker_in(document)
-        is_ours = marker and marker.attempt_id == intake.attempt_id and marker.claim and not marker.claim.refusal
+        is_ours = marker and marker.attempt_id == message.attempt_id and marker.claim and not marker.claim.refusal
         if not is_ours or document is None or document.etag == self.etag:
             return False
         self.etag = document.etag
@@ -106,10 +112,10 @@ class Lease[M]:
         The call ends with its deadline, and with the claim: whoever takes over must not meet it. Raises
         `TransientFailure` then, and `MarkerConflict` when the claim has been taken over already.
         """
-        clock, calling = self._parts.clock, asyncio.ensure_future(call)
+        clock, calling = self._config.clock, asyncio.ensure_future(call)
         patience = deadline.total_seconds()
         latest = clock.monotonic() + patience
-        pause = self._parts.claims.lease.total_seconds() / _RENEWALS
+        pause = self._config.claims.lease.total_seconds() / _RENEWALS
         try:
             while not calling.done():
                 left = min(latest, self._ends) - clock.monotonic()
@@ -120,6 +126,9 @@ class Lease[M]:
                 if left > pause and not calling.done():
                     await self._renew(calling)
             return calling.result()
+        except TransientFailure as failure:
+            failure.from_provider = True
+            raise
         finally:
             if calling.cancel():
                 await asyncio.wait({calling})

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Iterable
 
 from ..clock import Clock, until_done
-from ..config import Parts, passed
+from ..config import ConsumerConfig, passed
 from ..errors import CommitConflict, Rejection, TransientFailure
 from ..hooks import ClaimLeft
 from ..markers.marker import FIELD
@@ -24,20 +24,20 @@ _MOST_UPDATES = 1_000
 """Claims that one run updates. Claims that need no update do not count, so every run gets further."""
 
 
-async def reconcile[M](store: ClaimStore, consumers: Iterable[Parts[M]]) -> None:
+async def reconcile[M](store: ClaimStore, consumers: Iterable[ConsumerConfig[M]]) -> None:
     """Look up the in-doubt calls of a container's expired claims, and report each claim as `ClaimLeft`.
 
     `consumers` keep their markers in `store`. Raises `TransientFailure` if the store is unavailable. Unexpected
     exceptions from look-ups are raised at the end, as an `ExceptionGroup`.
     """
-    by_name = {parts.name: parts for parts in consumers}
+    by_name = {config.name: config for config in consumers}
     if not by_name:
         return
     updates, silent, bugs = 0, set[Effect](), list[Exception]()
     async for left in listed_claims(store, max(map(passed, by_name.values()))):
-        parts = by_name.get(left.marker.consumer)
-        if parts and not left.claim.is_live(passed(parts)):
-            updates += await _see_to(store, parts, left, silent, bugs)
+        config = by_name.get(left.marker.consumer)
+        if config and not left.claim.is_live(passed(config)):
+            updates += await _see_to(store, config, left, silent, bugs)
             if updates >= _MOST_UPDATES:
                 break
     if bugs:
@@ -45,25 +45,25 @@ async def reconcile[M](store: ClaimStore, consumers: Iterable[Parts[M]]) -> None
 
 
 async def _see_to[M](
-    store: Store, parts: Parts[M], left: StoredClaim, silent: set[Effect], bugs: list[Exception]
+    store: Store, config: ConsumerConfig[M], left: StoredClaim, silent: set[Effect], bugs: list[Exception]
 ) -> bool:
     """Find out what can be found out, write it down, and tell what is left. Returns whether the claim was updated.
 
     `silent`: effects whose other side does not answer; it is asked again in the next run.
     """
     marker, effects, refusal = left.marker, dict(left.marker.effects), left.claim.refusal
-    transient: tuple[type[Exception], ...] = (TransientFailure, *parts.transient)
+    transient: tuple[type[Exception], ...] = (TransientFailure, *config.transient)
     for step, record in marker.effects.items():
-        effect, key = effect_of(parts.effects, step, record), idempotency_key(left.partition, marker.key, step)
+        effect, key = effect_of(config.effects, step, record), idempotency_key(left.partition, marker.key, step)
         if not record.in_doubt or left.claim.refusal or effect in silent:
             continue
         try:
-            if found := await _ask(effect, key, parts.clock):
+            if found := await _ask(effect, key, config.clock):
                 effects[step] = with_result(effects, step, found.result)
             else:
                 del effects[step]
         except (CannotSay, Rejection):
-            if not (effect and effect.is_honoured(record, parts.clock.now(), parts.claims.skew)):
+            if not (effect and effect.is_honoured(record, config.clock.now(), config.claims.skew)):
                 refusal = refusal or uncertain(step, record, key)
         except transient:
             silent.update({effect} if effect else ())
@@ -78,13 +78,13 @@ async def _see_to[M](
             return False  # its message has come back, or the next run finds out again
         except Rejection as error:
             bugs.append(error)
-    parts.hook(
+    config.hook(
         ClaimLeft(
             consumer=marker.consumer,
             source=marker.source,
             message_id=marker.message_id,
             key=marker.key,
-            seconds=(parts.clock.now() - left.claim.until).total_seconds(),
+            seconds=(config.clock.now() - left.claim.until).total_seconds(),
             needs_a_person=refusal is not None or any(record.invalid for record in effects.values()),
         )
     )

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import cast
 
-from ..config import Parts, passed
+from ..config import ConsumerConfig, passed
 from ..errors import Refused, Rejection, Uncertain
 from ..markers.claims import EffectRecord
 from ..store import ClaimStore, Store
@@ -18,7 +18,7 @@ from .results import storable
 from .stored_claims import StoredClaim, listed_claims
 
 
-async def open_claims[M](consumer: Parts[M]) -> AsyncIterator[StoredClaim]:
+async def open_claims[M](consumer: ConsumerConfig[M]) -> AsyncIterator[StoredClaim]:
     """The consumer's claims that no worker is processing, oldest first. Its store must be a `ClaimStore`."""
     latest = consumer.clock.now() + consumer.claims.lease + consumer.claims.skew
     async for stored in listed_claims(cast(ClaimStore, consumer.store), latest):
@@ -26,14 +26,14 @@ async def open_claims[M](consumer: Parts[M]) -> AsyncIterator[StoredClaim]:
             yield stored
 
 
-async def read_claim[M](consumer: Parts[M], partition: str, marker_id: str) -> StoredClaim | None:
+async def read_claim[M](consumer: ConsumerConfig[M], partition: str, marker_id: str) -> StoredClaim | None:
     """One claim of the consumer, listed or not. None if there is none, or the message has committed."""
     stored = await _read(consumer.store, partition, marker_id)
     return stored if stored and stored.marker.consumer == consumer.name else None
 
 
 async def resolve_effect[M](
-    consumer: Parts[M],
+    consumer: ConsumerConfig[M],
     partition: str,
     marker_id: str,
     step: str,
@@ -65,7 +65,9 @@ async def resolve_effect[M](
         await stored.rewrite(consumer.store, effects, refusal)
 
 
-async def lift_refusal[M](consumer: Parts[M], partition: str, marker_id: str, *, dry_run: bool = False) -> None:
+async def lift_refusal[M](
+    consumer: ConsumerConfig[M], partition: str, marker_id: str, *, dry_run: bool = False
+) -> None:
     """Let a refused or `Unaccounted` message run again: refused steps are retried, completed steps are not."""
     stored = await _idle_claim(consumer, partition, marker_id)
     if isinstance(stored.claim.refusal, Uncertain):
@@ -77,7 +79,7 @@ async def lift_refusal[M](consumer: Parts[M], partition: str, marker_id: str, *,
         await stored.rewrite(consumer.store, effects, None)
 
 
-async def close_claim[M](consumer: Parts[M], partition: str, marker_id: str, *, dry_run: bool = False) -> None:
+async def close_claim[M](consumer: ConsumerConfig[M], partition: str, marker_id: str, *, dry_run: bool = False) -> None:
     """Record that an operator reversed or completed the message's calls by hand. This cannot be undone.
 
     The claim is no longer listed, and copies of the message are `Refused` for the retention window.
@@ -116,7 +118,7 @@ def _resolved(
     return effects, None
 
 
-def _undone_record[M](consumer: Parts[M], stored: StoredClaim, step: str) -> EffectRecord | None:
+def _undone_record[M](consumer: ConsumerConfig[M], stored: StoredClaim, step: str) -> EffectRecord | None:
     """A step that was resolved as not done has no record left, so a correction starts from the declaration."""
     for effect in consumer.effects:
         if step == effect.name:
@@ -131,7 +133,7 @@ async def _read(store: Store, partition: str, marker_id: str) -> StoredClaim | N
     return StoredClaim.of(partition, document) if document else None
 
 
-async def _idle_claim[M](consumer: Parts[M], partition: str, marker_id: str) -> StoredClaim:
+async def _idle_claim[M](consumer: ConsumerConfig[M], partition: str, marker_id: str) -> StoredClaim:
     stored = await read_claim(consumer, partition, marker_id)
     if stored is None:
         raise LookupError(f"No claim {marker_id} in partition {partition}. The message may have committed.")
@@ -142,7 +144,7 @@ async def _idle_claim[M](consumer: Parts[M], partition: str, marker_id: str) -> 
     return stored
 
 
-def _is_idle[M](consumer: Parts[M], stored: StoredClaim) -> bool:
+def _is_idle[M](consumer: ConsumerConfig[M], stored: StoredClaim) -> bool:
     return stored.claim.refusal is not None or not stored.claim.is_live(passed(consumer))
 
 

@@ -4,10 +4,10 @@ import asyncio
 import copy
 from collections.abc import Awaitable, Callable, Sequence
 
+from ..conflicts import MarkerConflict
 from ..errors import TooLarge, Uncertain
 from ..markers.claims import EffectRecord
 from ..outcome import Json
-from ..retries.attempts import MarkerConflict
 from ..warn_once import warn_once
 from .callables import EffectCallable, call_problem
 from .declaration import MAX_STEPS, Done, Effect, Perform, step_id

@@ -6,23 +6,23 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 
-from ..config import Parts
+from ..config import ConsumerConfig
 from ..errors import Rejection, TransientFailure, Uncertain
 from ..hooks import EffectDone
-from ..identity.identified_message import Intake
+from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import EffectRecord
 from .declaration import CannotSay, Effect, NotPerformed, Perform, effect_of, idempotency_key, uncertain, with_result
-from .lease import CallTimeout, Lease
+from .lease import CallTimeout, Lease, provider_failure
 
 
 class Steps[M]:
     """Outlives the runs of the handler. Callers use it for one step at a time."""
 
-    def __init__(self, parts: Parts[M], intake: Intake, lease: Lease[M]) -> None:
+    def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage, lease: Lease[M]) -> None:
         self.records: dict[str, EffectRecord] = {}
         """By step id. A step without a record has certainly not happened."""
-        self._parts = parts
-        self._intake = intake
+        self._config = config
+        self._message = message
         self._lease = lease
         self._witnessed: dict[str, EffectRecord] = {}  # results that the provider gave to this delivery
         self._in_flight_until: dict[str, float] = {}  # of calls that timed out, on the monotonic clock
@@ -33,14 +33,14 @@ class Steps[M]:
 
     async def claim(self, step: str, item: str | None) -> EffectRecord:
         """Store that a call is about to be made."""
-        record = self.records.get(step) or EffectRecord(begun_at=self._parts.clock.now(), item=item)
+        record = self.records.get(step) or EffectRecord(begun_at=self._config.clock.now(), item=item)
         await self._lease.write({**self.records, step: record})
         return record
 
     async def look_up(self, step: str) -> bool:
         """Ask the provider about a claimed step and record its response. False if it cannot say."""
-        clock, record = self._parts.clock, self.records[step]
-        effect, started = effect_of(self._parts.effects, step, record), clock.monotonic()
+        clock, record = self._config.clock, self.records[step]
+        effect, started = effect_of(self._config.effects, step, record), clock.monotonic()
         if effect is None or effect.look_up is None:
             return False
         if (wait := self._in_flight_until.get(step, started) - started) > 0:
@@ -49,8 +49,8 @@ class Steps[M]:
             found = await self._lease.keep(effect.look_up(self._key(step)), effect.deadline)
         except (CannotSay, Rejection):  # a refused look-up says nothing about the call
             return False
-        except tuple(self._parts.transient) as error:
-            raise TransientFailure(f"The look-up of effect {effect.name} raised {type(error).__name__}.") from error
+        except tuple(self._config.transient) as error:
+            raise provider_failure(f"The look-up of effect {effect.name} raised {type(error).__name__}.") from error
         if found:
             self._done(effect, step, found.result, "found", started)
         elif record.in_doubt:
@@ -59,7 +59,7 @@ class Steps[M]:
 
     async def perform(self, effect: Effect, step: str, claimed: EffectRecord, perform: Perform) -> None:
         """Make a claimed call and record its result or refusal. Any other failure is raised."""
-        clock, is_repeat = self._parts.clock, step in self.records
+        clock, is_repeat = self._config.clock, step in self.records
         if is_repeat and not self.is_repeatable(step):
             raise self.uncertain(step)
         if self._lease.has_expired:
@@ -88,9 +88,9 @@ class Steps[M]:
 
     def is_repeatable(self, step: str) -> bool:
         """Whether the provider would still recognise the step's idempotency key."""
-        parts, record = self._parts, self.records[step]
-        effect = effect_of(parts.effects, step, record)
-        return effect is not None and effect.is_honoured(record, parts.clock.now(), parts.claims.skew)
+        config, record = self._config, self.records[step]
+        effect = effect_of(config.effects, step, record)
+        return effect is not None and effect.is_honoured(record, config.clock.now(), config.claims.skew)
 
     def in_doubt(self) -> list[str]:
         """The steps that may or may not have happened."""
@@ -105,10 +105,10 @@ class Steps[M]:
         return uncertain(step, self.records[step], self._key(step))
 
     def _done(self, effect: Effect, step: str, result: object, how: str, started: float) -> None:
-        parts, message = self._parts, self._intake.key.digest
+        config, message = self._config, self._message.key.digest
         self.records[step] = self._witnessed[step] = with_result(self.records, step, result)
-        seconds = parts.clock.monotonic() - started
-        parts.hook(EffectDone(consumer=parts.name, key=message, effect=effect.name, how=how, seconds=seconds))
+        seconds = config.clock.monotonic() - started
+        config.hook(EffectDone(consumer=config.name, key=message, effect=effect.name, how=how, seconds=seconds))
 
     def _key(self, step: str) -> str:
-        return idempotency_key(self._intake.partition, self._intake.key.digest, step)
+        return idempotency_key(self._message.partition, self._message.key.digest, step)

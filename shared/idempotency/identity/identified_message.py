@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from datetime import datetime
 
-from ..errors import Contended, FingerprintMismatch, IdentityMismatch, TransientFailure
-from ..markers.marker import IDENTITY_VERSION, LEGACY_IDENTITY, TRANSITIONS, Marker, Told, Verdict, standing
+from ..errors import Contended, FingerprintMismatch, IdentityMismatch, Unresolved
+from ..markers.marker import IDENTITY_VERSION, LEGACY_IDENTITY, TRANSITIONS, Marker, ReadReason, Verdict, standing
 from ..outcome import Duplicate, Json, Outcome, Processed
 from .delivery import Delivery
 from .fingerprint import OF_BODY, Fingerprint
@@ -12,7 +12,7 @@ from .keys import DeduplicationKey
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Intake:
+class IdentifiedMessage:
     """One delivery on its way through a consumer."""
 
     delivery: Delivery
@@ -31,7 +31,7 @@ class Intake:
     """Of the fields that the consumer compares, where it does not compare all."""
     identity_version: int = IDENTITY_VERSION
     """The rules by which the message was read."""
-    legacy: tuple["Intake", ...] = ()
+    legacy: tuple["IdentifiedMessage", ...] = ()
     """The same key with the content that earlier releases saw."""
 
     def marker(self, result: Json, now: datetime) -> Marker:
@@ -50,7 +50,7 @@ class Intake:
             result=result,
         )
 
-    def judge(self, told: Told, marker: Marker | None, passed: datetime) -> Outcome | None:
+    def judge(self, reason: ReadReason, marker: Marker | None, passed: datetime) -> Outcome | None:
         """What a marker, or its absence, means for this delivery; None means run.
 
         Raises `FingerprintMismatch`, `IdentityMismatch`, or `TransientFailure` for a marker that was promised and is
@@ -59,11 +59,11 @@ class Intake:
         """
         fingerprint = self._comparable(marker)
         seen = standing(marker, key=self.key, fingerprint=fingerprint, attempt_id=self.attempt_id, passed=passed)
-        verdict = TRANSITIONS[told, seen]
+        verdict = TRANSITIONS[reason, seen]
         if verdict is Verdict.RUN:
             return None
         if marker is None:
-            raise TransientFailure(f"Marker {self.marker_id} caused a conflict but is not yet readable.")
+            raise Unresolved(f"Marker {self.marker_id} caused a conflict but is not yet readable.")
         match verdict:
             case Verdict.PROCESSED:
                 return Processed(marker.result)
@@ -80,7 +80,7 @@ class Intake:
                     "exclude it with fingerprint=Ignore(...)."
                 )
             case Verdict.HOLD:
-                raise TransientFailure(
+                raise Unresolved(
                     f"{self.key} was processed, but its fingerprint {marker.fingerprint} cannot be compared by this "
                     "version of the app. Deploy the version that wrote it."
                 )

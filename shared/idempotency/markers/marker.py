@@ -119,12 +119,16 @@ class Standing(StrEnum):
     REFUSED = "refused"
 
 
-class Told(StrEnum):
+class ReadReason(StrEnum):
     """Why we look."""
 
     REDELIVERED = "redelivered"
     CONFLICT = "conflict"
     DOUBT = "doubt"
+
+
+Told = ReadReason
+"""The name in earlier releases."""
 
 
 class Verdict(StrEnum):
@@ -154,14 +158,14 @@ _WHAT_STANDS = {
     Standing.LEFT: Verdict.RUN,
     Standing.REFUSED: Verdict.REFUSE,
 }
-TRANSITIONS: Mapping[tuple[Told, Standing], Verdict] = {
-    (told, standing): verdict for told in Told for standing, verdict in _WHAT_STANDS.items()
+TRANSITIONS: Mapping[tuple[ReadReason, Standing], Verdict] = {
+    (reason, standing): verdict for reason in ReadReason for standing, verdict in _WHAT_STANDS.items()
 } | {
-    (Told.REDELIVERED, Standing.ABSENT): Verdict.RUN,
+    (ReadReason.REDELIVERED, Standing.ABSENT): Verdict.RUN,
     # Nothing was committed. Should the lost commit land after all, our next one meets it: same attempt id.
-    (Told.DOUBT, Standing.ABSENT): Verdict.RUN,
+    (ReadReason.DOUBT, Standing.ABSENT): Verdict.RUN,
     # A conflict promised a marker that a read does not show: a lagging replica or one expiring just now. Never "new".
-    (Told.CONFLICT, Standing.ABSENT): Verdict.LOOK_AGAIN,
+    (ReadReason.CONFLICT, Standing.ABSENT): Verdict.LOOK_AGAIN,
 }
 
 

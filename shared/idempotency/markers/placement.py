@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol
 
 from ..documents.ids import document_id
-from ..errors import IdentityMismatch, NoStableKey, TransientFailure
+from ..errors import IdentityMismatch, NoStableKey, Unresolved
 from ..identity.delivery import Delivery
 from ..identity.keys import DeduplicationKey
 from ..identity.named import named
@@ -104,5 +104,5 @@ def marker_in(document: Document | None) -> Marker | None:
         return Marker.from_json(document.body[FIELD])
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         if is_newer(document.body[FIELD]):
-            raise TransientFailure(f"Marker {document.id} was written by a newer version of the app.") from error
+            raise Unresolved(f"Marker {document.id} was written by a newer version of the app.") from error
         raise IdentityMismatch(f"Document {document.id} already exists, and its {FIELD} field is invalid.") from error

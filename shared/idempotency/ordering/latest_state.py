@@ -13,18 +13,17 @@ from datetime import UTC, datetime
 from functools import partial
 
 from ..clock import Clock, SystemClock
-from ..delivery_state import Course
+from ..delivery_state import DeliveryState, reporting
 from ..documents.ids import document_id
-from ..errors import CommitConflict, Doubtful, IdentityMismatch, Malformed, Rejection, TooLarge, TransientFailure
+from ..errors import CommitConflict, Doubtful, IdentityMismatch, Malformed, TooLarge, TransientFailure
 from ..hooks import Hook, silent
 from ..identity.delivery import Delivery
 from ..identity.named import named_partition
 from ..identity.resend import identified
 from ..outcome import Outcome, Processed, Stale
-from ..retries.backoff import Patience
-from ..retries.history import Failures
-from ..retries.loop import hold
-from ..retries.policy import Holding
+from ..retries.backoff import Backoff
+from ..retries.loop import Retries
+from ..retries.policy import Holding, QueueLimits
 from ..serialization import to_json
 from ..store import Body, Create, Replace, Store
 from ..store_features import latest_bookmark
@@ -63,7 +62,7 @@ type _Place = tuple[str, str]
 class _Candidate:
     """An event that may be the newest of its document."""
 
-    course: Course
+    tracked: DeliveryState
     place: _Place
     state: State
 
@@ -100,66 +99,63 @@ class LatestStateConsumer[M]:
     """Whether the properties `originalMessageId` and `originalSource` identify a resent message. None ignores them and
     logs a warning once; False ignores them silently."""
     holding: Holding = field(default_factory=Holding)
-    """The retry policy for unexpected exceptions."""
+    """The limits for retrying a failing event."""
+    stream: bool = False
+    """Whether deliveries come from an event hub, where one failing event stops its whole hub partition."""
     clock: Clock = field(default_factory=SystemClock)
     """The source of time."""
     hook: Hook = silent
     """Receives telemetry events."""
     random: Callable[[], float] = random.random
     """Uniform in [0, 1): jitter."""
-    _failures: Failures = field(init=False, repr=False, compare=False)
+    _retries: Retries = field(init=False, repr=False, compare=False)
     _known: OrderedDict[_Place, _Known] = field(init=False, repr=False, compare=False, default_factory=OrderedDict)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "_failures", Failures(self.clock))
+        object.__setattr__(self, "_retries", Retries(self))
 
-    async def consume_all(self, deliveries: Sequence[Delivery], *, patience: float = 30.0) -> list[Outcome]:
+    async def consume_all(
+        self, deliveries: Sequence[Delivery], *, patience: float = 30.0, queue: QueueLimits | None = None
+    ) -> list[Outcome]:
         """Write each entity's newest state, whatever the order. Raises like `IdempotentConsumer.consume_all`."""
-        trusted = self.trust_original_message_id
-        courses = [Course(identified(delivery, self.name, trusted), received=delivery) for delivery in deliveries]
-        started = self.clock.monotonic()
-        try:
-            run = partial(self._settle, deadline=started + patience)
-            await hold(self, self.holding, self._failures, courses, run, patience)
-        finally:
-            for course in courses:
-                self.hook(course.ended(self.name, self.clock.monotonic() - started))
-        return [course.result() for course in courses]
+        trusted, deadline = self.trust_original_message_id, self.clock.monotonic() + patience
+        progress = [DeliveryState(identified(each, self.name, trusted), each) for each in deliveries]
+        with reporting(progress, self.name, self.clock, self.hook):
+            await self._retries.run(progress, partial(self._settle, deadline=deadline), deadline, queue)
+        return [tracked.result() for tracked in progress]
 
-    async def _settle(self, courses: Sequence[Course], deadline: float) -> None:
+    async def _settle(self, progress: Sequence[DeliveryState], deadline: float) -> None:
         by_place: dict[_Place, list[_Candidate]] = {}
-        for candidate in filter(None, map(self._read, courses)):
+        for candidate in filter(None, map(self._read, progress)):
             by_place.setdefault(candidate.place, []).append(candidate)
         at_once = asyncio.Semaphore(_AT_ONCE)
 
         async def write(candidates: Sequence[_Candidate]) -> None:
             async with at_once:
-                await self._keep_newest(candidates, Patience(deadline, self.clock, self.random))
+                await self._keep_newest(candidates, Backoff(deadline, self.clock, self.random))
 
         await asyncio.gather(*map(write, by_place.values()))
 
-    async def _keep_newest(self, candidates: Sequence[_Candidate], patience: Patience) -> None:
+    async def _keep_newest(self, candidates: Sequence[_Candidate], backoff: Backoff) -> None:
         """Write the newest state that can be stored. The older ones are stale only once that has succeeded."""
         ranked = sorted(candidates, key=lambda candidate: -candidate.state.order)
         for position, candidate in enumerate(ranked):
             try:
-                candidate.course.outcome = await self._keep(candidate, patience)
-            except Rejection as refusal:
-                candidate.course.refused(refusal)
+                candidate.tracked.outcome = await self._keep(candidate, backoff)
             except TransientFailure as failure:
                 for waiting in ranked[position:]:
-                    waiting.course.error = failure
+                    waiting.tracked.error = failure
                 return
             except Exception as error:  # noqa: BLE001 - kept, and raised when the others are done
-                candidate.course.error = error
+                candidate.tracked.fail(error)
             else:
                 for older in ranked[position + 1 :]:
-                    older.course.outcome = _not_newer(older.state, candidate.state.order)
+                    older.tracked.outcome = _not_newer(older.state, candidate.state.order)
                 return
 
-    def _read(self, course: Course) -> _Candidate | None:
+    def _read(self, tracked: DeliveryState) -> _Candidate | None:
         """What an event says; None when that already is its end."""
-        delivery = course.delivery
+        delivery = tracked.delivery
         try:
             if delivery.rejection:
                 raise delivery.rejection
@@ -170,19 +166,17 @@ class LatestStateConsumer[M]:
             partition = named_partition(self.partition(delivery), self.store)
             state = self.state(self.parse(delivery))
             state = State(to_json(state.document), state.order)
-            return _Candidate(course, (partition, document_id(state.document["id"])), state)
-        except Rejection as refusal:
-            course.refused(refusal)
-        except Exception as error:  # noqa: BLE001 - a programming error, raised when the others are done
-            course.error = error
+            return _Candidate(tracked, (partition, document_id(state.document["id"])), state)
+        except Exception as error:  # noqa: BLE001 - it fails only this event
+            tracked.fail(error)
         return None
 
-    async def _keep(self, candidate: _Candidate, patience: Patience) -> Outcome:
+    async def _keep(self, candidate: _Candidate, backoff: Backoff) -> Outcome:
         """Write the state unless what is there is as new. Who writes at the same time is found out by the etag."""
         place, state = candidate.place, candidate.state
         known = self._known.get(place)
         if known and known.order >= state.order:  # the document may have been deleted or restored since
-            known = await self._look(place, None, patience)
+            known = await self._look(place, None, backoff)
         in_doubt = False
         while True:
             if known and known.order >= state.order:
@@ -194,13 +188,13 @@ class LatestStateConsumer[M]:
                     self._remember(place, _Known(state.order, etags[0]))
                 return Processed(None)
             except CommitConflict as conflict:
-                known = await self._look(place, conflict.bookmark, patience)
+                known = await self._look(place, conflict.bookmark, backoff)
             except TransientFailure as failure:
                 in_doubt = in_doubt or isinstance(failure, Doubtful)
-                await self.clock.sleep(patience.delay_after(failure))
-                known = await self._look(place, None, patience) if in_doubt else known
+                await self.clock.sleep(backoff.delay_after(failure))
+                known = await self._look(place, None, backoff) if in_doubt else known
 
-    async def _look(self, place: _Place, bookmark: str | None, patience: Patience) -> _Known | None:
+    async def _look(self, place: _Place, bookmark: str | None, backoff: Backoff) -> _Known | None:
         """What is stored now. Raises `IdentityMismatch` for a document that has no version."""
         while True:
             try:
@@ -208,7 +202,7 @@ class LatestStateConsumer[M]:
                 document = await self.store.read(*place, bookmark=bookmark)
                 break
             except TransientFailure as failure:
-                await self.clock.sleep(patience.delay_after(failure))
+                await self.clock.sleep(backoff.delay_after(failure))
         if document is None:
             return None
         stored = document.body.get(VERSION)

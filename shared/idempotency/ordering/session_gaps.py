@@ -5,13 +5,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from ..config import Parts
-from ..delivery_state import Course
-from ..errors import CommitConflict, Failed, Reason, Rejection, TransientFailure
+from ..config import ConsumerConfig
+from ..delivery_state import DeliveryState
+from ..errors import CommitConflict, Contended, Failed, Reason, Rejection, TransientFailure
 from ..hooks import LineBroken
 from ..identity.named import named_partition
 from ..outcome import Duplicate, Rejected, Stale
-from ..retries.backoff import Patience
+from ..retries.backoff import Backoff
 from ..retries.history import place_of
 from ..store import Create, Document, Replace, Store
 from ..store_features import read_latest
@@ -29,76 +29,79 @@ _MOST_UNWRITTEN = 100
 class Sessions[M]:
     """Runs the deliveries of a consumer with a `Line`, recording each gap before the next delivery starts."""
 
-    def __init__(self, parts: Parts[M], line: Line) -> None:
-        self._parts = parts
+    def __init__(self, config: ConsumerConfig[M], line: Line) -> None:
+        self._config = config
         self._line = line
         self._unwritten: list[tuple[str, _Change]] = []
 
     async def run(
-        self, courses: Sequence[Course], run: Callable[[Sequence[Course]], Awaitable[None]], deadline: float
+        self,
+        states: Sequence[DeliveryState],
+        run: Callable[[Sequence[DeliveryState]], Awaitable[None]],
+        deadline: float,
     ) -> None:
-        """Give each course its outcome or exception, one after the other."""
-        patience = Patience(deadline, self._parts.clock, self._parts.random)
-        retried: dict[str, Course] = {}
-        for course in courses:
+        """Give each state its outcome or exception, one after the other."""
+        backoff = Backoff(deadline, self._config.clock, self._config.random)
+        retried: dict[str, DeliveryState] = {}
+        for state in states:
             try:
-                partition = named_partition(self._parts.partition(course.delivery), self._parts.store)
+                partition = named_partition(self._config.partition(state.delivery), self._config.store)
             except Exception:  # noqa: BLE001 - it names no line, and fails the same way when it runs
-                await run([course])
+                await run([state])
                 continue
             if earlier := retried.get(partition):
-                course.wait_for(earlier)
-            elif await self._write(partition, course, patience):
-                await run([course])
-            if not isinstance(course.error, Exception | None):
-                raise course.error  # cancelled
-            await self._note_end(partition, course, patience)
-            if course.retried:
-                retried.setdefault(partition, course)
+                state.wait_for(earlier)
+            elif await self._write(partition, state, backoff):
+                await run([state])
+            await self._note_end(partition, state, backoff)
+            if state.error:
+                retried.setdefault(partition, state)
 
-    async def _note_end(self, partition: str, course: Course, patience: Patience) -> None:
+    async def _note_end(self, partition: str, state: DeliveryState, backoff: Backoff) -> None:
         """Record that a message is missing from its line, or no longer is."""
-        line, delivery, key = self._line, course.delivery, course.key.digest if course.key else ""
+        line, delivery, key = self._line, state.delivery, state.key.digest if state.key else ""
         last = delivery.attempt >= line.max_deliveries
-        if last and course.retried:
-            why = place_of(course.error) if isinstance(course.error, Exception) else "Claimed by another worker"
-            course.refused(Failed(f"{why}, at the last of {line.max_deliveries} deliveries."))
-        match course.outcome:
+        if last and isinstance(state.error, Exception):
+            why = "Claimed by another worker" if isinstance(state.error, Contended) else place_of(state.error)
+            state.fail(Failed(f"{why}, at the last of {line.max_deliveries} deliveries."))
+        match state.outcome:
             case Rejected(reason=reason):
-                name = self._parts.name
+                name = self._config.name
                 gap = partial(with_missing, line=line, consumer=name, key=key, delivery=delivery, reason=reason)
-                written = await self._write(partition, course, patience, gap)
+                written = await self._write(partition, state, backoff, gap)
                 if last and not written:  # the broker dead-letters it anyway
                     self._unwritten.append((partition, gap))
                     del self._unwritten[:-_MOST_UNWRITTEN]
                 if reason is not Reason.BLOCKED if written else last:
-                    _tell(self._parts, course, reason, stopped=written and line.after_rejection is AfterRejection.STOP)
+                    _tell(self._config, state, reason, stopped=written and line.after_rejection is AfterRejection.STOP)
             case Duplicate() | Stale():  # a duplicate perhaps by a worker that committed after the rejection
-                done = partial(without_done, key=key, delivery=delivery, copy=isinstance(course.outcome, Duplicate))
-                await self._write(partition, course, patience, done)
+                done = partial(without_done, key=key, delivery=delivery, copy=isinstance(state.outcome, Duplicate))
+                await self._write(partition, state, backoff, done)
 
-    async def _write(self, partition: str, course: Course, patience: Patience, change: _Change | None = None) -> bool:
+    async def _write(
+        self, partition: str, state: DeliveryState, backoff: Backoff, change: _Change | None = None
+    ) -> bool:
         """Write the partition's unwritten gaps, then `change`. If that fails, the delivery must come again."""
         try:
             for unwritten in [each for each in self._unwritten if each[0] == partition]:
                 with suppress(LineFull):  # it is blocked already, and its resubmissions must get through
-                    await self._retrying(*unwritten, patience)
+                    await self._retrying(*unwritten, backoff)
                 self._unwritten = [each for each in self._unwritten if each is not unwritten]
             if change:
-                await self._retrying(partition, change, patience)
+                await self._retrying(partition, change, backoff)
         except Rejection:
             pass  # the store has no such partition, so there is no line to stop
         except (TransientFailure, CommitConflict) as failure:
-            course.outcome, course.error = None, TransientFailure(f"The session's gap cannot be recorded: {failure}")
+            state.outcome, state.error = None, TransientFailure(f"The session's gap cannot be recorded: {failure}")
             return False
         return True
 
-    async def _retrying(self, partition: str, change: _Change, patience: Patience) -> None:
+    async def _retrying(self, partition: str, change: _Change, backoff: Backoff) -> None:
         while True:
             try:
-                return await _change(self._parts.store, partition, self._parts.name, change)
+                return await _change(self._config.store, partition, self._config.name, change)
             except TransientFailure as failure:
-                await self._parts.clock.sleep(patience.delay_after(failure))
+                await self._config.clock.sleep(backoff.delay_after(failure))
 
 
 async def unblock(store: Store, partition: str, consumer: str) -> None:
@@ -124,12 +127,12 @@ async def _change(store: Store, partition: str, consumer: str, change: _Change) 
                 raise
 
 
-def _tell[M](parts: Parts[M], course: Course, reason: Reason, *, stopped: bool) -> None:
-    parts.hook(
+def _tell[M](config: ConsumerConfig[M], state: DeliveryState, reason: Reason, *, stopped: bool) -> None:
+    config.hook(
         LineBroken(
-            consumer=parts.name,
-            delivery=course.delivery,
-            key=course.key.digest if course.key else None,
+            consumer=config.name,
+            delivery=state.delivery,
+            key=state.key.digest if state.key else None,
             reason=reason,
             stopped=stopped,
         )

@@ -6,6 +6,7 @@ So all that is sent stands in one opaque text.
 
 import base64
 import hashlib
+import itertools
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -164,10 +165,14 @@ def _avoiding(taken: Collection[str], body: Body) -> dict[str, Any]:
 
 
 def ready_to_commit(operations: Sequence[Operation], now: datetime, partition_property: str) -> list[Operation]:
-    """Give a commit's outbox documents its time, by which the sweep orders them, and keep the partition key free."""
+    """Give a commit's outbox documents its time and their position in it, which together order them for sending.
+
+    Fields that have the name of the partition key are renamed.
+    """
+    sequence = itertools.count()
     taken = [level.names[0] for level in PartitionKey.parse(partition_property).levels]
     return [
-        replace(each, body=_avoiding(taken, each.body) | {UNSENT: now.timestamp()})
+        replace(each, body=_avoiding(taken, {**each.body, "sequence": next(sequence)}) | {UNSENT: now.timestamp()})
         if isinstance(each, Upsert) and each.id.startswith(OUTBOX_PREFIX)
         else each
         for each in operations

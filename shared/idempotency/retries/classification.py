@@ -1,5 +1,6 @@
 """Classifies the exceptions that a handler raises."""
 
+import asyncio
 from collections.abc import Sequence
 
 from ..errors import Rejection, Superseded, TransientFailure
@@ -17,8 +18,17 @@ def check_transient(types: object) -> None:
         )
 
 
-def classify(error: Exception, transient: ExceptionTypes) -> Exception:
-    """The exception that decides the outcome: groups are unwrapped and declared types become `TransientFailure`."""
+def classify(error: Exception | asyncio.CancelledError, transient: ExceptionTypes) -> Exception:
+    """Return the exception that decides the outcome. Groups are unwrapped, and declared types become transient.
+
+    A cancellation is raised again if the invocation itself is being cancelled.
+    """
+    if isinstance(error, asyncio.CancelledError):
+        if (task := asyncio.current_task()) is None or task.cancelling():
+            raise error
+        bug = RuntimeError("The handler awaited a task or future that was cancelled.")
+        bug.__cause__ = error
+        return bug.with_traceback(error.__traceback__)
     if isinstance(error, ExceptionGroup):
         return min((classify(each, transient) for each in error.exceptions), key=_finality)
     if isinstance(error, tuple(transient)) and not isinstance(error, TransientFailure | Rejection | Superseded):

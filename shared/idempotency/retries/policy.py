@@ -109,6 +109,8 @@ class Situation:
     """The invocations in which it has raised an unexpected exception in this process."""
     blamed: bool = False
     """Whether it failed in this process both before and after another message succeeded."""
+    rejected_before: bool = False
+    """Whether it has been rejected already, and is back because its batch runs again."""
     known_fault: bool = False
     """Whether another event of its stream was recently rejected for the same exception at the same place."""
     provider_down: bool = False
@@ -126,7 +128,7 @@ def decide(failing: Situation, holding: Holding) -> Action:
     """Choose the next action for a failing message. The first rule that matches decides."""
     longest = holding.longest.total_seconds()
     at_fault = failing.unexpected and failing.blamed
-    if at_fault and failing.known_fault:
+    if (at_fault and failing.known_fault) or (failing.unexpected and failing.rejected_before):
         return Action.REJECT
     if queue := failing.busy_queue:
         deliveries_left = queue.max_deliveries - failing.deliveries

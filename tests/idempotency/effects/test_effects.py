@@ -29,6 +29,10 @@ DAY = timedelta(days=1)
 LEASE = Claims(lease=timedelta(seconds=30), skew=timedelta(seconds=60))
 
 
+class WorkerDied(BaseException):
+    """Ends an invocation without the clean-up that follows an ordinary exception."""
+
+
 class Provider:
     """The other side of a payment, with its books. It charges as often as it is told, unless it honours keys."""
 
@@ -225,13 +229,13 @@ async def test_a_claim_of_the_dead_is_taken_over_after_its_time() -> None:
 
     async def die(key: str) -> Any:
         await provider.charge(key)
-        raise asyncio.CancelledError
+        raise WorkerDied
 
     async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
         return await work.effect("charge", die)
 
     dying = bench.consumer(handler=handle, effects=(Effect(name="charge"),), claims=LEASE)
-    with pytest.raises(asyncio.CancelledError):
+    with pytest.raises(WorkerDied):
         await dying.consume(delivery())
     heir = paying(bench, provider, look_up=provider.look_up)
     assert isinstance(await heir.consume(delivery(attempt=2), patience=60), Busy)
@@ -355,8 +359,8 @@ async def test_a_handler_does_not_go_on_without_knowing() -> None:
 async def test_a_handler_that_goes_another_way_leaves_no_charge_behind() -> None:
     """Its worker died in a call; the next one finds things changed, and does not ask for the effect."""
     bench, provider = Bench(), Provider()
-    provider.after = [asyncio.CancelledError()]  # type: ignore[list-item]
-    with pytest.raises(asyncio.CancelledError):
+    provider.after = [WorkerDied()]  # type: ignore[list-item]
+    with pytest.raises(WorkerDied):
         await paying(bench, provider).consume(delivery())
     bench.clock.advance(1000)
     outcome = await bench.consumer(effects=(Effect(name="charge"),), claims=LEASE).consume(delivery(attempt=2))

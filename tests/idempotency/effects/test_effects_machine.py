@@ -19,6 +19,7 @@ from shared.idempotency import (
     Done,
     Duplicate,
     Effect,
+    Holding,
     IdempotentConsumer,
     InboxMarker,
     Outcome,
@@ -162,6 +163,7 @@ class Effects(RuleBasedStateMachine):
             placement=InboxMarker(RetentionWindow(999 * int(DAY))),
             effects=[Effect(name=name, **effect) for name in EFFECTS],  # type: ignore[arg-type]
             claims=Claims(lease=timedelta(seconds=30), skew=timedelta(seconds=60)),
+            holding=Holding(longest=timedelta.max),  # the provider can be down for days here
             clock=WorkersClock(self.time, skew),
             random=lambda: 0.5,
         )

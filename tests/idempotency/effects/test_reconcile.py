@@ -21,14 +21,14 @@ from shared.idempotency import (
 )
 from tests.counter import Bench, delivery
 from tests.effect_bench import EffectBench, virtual_time
-from tests.idempotency.effects.test_effects import LEASE, Provider, paying
+from tests.idempotency.effects.test_effects import LEASE, Provider, WorkerDied, paying
 
 
 async def dying(_: dict[str, Any], work: UnitOfWork) -> Any:
     """A handler whose worker dies in the middle of a call."""
 
     async def die(_: str) -> Any:
-        raise asyncio.CancelledError
+        raise WorkerDied
 
     return await work.effect("charge", die)
 
@@ -45,12 +45,12 @@ async def left_behind(bench: Bench, provider: Provider, *, charged: bool = True,
     async def die(key: str) -> Any:
         if charged:
             await provider.charge(key)
-        raise asyncio.CancelledError
+        raise WorkerDied
 
     async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
         return await work.effect("charge", die)
 
-    with pytest.raises(asyncio.CancelledError):
+    with pytest.raises(WorkerDied):
         await bench.consumer(handler=handle, effects=(Effect(name="charge"),), claims=LEASE).consume(
             delivery(message_id=message_id)
         )
@@ -137,7 +137,7 @@ async def test_no_claim_hides_those_behind_it() -> None:
     bench, provider = Bench(), Provider()
     for n in range(110):
         others = bench.consumer(name="others", handler=dying, effects=(Effect(name="charge"),), claims=LEASE)
-        with pytest.raises(asyncio.CancelledError):
+        with pytest.raises(WorkerDied):
             await others.consume(delivery(message_id=f"other-{n}"))
         bench.clock.advance(1)
     await left_behind(bench, provider)

@@ -17,7 +17,7 @@ from shared.idempotency import (
     Uncertain,
 )
 from shared.idempotency.markers.claims import Claim, EffectRecord
-from shared.idempotency.markers.marker import TRANSITIONS, Standing, Told, Verdict, standing
+from shared.idempotency.markers.marker import TRANSITIONS, ReadReason, Standing, Verdict, standing
 from shared.idempotency.markers.placement import marker_in
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
@@ -43,29 +43,29 @@ def seen(marker: Marker | None, attempt_id: str = "a2", fingerprint: Fingerprint
 
 def test_every_case_has_a_verdict():
     """There is no pair of reason and standing that the table forgets."""
-    assert set(TRANSITIONS) == {(told, stands) for told in Told for stands in Standing}
+    assert set(TRANSITIONS) == {(reason, stands) for reason in ReadReason for stands in Standing}
 
 
 @pytest.mark.parametrize(
-    ("told", "verdict"),
-    [(Told.REDELIVERED, Verdict.RUN), (Told.DOUBT, Verdict.RUN), (Told.CONFLICT, Verdict.LOOK_AGAIN)],
+    ("reason", "verdict"),
+    [(ReadReason.REDELIVERED, Verdict.RUN), (ReadReason.DOUBT, Verdict.RUN), (ReadReason.CONFLICT, Verdict.LOOK_AGAIN)],
 )
-def test_an_absent_marker_means_new_unless_a_conflict_promised_it(told, verdict):
+def test_an_absent_marker_means_new_unless_a_conflict_promised_it(reason, verdict):
     """Only a conflict knows better than a read that finds nothing."""
-    assert TRANSITIONS[told, seen(None)] is verdict
+    assert TRANSITIONS[reason, seen(None)] is verdict
 
 
-@pytest.mark.parametrize("told", Told)
-def test_our_own_marker_is_never_a_duplicate(told):
-    """A marker with this attempt's id means that our own commit went through, whatever we were told."""
-    assert TRANSITIONS[told, seen(MARKER, attempt_id="a1")] is Verdict.PROCESSED
+@pytest.mark.parametrize("reason", ReadReason)
+def test_our_own_marker_is_never_a_duplicate(reason):
+    """A marker with this attempt's id means that our own commit went through, whatever we were reason."""
+    assert TRANSITIONS[reason, seen(MARKER, attempt_id="a1")] is Verdict.PROCESSED
 
 
-@pytest.mark.parametrize("told", Told)
-def test_the_same_content_is_a_duplicate_and_other_content_a_mismatch(told):
+@pytest.mark.parametrize("reason", ReadReason)
+def test_the_same_content_is_a_duplicate_and_other_content_a_mismatch(reason):
     """Prints are compared on every path."""
-    assert TRANSITIONS[told, seen(MARKER)] is Verdict.DUPLICATE
-    assert TRANSITIONS[told, seen(MARKER, fingerprint=Fingerprint.of(b"{}"))] is Verdict.FINGERPRINT_MISMATCH
+    assert TRANSITIONS[reason, seen(MARKER)] is Verdict.DUPLICATE
+    assert TRANSITIONS[reason, seen(MARKER, fingerprint=Fingerprint.of(b"{}"))] is Verdict.FINGERPRINT_MISMATCH
 
 
 def test_a_print_of_another_version_is_not_the_same():
@@ -76,12 +76,12 @@ def test_a_print_of_another_version_is_not_the_same():
 
 def test_a_marker_of_another_key_is_foreign():
     """A document written by another message proves nothing about this one."""
-    assert TRANSITIONS[Told.CONFLICT, seen(replace(MARKER, key="0" * 40))] is Verdict.IDENTITY_MISMATCH
+    assert TRANSITIONS[ReadReason.CONFLICT, seen(replace(MARKER, key="0" * 40))] is Verdict.IDENTITY_MISMATCH
 
 
 def test_done_with_content_that_cannot_be_compared_is_held():
     """Neither a duplicate nor a mismatch: another version of the app, being rolled out or back, knows better."""
-    assert TRANSITIONS[Told.CONFLICT, seen(MARKER, fingerprint=None)] is Verdict.HOLD
+    assert TRANSITIONS[ReadReason.CONFLICT, seen(MARKER, fingerprint=None)] is Verdict.HOLD
 
 
 def claimed(**changes: Any) -> Marker:
@@ -90,7 +90,7 @@ def claimed(**changes: Any) -> Marker:
     return replace(MARKER, result=None, claim=claim, effects={"a": BEGUN, "b": replace(BEGUN, done=True, result=[1])})
 
 
-@pytest.mark.parametrize("told", Told)
+@pytest.mark.parametrize("reason", ReadReason)
 @pytest.mark.parametrize(
     ("claim", "verdict"),
     [
@@ -100,9 +100,11 @@ def claimed(**changes: Any) -> Marker:
         ({"refusal": Uncertain("who knows")}, Verdict.REFUSE),
     ],
 )
-def test_a_claim_is_waited_for_taken_over_or_at_its_end(told: Told, claim: dict[str, Any], verdict: Verdict) -> None:
+def test_a_claim_is_waited_for_taken_over_or_at_its_end(
+    reason: ReadReason, claim: dict[str, Any], verdict: Verdict
+) -> None:
     """Nobody waits beyond its end, and one that has ended in a refusal is everybody's."""
-    assert TRANSITIONS[told, seen(claimed(**claim))] is verdict
+    assert TRANSITIONS[reason, seen(claimed(**claim))] is verdict
 
 
 def test_a_claim_of_ours_goes_on_and_one_for_other_content_is_a_mismatch() -> None:
@@ -141,7 +143,7 @@ def test_a_marker_that_only_a_newer_version_can_read_is_held(changes: dict[str, 
 
 
 def test_a_marker_without_a_version_is_of_the_first():
-    """Markers written before they told their version are read."""
+    """Markers written before they reason their version are read."""
     stored = MARKER.to_json()
     del stored["schema"]
     assert Marker.from_json(stored) == MARKER

@@ -39,7 +39,7 @@ async def until_done(consumer, batch, hours=2):
     return None, hours * HOUR
 
 
-@pytest.mark.parametrize("failures", [1, 8])
+@pytest.mark.parametrize("failures", [1, 6])
 @pytest.mark.parametrize("error", [ConnectionError, TransientFailure])
 async def test_later_events_wait_for_one_that_is_retried(inbox, error, failures):
     errors = [error("down")] * failures

@@ -83,9 +83,7 @@ async def test_a_message_that_alone_fails_is_refused_after_three_calls(inbox):
     assert await call(consumer, delivery(attempt=2)) is None
     (outcome,) = await call(consumer, delivery(attempt=3))
     assert outcome.reason is Reason.FAILED
-    assert outcome.description.startswith(
-        f"KeyError in {__name__}.stumbling_over.<locals>.handler, line "
-    )
+    assert outcome.description.startswith(f"KeyError in {__name__}.stumbling_over.<locals>.handler, line ")
     assert "secret" not in outcome.description
     faults = [(event.calls, event.others_got_through) for event in inbox.events if isinstance(event, Held)]
     assert faults == [(1, False), (2, True)]
