@@ -4,7 +4,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from .documents.merging import UNCOMMITTED, merge
+from .documents.merging import UNCOMMITTED, builds_on_uncommitted, merge
 from .errors import TooLarge
 from .handler_run import Unit
 from .store import Delete, Operation, Replace
@@ -24,16 +24,19 @@ class Batch:
         self._writes: dict[str, list[Operation]] = {}
         self._writers: dict[str, list[Unit]] = {}
         self._size = 0
+        if len(units) == 1 and not any(map(builds_on_uncommitted, units[0].operations)):
+            self.units, self.operations = list(units), units[0].operations  # the usual case has nothing to merge
+            return
         for unit in units:
             if not self._add(unit):
                 break
         markers = {unit.operations[0].id: self._writes[unit.operations[0].id] for unit in self.units}
+        # The markers come first, so that a duplicate conflicts on its marker and not on one of its documents.
         self.operations = [operation for writes in (markers | self._writes).values() for operation in writes]
-        """The markers come first, so that a duplicate conflicts on its marker and not on one of its documents."""
 
     def writers_of(self, index: int) -> Sequence[Unit]:
         """Return the units that wrote the document of an operation. The operation has the first one's condition."""
-        return self._writers[self.operations[index].id]
+        return self._writers.get(self.operations[index].id, self.units)
 
     def fewer_after(self, error: Exception) -> int:
         """Return how many units to try next, after the store refused this batch without a conflict."""

@@ -16,7 +16,7 @@ from .event_format import BATCH, PREFIXES, REQUIRED, STRUCTURED, attributes_in, 
 from .event_format import CloudEvent as CloudEvent
 from .json_slices import Element, taken_apart
 from .legacy_readings import LegacyReadings
-from .resubmission import as_first_sent, with_resend_of
+from .resubmission import LEGACY, as_first_sent, with_resend_of
 
 MAX_EVENTS = 10_000
 """The most events in one batch.
@@ -38,9 +38,12 @@ def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple
         return (carrier,)
     media_type, attributes = media_type_of(carrier.content_type), attributes_in(carrier.properties)
     declared = media_type.startswith(STRUCTURED)
+    may_be_structured = declared or b"specversion" in carrier.body
+    if not (may_be_structured or attributes or any(name in carrier.properties for name in LEGACY.values())):
+        return (carrier,)  # an ordinary message, which every release has read in the same way
     elements: Sequence[Element] = ()
     problem = None
-    if declared or b"specversion" in carrier.body:  # avoids parsing ordinary messages
+    if may_be_structured:
         try:
             elements = elements_in(carrier.body)
         except Malformed as error:

@@ -1,0 +1,93 @@
+"""Tests how the units of a batch are merged and split into commits."""
+
+import pytest
+
+from shared.idempotency import Conflict, Create, EntityAsMarker, Processed, Reason, Rejected
+from tests.counter import Bench, delivery, kinds, many
+
+
+def recording_commits(bench):
+    """Return a list that receives the number of operations of each successful commit."""
+    sizes, commit = [], bench.store.commit
+
+    async def recorded(partition, operations):
+        etags = await commit(partition, operations)
+        sizes.append(len(operations))
+        return etags
+
+    bench.store.commit = recorded
+    return sizes
+
+
+async def test_the_longest_prefix_that_fits_is_committed_and_no_handler_runs_again():
+    runs = []
+
+    async def handler(message, work):
+        runs.append(message)
+        total = await work.get("account") or {"id": "account", "total": 0}
+        work.upsert(total | {"total": total["total"] + 1})
+        work.create({"id": f"scan-{total['total']}", "image": "x" * 290_000})
+
+    bench = Bench(handler=handler)
+    sizes = recording_commits(bench)
+    assert kinds(await bench.consumer().consume_all(many(20))) == [Processed] * 20
+    assert [size // 2 for size in sizes] == [7, 7, 6]
+    assert (len(runs), await bench.total()) == (20, 20)
+
+
+async def test_a_store_that_returns_no_etags_makes_later_units_run_again():
+    async def handler(message, work):
+        total = await work.get("account") or {"id": "account", "total": 0}
+        work.upsert(total | {"total": total["total"] + 1})
+        work.create({"id": f"scan-{total['total']}", "image": "x" * 900_000})
+
+    async def commit(partition, operations):
+        await bench.memory.commit(partition, operations)
+
+    bench = Bench(handler=handler)
+    bench.store.commit = commit
+    assert kinds(await bench.consumer().consume_all(many(5))) == [Processed] * 5
+    assert await bench.total() == 5
+
+
+async def test_two_events_for_one_entity_do_not_share_its_marker():
+    async def handler(message, work):
+        trip = await work.get("trip") or {"id": "trip", "km": 0}
+        work.upsert(trip | {"km": trip["km"] + 10})
+
+    bench = Bench(handler=handler, placement=EntityAsMarker(lambda _: "trip"))
+    for attempt, first in ((1, "Processed"), (2, "Duplicate")):
+        outcomes = await bench.consumer().consume_all(many(2, attempt=attempt))
+        assert (type(outcomes[0]).__name__, outcomes[1].reason) == (first, Reason.IDENTITY_MISMATCH)
+    assert (await bench.memory.read("1", "trip")).body["km"] == 10
+
+
+@pytest.mark.parametrize(
+    "bodies",
+    [
+        [{"member": "b", "email": "taken"}, {"member": "c", "email": "free"}],
+        [{"member": "b", "email": "taken", "changes": "c"}, {"member": "c", "email": "free"}][::-1],
+    ],
+    ids=["in its own document", "in the document of an earlier event"],
+)
+async def test_a_unique_key_violation_rejects_only_the_event_that_causes_it(bodies):
+    async def register(message, work):
+        work.create({"id": message["member"], "email": None if "changes" in message else message["email"]})
+        if "changes" in message:
+            work.replace(await work.get(message["changes"]) | {"email": message["email"]})
+
+    async def commit(partition, operations):
+        for index, each in enumerate(operations):
+            if each.body["email"] == "taken":
+                raise Conflict("409", index=index, bookmark="now")
+        return await bench.memory.commit(partition, operations)
+
+    bench = Bench(handler=register, placement=EntityAsMarker(lambda each: each.message_id))
+    await bench.memory.commit("1", [Create("a", {"email": "taken"})])
+    bench.store.commit = commit
+    events = [delivery(body, message_id=body["member"]) for body in bodies]
+    outcomes = dict(zip((body["member"] for body in bodies), await bench.consumer().consume_all(events), strict=True))
+    assert kinds([outcomes["b"], outcomes["c"]]) == [Rejected, Processed]
+    assert outcomes["b"].reason is Reason.ALREADY_EXISTS
+    assert "unique key" in outcomes["b"].description
+    assert sum(bench.clock.slept) < 1

@@ -1,0 +1,73 @@
+"""Runs consumers concurrently in virtual time, against an in-memory store whose requests take a few milliseconds."""
+
+import asyncio
+import functools
+from collections import Counter
+from datetime import UTC, datetime
+
+from shared.testing.loop import Loop, VirtualClock
+from tests.counter import Bench
+
+LATENCY = 0.005
+
+
+def in_virtual_time(test):
+    """Run an async test on a virtual event loop, which skips ahead whenever every task is waiting."""
+
+    @functools.wraps(test)
+    def run(*args, **kwargs):
+        loop = Loop()
+        task = loop.create_task(test(*args, **kwargs))
+        loop.run_until_idle()
+        while not task.done():
+            assert (timer := loop.next_timer()) is not None, "The test waits for something that never happens."
+            loop.advance_to(timer)
+            loop.run_until_idle()
+        task.result()
+
+    return run
+
+
+class SlowStore:
+    """Delays and counts the requests to another store. A commit is applied halfway through its round trip."""
+
+    def __init__(self, inner):
+        self._inner = inner
+        self.partition_property = inner.partition_property
+        self.requests = Counter()
+        self.commits = []
+
+    def __getattr__(self, name):
+        method = getattr(self._inner, name)
+
+        async def request(*args, **kwargs):
+            self.requests[name] += 1
+            if name == "commit":
+                self.commits.append(args[1])
+            await asyncio.sleep(LATENCY / 2)
+            try:
+                return await method(*args, **kwargs)
+            finally:
+                await asyncio.sleep(LATENCY / 2)
+
+        return request
+
+
+def slow_bench(**options):
+    """Return a `Bench` in virtual time. `bench.faults` injects faults, and `bench.store` counts requests."""
+    bench = Bench(clock=VirtualClock(asyncio.get_running_loop(), datetime(2026, 1, 1, tzinfo=UTC)), **options)
+    bench.faults, bench.store = bench.store, SlowStore(bench.store)
+    bench.faults.find = bench.memory.find
+    return bench
+
+
+async def in_slots(consumer, deliveries, slots=16):
+    """Consume deliveries as the Functions host does, a fixed number at a time. Return their outcomes in order."""
+    waiting, outcomes = iter(enumerate(deliveries)), {}
+
+    async def slot():
+        for number, each in waiting:
+            outcomes[number] = await consumer.consume(each, patience=210)
+
+    await asyncio.gather(*(slot() for _ in range(slots)))
+    return [outcomes[number] for number in sorted(outcomes)]
