@@ -1,1 +1,1 @@
-"""What is it? One arrival of a message, the key that its copies share, and the print of what it says."""
+"""Identifies a delivery by its deduplication key, which all copies share, and by a fingerprint of its content."""

@@ -1,8 +1,8 @@
-"""The one exact form of a JSON text: equal values have equal forms, and other values have others.
+"""Converts JSON to a canonical form. Two texts have the same canonical form exactly if their values are equal.
 
-Members are sorted, white space is gone, and a number is its digits and a power of ten: no float is ever involved. Every
-delivery comes through here, so as much as possible is left to what Python has in C, and what objects with the same
-members have in common is worked out once.
+Object members are sorted, white space is removed, and a number is written as its digits and a power of ten, without
+conversion to a float. This code runs for every delivery. It therefore leaves as much as possible to Python's C code,
+and computes the layout only once for objects that have the same members.
 """
 
 import codecs
@@ -14,82 +14,90 @@ from operator import itemgetter, methodcaller
 from typing import Any, NoReturn
 
 _MAX_DEPTH = 64
-"""Deeper nesting has no exact form: a fixed bound, because Python's own one depends on how deep the caller stands."""
-_READABLE_DIGITS = 640
-"""Integers of so many digits are read by Python whatever it is told (Python documentation, "Integer string conversion
-length limitation")."""
+"""JSON that is nested deeper has no canonical form.
+
+The limit is fixed, because Python's own recursion limit depends on the depth of the caller's stack.
+"""
+_MAX_INT_DIGITS = 640
+"""Python parses an integer with this many digits, however its limit is configured.
+
+The source is "Integer string conversion length limitation" in the Python documentation.
+"""
 _SHORT_TEXT = 4096
-"""Characters of a text whose layouts are remembered: the same kinds of small messages come again and again."""
+"""Layouts are cached across texts of up to this many characters, because small messages of the same kind recur."""
 _LONG_TEXT = 256 * 1024
-"""Characters up to which Python's reader keeps all other threads waiting, for some 5 milliseconds. In longer texts code
-of ours runs for each object, and they get their turns."""
-_MANY = 8
-"""From so many items on, it pays to look whether they are alike."""
+"""The maximum number of characters for the fast decoder, which blocks other threads for about 5 ms at this length.
+
+The decoder for longer texts calls Python code for each object, which lets other threads run.
+"""
+_MIN_ITEMS_FOR_COLUMNS = 8
+"""An array needs this many items before it is worth checking whether they all have the same members."""
 _CONSTANTS = {None: "null", True: "true", False: "false"}
 
-type _Spelling = tuple[str, str, str]
-"""A number as it is spelled: what stands before the point, the point, and what stands behind it."""
+type _NumberParts = tuple[str, str, str]
+"""A number literal, split into the text before the decimal point, the point itself, and the text after the point."""
 type _Layout = tuple[str, Callable[[dict[str, Any]], Iterable[Any]]]
-"""How objects with the same members are written: a template, and what gets their values in its order."""
+"""A template for objects with the same members, and a function that returns their values in the template's order."""
 
 
 def canonical(body: bytes) -> bytes:
-    """The exact form of a body. `ValueError` (or `RecursionError`) where there is none.
+    """Return the canonical form of a body. Raises `ValueError` or `RecursionError` if the body has none.
 
-    A byte order mark before it says nothing and is ignored (RFC 8259, section 8.1).
+    A leading byte order mark is ignored (RFC 8259, section 8.1).
     """
     text = body.removeprefix(codecs.BOM_UTF8).decode()
-    layout = _remembered_layout if len(text) <= _SHORT_TEXT else cache(_layout)
+    layout = _cached_layout if len(text) <= _SHORT_TEXT else cache(_layout)
     if "\\" not in text and len(text) <= _LONG_TEXT:
         try:
-            written = _Writer(layout, escapes=False).write(_QUICK.decode(text))
-        except ValueError:  # no JSON, or an integer that is too long for Python
+            written = _Writer(layout, escapes=False).write(_FAST_DECODER.decode(text))
+        except ValueError:  # The text is not JSON, or has an integer that is too long for Python.
             pass
         else:
-            if written.count(":") == text.count(":"):  # a repeated member would have vanished, and its colon with it
+            # The fast decoder drops a repeated member, so the output would have fewer colons than the input.
+            if written.count(":") == text.count(":"):
                 return written.encode()
-    return _Writer(layout, escapes=True).write(_CAREFUL.decode(text)).encode()
+    return _Writer(layout, escapes=True).write(_STRICT_DECODER.decode(text)).encode()
 
 
-def _refuse(constant: str) -> NoReturn:
+def _reject_constant(constant: str) -> NoReturn:
     raise ValueError(f"{constant} is not JSON")
 
 
 def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
-    """An object's members; a repeated name has no agreed meaning (RFC 8259, section 4), so it has no exact form."""
+    """Build an object. Raises `ValueError` for a repeated name, whose meaning is undefined (RFC 8259, section 4)."""
     members = dict(pairs)
     if len(members) != len(pairs):
         raise ValueError("repeated member name")
     return members
 
 
-def _integer(literal: str) -> int | _Spelling:
-    return int(literal) if len(literal) <= _READABLE_DIGITS else _spelling(literal)
+def _integer(literal: str) -> int | _NumberParts:
+    return int(literal) if len(literal) <= _MAX_INT_DIGITS else _split_number(literal)
 
 
-_spelling = methodcaller("partition", ".")
-_QUICK = json.JSONDecoder(parse_float=_spelling, parse_constant=_refuse)
-_CAREFUL = json.JSONDecoder(
-    parse_float=_spelling, parse_int=_integer, parse_constant=_refuse, object_pairs_hook=_object
+_split_number = methodcaller("partition", ".")
+_FAST_DECODER = json.JSONDecoder(parse_float=_split_number, parse_constant=_reject_constant)
+_STRICT_DECODER = json.JSONDecoder(
+    parse_float=_split_number, parse_int=_integer, parse_constant=_reject_constant, object_pairs_hook=_object
 )
 
 
 class _Writer:
-    """Writes the values of one text. Types are exact: the decoder makes no others."""
+    """Writes the values of one text. It compares exact types, because the decoder never returns subclasses."""
 
     __slots__ = ("_escapes", "_layout")
 
     def __init__(self, layout: Callable[[tuple[str, ...]], _Layout], *, escapes: bool) -> None:
-        """`escapes`: whether there may be strings with characters that JSON has escaped."""
+        """`escapes` says whether the strings may contain characters that JSON must escape."""
         self._layout = layout
         self._escapes = escapes
 
     def write(self, value: object) -> str:
-        return self._each((value,), _MAX_DEPTH)[0]
+        return self._write_each((value,), _MAX_DEPTH)[0]
 
-    def _each(self, values: Iterable[Any], levels: int) -> list[str]:
-        """What each value is written as; `levels` is how many may still lie below it."""
-        escapes, other = self._escapes, self._other
+    def _write_each(self, values: Iterable[Any], levels: int) -> list[str]:
+        """Return the canonical text of each value. `levels` is the remaining nesting depth."""
+        escapes, other = self._escapes, self._write_other
         return [
             (_quoted(value) if escapes else f'"{value}"')
             if (kind := type(value)) is str
@@ -99,7 +107,7 @@ class _Writer:
             for value in values
         ]
 
-    def _other(self, value: Any, levels: int) -> str:
+    def _write_other(self, value: Any, levels: int) -> str:
         kind = type(value)
         if kind is tuple:
             return _number(value)
@@ -114,18 +122,20 @@ class _Writer:
         if not levels:
             raise ValueError("nested too deeply")
         if kind is list:
-            return "[" + ",".join(self._all(value, levels - 1)) + ",]"
+            return "[" + ",".join(self._write_items(value, levels - 1)) + ",]"
         template, members = self._layout(tuple(value))
-        return template % tuple(self._each(members(value), levels - 1))
+        return template % tuple(self._write_each(members(value), levels - 1))
 
-    def _all(self, values: Sequence[Any], levels: int) -> list[str]:
-        """As `_each`; member by member where many values are objects with the same members."""
-        many_objects = len(values) >= _MANY and type(values[0]) is dict and {*map(type, values)} == {dict}
+    def _write_items(self, values: Sequence[Any], levels: int) -> list[str]:
+        """Work like `_write_each`, but write many objects with the same members one column at a time."""
+        many_objects = (
+            len(values) >= _MIN_ITEMS_FOR_COLUMNS and type(values[0]) is dict and {*map(type, values)} == {dict}
+        )
         names = {*map(tuple, values)} if many_objects else set()
         if len(names) != 1 or () in names or not levels:
-            return self._each(values, levels)
+            return self._write_each(values, levels)
         template, members = self._layout(names.pop())
-        columns = [self._all(column, levels - 1) for column in zip(*map(members, values), strict=True)]
+        columns = [self._write_items(column, levels - 1) for column in zip(*map(members, values), strict=True)]
         return [template % row for row in zip(*columns, strict=True)]
 
 
@@ -135,22 +145,22 @@ def _layout(names: tuple[str, ...]) -> _Layout:
     return "{" + template + "}", itemgetter(*ordered) if len(ordered) > 1 else dict.values
 
 
-_remembered_layout = lru_cache(maxsize=256)(_layout)
+_cached_layout = lru_cache(maxsize=256)(_layout)
 
 
-def _number(spelling: _Spelling) -> str:
-    """Sign, digits without zeros at either end, power of ten: one text per value, however many digits it has."""
-    whole, _, fraction = spelling
-    if fraction.isdecimal() and fraction[-1] != "0" and whole[-1] != "0":  # as most are
+def _number(parts: _NumberParts) -> str:
+    """Write a number of any length as its sign, its digits without leading or trailing zeros, and a power of ten."""
+    whole, _, fraction = parts
+    if fraction.isdecimal() and fraction[-1] != "0" and whole[-1] != "0":  # Most numbers take this path.
         return f"{whole}{fraction}e-{len(fraction)}"
     power = ""
-    if not fraction.isdecimal():  # there is none, or a power behind it
-        mantissa, _, power = "".join(spelling).lower().partition("e")
+    if not fraction.isdecimal():  # The number has no fraction, or has an exponent.
+        mantissa, _, power = "".join(parts).lower().partition("e")
         whole, _, fraction = mantissa.partition(".")
     digits = whole + fraction
     significant = digits.rstrip("0")
     exponent = len(digits) - len(significant) - len(fraction)
-    if significant[:1] in "-0":  # or nothing is left
+    if significant[:1] in "-0":  # This test is also true for an empty string.
         significant = significant.lstrip("-0")
         if not significant:
             return "0"

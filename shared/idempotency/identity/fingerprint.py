@@ -1,9 +1,9 @@
-"""A versioned hash of what a message means, to tell a second delivery from a reused id.
+"""A fingerprint is a versioned hash of a message's content. It distinguishes a duplicate from a reused id.
 
-JSON bodies are brought to one exact form first, so that key order, white space and the spelling of numbers (10, 10.0,
-1e1) make no difference while the smallest difference in a value does. No float is ever involved. What has no exact
-JSON form is hashed as raw bytes instead, and the form is stored with the hash. What a message says beside its body,
-such as a CloudEvent's type, is hashed before it.
+A JSON body is first converted to its canonical form, without using floats. Key order, white space and the notation of
+numbers (10, 10.0, 1e1) therefore do not affect the hash, but the smallest difference in a value does. A body without a
+canonical form is hashed as raw bytes, and the form is stored with the hash. Envelope values, such as a CloudEvent's
+type, are hashed before the body.
 """
 
 import asyncio
@@ -16,13 +16,13 @@ from .canonical import canonical
 from .delivery import Property
 
 OF_BODY, _OF_MEANING_AND_BODY = 1, 2
-"""Versions of what is hashed."""
+"""The format versions. Version 1 hashes only the body, and version 2 also hashes envelope values."""
 INLINE_BYTES = 32 * 1024
-"""Bytes of a body that are read where it came in: two milliseconds at most. A thread costs a tenth of one."""
+"""A body of up to this many bytes is hashed on the event loop, which takes at most 2 ms. A thread costs 0.1 ms."""
 
 
 class Form(StrEnum):
-    """What was hashed."""
+    """The form in which a body was hashed."""
 
     JSON = "json"
     RAW = "raw"
@@ -35,7 +35,7 @@ class Fingerprint:
     form: Form
     """Whether the canonical JSON form or the raw bytes were hashed."""
     hash: str
-    """SHA-256 in hexadecimal."""
+    """The SHA-256 digest in hexadecimal."""
     version: int = OF_BODY
     """The format version. Fingerprints of different versions are never equal."""
 
@@ -44,7 +44,7 @@ class Fingerprint:
         """Fingerprint any body, with optional envelope values. Never raises."""
         try:
             form, content = Form.JSON, canonical(body)
-        except (ValueError, RecursionError):  # not JSON, or JSON without one exact form; both are hashed as they are
+        except (ValueError, RecursionError):  # The body is not JSON or has no canonical form.
             form, content = Form.RAW, body
         if not meaning:
             return cls(form, hashlib.sha256(content).hexdigest())
@@ -60,7 +60,10 @@ class Fingerprint:
         return await asyncio.to_thread(cls.of, body, meaning)
 
     def of_same_form(self, body: bytes) -> "Fingerprint":
-        """The version 1 fingerprint of a body, to compare with this one. JSON with a byte order mark was once raw."""
+        """Return the version 1 fingerprint of a body, in a form that can be compared with this fingerprint.
+
+        The form matters because earlier releases hashed JSON with a byte order mark as raw bytes.
+        """
         return Fingerprint(Form.RAW, hashlib.sha256(body).hexdigest()) if self.form is Form.RAW else self.of(body)
 
     def __str__(self) -> str:
@@ -75,6 +78,6 @@ class Fingerprint:
 
 
 def _framed(part: Property) -> bytes:
-    """One part of the meaning by its type and its length, so that no two lists of parts look alike."""
+    """Prefix an envelope value with its type and length, so that different lists never give the same bytes."""
     data = part if isinstance(part, bytes) else str(part).encode(errors="surrogatepass")
     return f"{type(part).__name__}:{len(data)}:".encode() + data

@@ -1,8 +1,8 @@
-"""Turns deliveries into intakes: key, partition and fingerprint, under today's rules or those of an earlier release.
+"""Computes the key, partition and fingerprint of a delivery, under the current rules or those of an earlier release.
 
-Earlier releases read a few kinds of message differently (`Delivery.legacy`). Where that changed only the fingerprint,
-the old one is accepted too, at no cost. Where it changed the key, the old marker is looked up first; if it exists, the
-message keeps its old identity, so that an open claim also keeps its effect keys.
+Earlier releases read a few kinds of message differently (`Delivery.legacy`). If only the fingerprint differs, the old
+fingerprint is accepted too, which costs no request. If the key differs, the old marker is read first. If that marker
+exists, the message keeps its old identity, so that its unfinished external calls keep their idempotency keys.
 """
 
 import asyncio
@@ -24,28 +24,33 @@ from .identified_message import IdentifiedMessage
 from .keys import DeduplicationKey
 from .named import named_partition
 
-_TURN = 250
-"""Deliveries admitted before other invocations get a turn on the event loop; a batch can have 10,000."""
+_YIELD_EVERY = 250
+"""Other invocations get to use the event loop after this many deliveries, because a batch can have 10,000."""
 
 
 class Identifier[M]:
-    """Serves one call of a consumer."""
+    """Identifies the deliveries of one invocation."""
 
     def __init__(self, config: ConsumerConfig[M], deadline: float) -> None:
         self._config = config
         self._deadline = deadline
         self._count = 0
         self._outage: TransientFailure | None = None
-        # By object identity: the events of a batch can share one legacy reading, the whole message.
+        # These caches are keyed by `id(delivery)`, because the events of a batch can share one legacy delivery, which
+        # is the whole message.
         self._legacy: dict[int, IdentifiedMessage | None] = {}
         self._recorded: dict[int, bool] = {}
 
     async def identify(self, state: DeliveryState) -> IdentifiedMessage:
-        """Raises a `Rejection`, `TransientFailure` if an old marker cannot be read, and what declarations raise."""
-        if self._outage:  # later deliveries must not overtake the one that met it
+        """Identify a delivery, and record its key and attempt id in `state`.
+
+        Raises a `Rejection` for an unusable message, and `TransientFailure` if an old marker cannot be read. Exceptions
+        from the consumer's own functions, such as `identity`, propagate.
+        """
+        if self._outage:  # Later deliveries must not overtake the delivery that failed in the outage.
             raise self._outage
         self._count += 1
-        if self._count % _TURN == 0:
+        if self._count % _YIELD_EVERY == 0:
             await asyncio.sleep(0)
         config, delivery = self._config, state.delivery
         if (size := len(delivery.body)) > config.max_body_bytes:
@@ -58,9 +63,10 @@ class Identifier[M]:
             state.key = DeduplicationKey.of(config.name, delivery.source, config.identity(delivery))
             message = await self._message(delivery, state.key)
         except Rejection:
-            # The delivery itself is a reading if only its id is refused: earlier releases accepted more placeholders.
-            itself = () if delivery.rejection or state.key else ((delivery,),)
-            if not (old := await self._with_legacy(None, (*delivery.legacy, *itself))):
+            # Earlier releases accepted more placeholder ids. If only the id was rejected, one of those releases may
+            # have processed this same delivery.
+            own_variant = () if delivery.rejection or state.key else ((delivery,),)
+            if not (old := await self._with_legacy(None, (*delivery.legacy, *own_variant))):
                 raise
             message = old
         else:
@@ -86,21 +92,22 @@ class Identifier[M]:
         )
 
     async def _with_legacy(
-        self, message: IdentifiedMessage | None, readings: Sequence[Sequence[Delivery]]
+        self, message: IdentifiedMessage | None, legacy_variants: Sequence[Sequence[Delivery]]
     ) -> IdentifiedMessage | None:
-        for reading in readings:
-            old = await self._legacy_message(reading[0])
-            if old and message and len(reading) == 1 and _place(old) == _place(message):
+        for variant in legacy_variants:
+            old = await self._legacy_message(variant[0])
+            if old and message and len(variant) == 1 and _marker_location(old) == _marker_location(message):
                 message = replace(message, legacy=(*message.legacy, old))
-            elif old and self._config.legacy_markers and await self._all_recorded(reading):
-                # As a redelivery, so that the flow reads the marker before it runs the handler.
+            elif old and self._config.legacy_markers and await self._all_recorded(variant):
+                # The message is marked as a redelivery, so that the pipeline reads the marker before it runs the
+                # handler.
                 return replace(old, delivery=replace(old.delivery, attempt=max(old.delivery.attempt, 2)))
         return message
 
     async def _legacy_message(self, delivery: Delivery) -> IdentifiedMessage | None:
         if id(delivery) not in self._legacy:
             self._legacy[id(delivery)] = None
-            with suppress(Exception):  # the earlier release failed in the same way, and wrote no marker
+            with suppress(Exception):  # The earlier release failed in the same way, so it wrote no marker.
                 key = DeduplicationKey.of(
                     self._config.name, delivery.source, self._config.identity(delivery), legacy=True
                 )
@@ -109,8 +116,8 @@ class Identifier[M]:
                 )
         return self._legacy[id(delivery)]
 
-    async def _all_recorded(self, reading: Sequence[Delivery]) -> bool:
-        for delivery in reading:
+    async def _all_recorded(self, variant: Sequence[Delivery]) -> bool:
+        for delivery in variant:
             if id(delivery) not in self._recorded:
                 old = await self._legacy_message(delivery)
                 marker = await self._read(old) if old else None
@@ -133,5 +140,5 @@ class Identifier[M]:
                 self._outage = None
 
 
-def _place(message: IdentifiedMessage) -> tuple[str, str, str]:
+def _marker_location(message: IdentifiedMessage) -> tuple[str, str, str]:
     return message.partition, message.marker_id, message.key.digest

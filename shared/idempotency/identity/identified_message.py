@@ -1,4 +1,4 @@
-"""A delivery with everything decided about it before any store is asked, and the judgement on a marker it meets."""
+"""Holds what is known about a delivery before the store is read, and decides what a stored marker means for it."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -13,29 +13,29 @@ from .keys import DeduplicationKey
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IdentifiedMessage:
-    """One delivery on its way through a consumer."""
+    """A delivery with its deduplication key, its fingerprint and the location of its marker."""
 
     delivery: Delivery
-    """What came."""
     key: DeduplicationKey
-    """What it is."""
     fingerprint: Fingerprint
-    """What it says."""
     partition: str
-    """Where its documents and its marker live."""
+    """The partition that holds the message's documents and its marker."""
     marker_id: str
-    """The document that carries its marker."""
+    """The id of the document that holds the marker."""
     attempt_id: str
-    """Tells our own commit from somebody else's, and our own claim."""
+    """A random id that distinguishes this delivery's commit or claim from those of other deliveries.
+
+    A claim is a marker that is written before an external call, to reserve the message for one worker.
+    """
     selected_fingerprint: Fingerprint | None = None
-    """Of the fields that the consumer compares, where it does not compare all."""
+    """The fingerprint of the fields that the consumer compares, or None if it compares the whole body."""
     identity_version: int = IDENTITY_VERSION
-    """The rules by which the message was read."""
+    """The version of the rules by which the message was identified."""
     legacy: tuple["IdentifiedMessage", ...] = ()
-    """The same key with the content that earlier releases saw."""
+    """The same message as earlier releases identified it, with the same key but different content."""
 
     def marker(self, result: Json, now: datetime) -> Marker:
-        """The proof that this attempt did the work."""
+        """Build the marker which records that this attempt processed the message."""
         return Marker(
             key=self.key.digest,
             consumer=self.key.consumer,
@@ -51,13 +51,16 @@ class IdentifiedMessage:
         )
 
     def judge(self, reason: ReadReason, marker: Marker | None, passed: datetime) -> Outcome | None:
-        """What a marker, or its absence, means for this delivery; None means run.
+        """Return the outcome that the marker implies for this delivery, or None if the handler should run.
 
-        Raises `FingerprintMismatch`, `IdentityMismatch`, or `TransientFailure` for a marker that was promised and is
-        not to be seen, or that cannot be compared; for a claim `Contended` while another worker may be at it, and the
-        `Rejection` that it has ended in. `passed`: a moment that lies behind on every worker's clock.
+        `passed` is a time that has already passed on every worker's clock.
+
+        Raises `FingerprintMismatch` or `IdentityMismatch` if the marker belongs to different content or another
+        message. Raises `Unresolved` if the marker caused a conflict but is not readable yet, or if its fingerprint
+        cannot be compared. If the marker is a claim, raises `Contended` while another worker may still hold the claim,
+        or the `Rejection` that the claim records.
         """
-        fingerprint = self._comparable(marker)
+        fingerprint = self._comparable_fingerprint(marker)
         seen = standing(marker, key=self.key, fingerprint=fingerprint, attempt_id=self.attempt_id, passed=passed)
         verdict = TRANSITIONS[reason, seen]
         if verdict is Verdict.RUN:
@@ -87,13 +90,16 @@ class IdentifiedMessage:
         raise IdentityMismatch(f"Document {self.marker_id} already exists and was not written by {self.key}.")
 
     def is_recorded_by(self, marker: Marker) -> bool:
-        """Whether an earlier release wrote this marker for this key and content."""
-        # A resend has this key under the current rules too, until its consumer sets `trust_original_message_id`.
+        """Return whether an earlier release wrote the marker for this key and content."""
+        # A resent message also has this key under the current rules, until its consumer sets
+        # `trust_original_message_id`.
         is_legacy = marker.identity_version == LEGACY_IDENTITY or self.delivery.resend_of is not None
-        return is_legacy and marker.key == self.key.digest and self._comparable(marker) == marker.fingerprint
+        return (
+            is_legacy and marker.key == self.key.digest and self._comparable_fingerprint(marker) == marker.fingerprint
+        )
 
-    def _comparable(self, marker: Marker | None) -> Fingerprint | None:
-        """This delivery's print as the marker's writer would have made it; None if that cannot be known."""
+    def _comparable_fingerprint(self, marker: Marker | None) -> Fingerprint | None:
+        """Return this delivery's fingerprint as the marker's writer would have computed it, or None if unknown."""
         if marker is None or marker.fingerprint == self.fingerprint:
             return self.fingerprint
         same_selection = self.selected_fingerprint and self.selected_fingerprint == marker.selected_fingerprint
@@ -103,5 +109,6 @@ class IdentifiedMessage:
         if marker.fingerprint.version == OF_BODY and not (
             same_version and marker.fingerprint.form is self.fingerprint.form
         ):
-            return marker.fingerprint.of_same_form(self.delivery.body)  # a meaning may have been declared since
+            # The consumer may have declared `meaning` after the marker was written.
+            return marker.fingerprint.of_same_form(self.delivery.body)
         return self.fingerprint if same_version else None

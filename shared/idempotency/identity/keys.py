@@ -1,8 +1,8 @@
-"""What makes two deliveries the same message.
+"""The deduplication key decides whether two deliveries are the same message.
 
-The stored id of a marker is a digest over (version, consumer, source, identity): fixed in length, free of characters
-that a store forbids, and injective, because every part is framed by its type and its length. Raw ids are kept as
-fields for people and never become document ids.
+A marker's id contains a digest of the version, consumer, source and identity. The digest has a fixed length and no
+characters that a store forbids. Each part is prefixed with its type and length, so different keys never hash the same
+bytes. Raw ids are stored in fields for operators to read, and are never used as document ids.
 """
 
 import hashlib
@@ -17,30 +17,34 @@ type KeyPart = str | int | bytes | UUID
 """One part of an identity. The number 7 and the string "7" are different."""
 
 _VERSION = b"1"
-_LONGEST_PRINTED_BITS = 512
-"""Integers beyond are shown in hexadecimal: Python refuses to print very long ones in decimal."""
-_LONGEST_TEXT = 256
-"""Characters of a raw identity that people are shown; twice a Service Bus message id. The digest covers all of it."""
+_MAX_DECIMAL_BITS = 512
+"""Larger integers are shown in hexadecimal, because Python refuses to print very long integers in decimal."""
+_MAX_TEXT_LENGTH = 256
+"""The readable identity is truncated to this many characters, which is twice the limit of a Service Bus message id.
+
+The digest always covers the whole identity.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class DeduplicationKey:
-    """Consumer plus message identity. Equal keys are the same message; anything else is not."""
+    """Identifies a message for one consumer. Two deliveries are the same message exactly if their keys are equal."""
 
     consumer: str
-    """Name of the consumer: two consumers of one topic each process the message once."""
+    """The consumer's name. It is part of the key so that two consumers of one topic each process the message once."""
     source: str
-    """Where the identity is unique."""
+    """The scope in which the identity is unique, such as a queue."""
     identity: tuple[KeyPart, ...]
-    """The parts that the producer promises to repeat on every copy."""
+    """The values that the producer repeats on every copy of the message."""
 
     digest: str = field(init=False, compare=False)
-    """40 hexadecimal digits (160 bits of SHA-256): the marker's id in every store, and the key's name in logs."""
+    """The first 160 bits of the key's SHA-256, as 40 hexadecimal digits. It names the key in marker ids and in logs."""
 
     def __post_init__(self) -> None:
         framed = b"".join(map(_framed, (self.consumer, self.source, *self.identity)))
         digest = hashlib.sha256(_VERSION + framed).hexdigest()[:40]
-        object.__setattr__(self, "digest", digest)  # once: it is asked for at every step of a message
+        # The digest is computed once, because every stage of processing uses it.
+        object.__setattr__(self, "digest", digest)
 
     @classmethod
     def of(
@@ -65,12 +69,12 @@ class DeduplicationKey:
     @property
     def text(self) -> str:
         """The readable identity for logs, markers and dead-letter descriptions, truncated if long."""
-        text = " ".join(map(_shown, self.identity))
-        return text if len(text) <= _LONGEST_TEXT else text[: _LONGEST_TEXT - 1] + "…"
+        text = " ".join(map(_readable, self.identity))
+        return text if len(text) <= _MAX_TEXT_LENGTH else text[: _MAX_TEXT_LENGTH - 1] + "…"
 
 
 def _part(value: object, position: int, legacy: bool) -> KeyPart:
-    """One usable part of an identity, or `NoStableKey` with the reason."""
+    """Validate one part of an identity. Raises `NoStableKey` with the reason if the part is unusable."""
     match value:
         case str() if not (MISSING.fullmatch(value) if legacy else is_placeholder(value)):
             return value
@@ -84,21 +88,21 @@ def _part(value: object, position: int, legacy: bool) -> KeyPart:
             raise NoStableKey(f"Part {position} of the message's identity is a placeholder, not an id.")
         case int() | bytes() | UUID():
             return value
-        case _:  # nothing that a message carries: the consumer's own mistake
+        case _:  # No message can contain this type, so the mistake is in the consumer's code.
             raise TypeError(f"An identity must consist of str, int, bytes or UUID, not {type(value).__name__}.")
 
 
-def _shown(part: KeyPart) -> str:
+def _readable(part: KeyPart) -> str:
     match part:
         case bytes():
             return part.hex()
-        case int() if part.bit_length() > _LONGEST_PRINTED_BITS:
+        case int() if part.bit_length() > _MAX_DECIMAL_BITS:
             return hex(part)
     return str(part)
 
 
 def _framed(part: KeyPart) -> bytes:
-    """A part's one canonical form, by its type and its length."""
+    """Encode a part unambiguously, by prefixing its bytes with its type and length."""
     match part:
         case str():
             tag, data = b"s", part.encode()

@@ -1,17 +1,17 @@
-"""What a message is asked to name: a partition, an entity. It is the message's fault when it does not."""
+"""Validates the partition key value and entity id that a message supplies. An invalid value rejects the message."""
 
 from ..errors import NoStableKey, TooLarge
 from ..partition_key import partition_key_of
 
 _MAX_PARTITION_BYTES = 2048
-"""Longest partition key value of Cosmos DB (Microsoft Learn, "Azure Cosmos DB service quotas")."""
+"""The maximum size of a partition key value in Cosmos DB (Microsoft Learn, "Azure Cosmos DB service quotas")."""
 
 
 def named(value: object, what: str) -> str:
-    """A non-empty text that can be stored.
+    """Return `value` if it is a non-empty string that can be stored. `what` names the value in error messages.
 
-    Raises `NoStableKey` for any other value that JSON knows, since a message brought it, and `TypeError` for one that
-    no message can have brought. `what`: how people call it.
+    Raises `NoStableKey` for any other JSON value, because such a value came from the message. Raises `TypeError` for a
+    type that no message can contain.
     """
     match value:
         case str() if value:
@@ -28,7 +28,7 @@ def named(value: object, what: str) -> str:
 
 
 def named_partition(value: object, store: object = None) -> str:
-    """The string for a value of the store's partition key. Raises as `named` does, and `TooLarge`."""
+    """Convert a partition key value to the string that represents it. Raises the errors of `named`, and `TooLarge`."""
     key = partition_key_of(store)
     if key and (not key.is_string or type(value) in (int, float)):
         try:

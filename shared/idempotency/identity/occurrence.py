@@ -1,4 +1,4 @@
-"""A timer's identity: what was due when, however often and however late it is run."""
+"""Identifies a timer's run by its schedule and due time, however often and however late it runs."""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -17,7 +17,7 @@ class Occurrence:
     due: datetime
     """The scheduled time, in UTC and whole seconds."""
     step: str = ""
-    """Names one step, if the work is split into several commits."""
+    """The name of one step, if the work is split into several commits."""
 
     def __post_init__(self) -> None:
         if not self.schedule:
@@ -27,7 +27,7 @@ class Occurrence:
         object.__setattr__(self, "due", self.due.astimezone(UTC).replace(microsecond=0))
 
     def delivery(self, *, attempt: int = 1) -> Delivery:
-        """The occurrence as a delivery. Pass an `attempt` above 1 if it may have run before."""
+        """Convert the occurrence to a delivery. Pass an `attempt` above 1 if the occurrence may have run before."""
         moment = self.due.isoformat()
         return Delivery(
             source=self.schedule,
@@ -38,7 +38,7 @@ class Occurrence:
 
     @classmethod
     def of(cls, delivery: Delivery) -> Self:
-        """The inverse of `delivery`. Raises `NoStableKey` for any other message."""
+        """Convert the result of `delivery` back to an occurrence. Raises `NoStableKey` for any other message."""
         moment, _, step = (delivery.message_id or "").partition("/")
         try:
             return cls(delivery.source, datetime.fromisoformat(moment), step)

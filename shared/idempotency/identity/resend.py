@@ -1,7 +1,7 @@
-"""Messages that a producer resends under a new message id, with the first id in the property `originalMessageId`.
+"""Handles messages that a producer resends under a new message id, with the first id in `originalMessageId`.
 
-Other producers use that property for their own purposes, for example in a reply. Nothing in the message tells the two
-uses apart, so each consumer chooses with `trust_original_message_id`.
+Other producers use that property for their own purposes, for example in a reply. Nothing in the message distinguishes
+the two uses, so each consumer chooses with `trust_original_message_id`.
 """
 
 from dataclasses import replace
