@@ -1,4 +1,4 @@
-"""Checks on the callable that a handler passes to `work.effect`."""
+"""Checks the callable that a handler passes to `work.effect` to make an external call."""
 
 import inspect
 from collections.abc import Awaitable, Iterable
@@ -13,7 +13,10 @@ from ..outcome import Json
 from .declaration import Perform
 
 _MAX_CAPTURED = 256
-"""Values compared per callable, outermost first. Bounds the cost of a closure over a large message."""
+"""The maximum number of captured values to compare for one callable, outermost first.
+
+The limit bounds the cost of a closure over a large message.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -22,9 +25,12 @@ class EffectCallable:
 
     original: Perform
     call: Perform
-    """The original, unless a test fakes the effect."""
+    """The callable to invoke. It is the original, unless a test fakes the effect."""
     captured: list[list[object]]
-    """One snapshot from then and one after each call, because a callable may count or log its own calls."""
+    """Snapshots of the captured values, taken when the handler passed the callable and after each call.
+
+    The later snapshots are needed because a callable may count or log its own calls.
+    """
 
     @classmethod
     def of(cls, perform: Perform) -> "EffectCallable":
@@ -37,12 +43,12 @@ class EffectCallable:
         self.captured.append(_snapshot(self.original))
 
     def repeats(self, first: "EffectCallable") -> bool:
-        """Whether this calls the same function with the same captured values, even if it is a new object."""
+        """Return whether this callable has the same function and captured values as `first`, even as a new object."""
         return any(_same(self.captured[0], each) for each in first.captured)
 
 
 def unwrap(perform: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
-    """The function behind any `functools.partial`, and the arguments that are bound to it."""
+    """Return the function inside any `functools.partial`, and the arguments that are bound to it."""
     if not isinstance(perform, partial):
         return perform, (), {}
     function, args, kwargs = unwrap(perform.func)
@@ -50,7 +56,10 @@ def unwrap(perform: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
 
 
 def call_problem(perform: object) -> str | None:
-    """Why `perform(idempotency_key)` cannot work, or None. Closes a coroutine, which nothing else will await."""
+    """Return the reason why `perform(idempotency_key)` cannot work, or None if it can.
+
+    If `perform` is a coroutine, it is closed, because nothing will await it.
+    """
     if inspect.iscoroutine(perform):
         perform.close()
         return "It got a coroutine. Write partial(function, ...) instead of function(...)."
@@ -58,8 +67,9 @@ def call_problem(perform: object) -> str | None:
         return f"It got {type(perform).__name__}."
     function, args, kwargs = unwrap(perform)
     try:
-        signature = inspect.signature(function, follow_wrapped=False)  # a decorator may supply arguments
-    except (TypeError, ValueError):  # some built-ins and mocks have none
+        # A decorator may supply arguments, so the signature of the wrapped function does not apply.
+        signature = inspect.signature(function, follow_wrapped=False)
+    except (TypeError, ValueError):  # Some built-ins and mocks have no signature.
         return None
     try:
         signature.bind(*args, "idempotency key", **kwargs)
@@ -71,22 +81,26 @@ def call_problem(perform: object) -> str | None:
 def _snapshot(perform: object) -> list[object]:
     """Flatten the captured values, breadth first, so that a later change inside a container is detected."""
     found = [perform]
-    for index, value in enumerate(found):  # grows while it is read
+    for index, value in enumerate(found):  # The list grows during the loop.
         room = _MAX_CAPTURED - len(found)
         if room > 0 and (members := _members(value)) is not None:
             found.extend(islice(members, room))
-            if len(found) < _MAX_CAPTURED:  # a container that did not fit stays, and is compared as a whole
+            # A container that did not fit stays in the list, and is compared as a whole.
+            if len(found) < _MAX_CAPTURED:
                 found[index] = getattr(value, "__code__", type(value))
     return found
 
 
 def _members(value: object) -> Iterable[object] | None:
-    """Other objects are not opened, because the state of a shared client changes with every message."""
+    """Return the values inside a function, container or pydantic model, or None for any other object.
+
+    Other objects are not inspected, because the state of a shared client changes with every message.
+    """
     match value:
         case FunctionType():
             return (*(value.__closure__ or ()), value.__defaults__, value.__kwdefaults__)
         case CellType():
-            with suppress(ValueError):  # the variable is not assigned yet
+            with suppress(ValueError):  # The variable may not be assigned yet.
                 return [value.cell_contents]
             return ()
         case partial():

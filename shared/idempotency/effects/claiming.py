@@ -1,4 +1,8 @@
-"""How a delivery with effects ends: every call that happened is part of its commit, or stays listed in its claim."""
+"""Ends a delivery that has effects, so that every call that happened is either committed or listed in the claim.
+
+An effect is an external call, and a step is one call of an effect. The claim is the message's marker, written before
+the first call to reserve the message and record its steps. A step is in doubt if its outcome is unknown.
+"""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -16,9 +20,10 @@ from .steps import Steps
 
 
 class Claiming[M]:
-    """The claim of one delivery, across all runs of its handler.
+    """Manages the claim of one delivery across all runs of its handler.
 
-    Its methods raise `MarkerConflict` when the handler has to run again, because the claim is not what the run assumed.
+    The methods raise `MarkerConflict` if the handler must run again because the claim differs from what the run
+    assumed.
     """
 
     def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage) -> None:
@@ -26,7 +31,8 @@ class Claiming[M]:
         self._message = message
         self._lease = Lease(config, message)
         self._steps = Steps(config, message, self._lease)
-        self._scope: EffectScope[M] | None = None  # of the last run, unless another owner's claim has outdated it
+        # This is the scope of the last run. It is reset when another worker's claim makes that run outdated.
+        self._scope: EffectScope[M] | None = None
 
     def scope(self) -> EffectScope[M]:
         """Start a run of the handler."""
@@ -34,7 +40,7 @@ class Claiming[M]:
         return self._scope
 
     def saw(self, document: Document | None, marker: Marker | None) -> None:
-        """Take note of the marker document, which allows this delivery to run."""
+        """Record the marker document that was just read and that allows this delivery to run."""
         etag = document.etag if document else None
         if marker and marker.attempt_id != self._message.attempt_id and etag != self._lease.etag:
             self._steps.adopt(marker.effects)
@@ -42,11 +48,14 @@ class Claiming[M]:
         self._lease.etag = etag
 
     def withdraw(self) -> None:
-        """The stored marker rejects this delivery, which therefore has nothing to write."""
+        """Forget the claim. The stored marker rejects this delivery, so the delivery has nothing to write."""
         self._lease.etag, self._lease.is_held = None, False
 
     async def completed(self, marker: Marker) -> Marker:
-        """The marker to commit, with the recorded steps. Raises `Uncertain` or `Unaccounted` if it would hide one."""
+        """Return the marker to commit, with the recorded steps.
+
+        Raises `Uncertain` or `Unaccounted` if the commit would hide a step that is in doubt or whose result is unused.
+        """
         if not self._steps.records:
             return marker
         if unused := await self._unused_results():
@@ -54,33 +63,36 @@ class Claiming[M]:
         return replace(marker, effects=dict(self._steps.records))
 
     def confirming(self, operations: list[Operation]) -> list[Operation]:
-        """The commit that ends the claim, if there is one: it succeeds only over the claim that we know."""
-        return self._lease.over(operations)
+        """Make the commit replace the claim, if one exists. The commit then fails if the claim's ETag has changed."""
+        return self._lease.replacing_claim(operations)
 
     async def rejected(self, cause: Rejection | Superseded) -> Rejection | Superseded:
-        """Record that the message ends without a commit. Returns `cause` only if no call can have happened."""
+        """Record that the message ends without a commit, and return the error to report.
+
+        The result is `cause` only if no call can have happened.
+        """
         if self._lease.etag is None:
             return cause
         if self._scope is None:
             raise MarkerConflict(None)
-        refusal = await self._lasting_refusal(cause)
-        with suppress(Rejection):  # a claim that has outgrown the store stays listed in its previous version
+        refusal = await self._permanent_rejection(cause)
+        with suppress(Rejection):  # If the claim has become too large for the store, its previous version stays listed.
             await self._lease.write(self._steps.records, released=True, refusal=refusal, closed=refusal is None)
         return refusal or cause
 
     async def release(self) -> None:
-        """Nothing was committed: keep what is known of the effects, and let others go on at once where that is safe.
+        """Store the steps after a try that committed nothing, and release the claim to other workers if that is safe.
 
-        An in-doubt call may still reach a provider that ignores keys: others then wait for the lease to expire. They
-        also do if this write fails.
+        A call that is in doubt may still reach a provider that ignores idempotency keys. In that case, or if this write
+        fails, other workers must wait for the lease to expire.
         """
         if self._lease.is_held:
             is_safe = all(map(self._steps.is_repeatable, self._steps.in_doubt()))
             with suppress(TransientFailure, MarkerConflict, Rejection):
                 await self._lease.write(self._steps.records, released=is_safe)
 
-    async def _lasting_refusal(self, cause: Rejection | Superseded) -> Rejection | None:
-        """The rejection that every copy of the message gets; None if a copy may run the handler again."""
+    async def _permanent_rejection(self, cause: Rejection | Superseded) -> Rejection | None:
+        """Return the rejection for every copy of the message, or None if a copy may run the handler again."""
         if isinstance(cause, Uncertain | Unaccounted):
             return cause
         try:
@@ -93,7 +105,7 @@ class Claiming[M]:
         return next((each.refusal for each in self._steps.records.values() if each.refusal is cause), None)
 
     async def _unused_results(self) -> set[str]:
-        """Decide every in-doubt step, then name the completed steps whose result the last run did not receive."""
+        """Resolve every step that is in doubt. Return the completed steps whose result the last run did not receive."""
         steps, scope = self._steps, self._scope
         if scope is None:
             raise MarkerConflict(None)
@@ -104,6 +116,7 @@ class Claiming[M]:
                     raise provider_failure("An effect is in doubt. It will be retried with the same idempotency key.")
                 raise steps.uncertain(step)
         unused = steps.done() - scope.received
-        if unused & scope.attempted:  # the handler went on as if the call had failed; the next run gets its result
+        # The handler continued as if the call had failed. The next run will receive the call's result.
+        if unused & scope.attempted:
             raise MarkerConflict(None)
         return unused

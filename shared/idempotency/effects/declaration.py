@@ -1,8 +1,9 @@
-"""Calls that cannot join the transaction, such as a payment: what a consumer declares of them.
+"""The types with which a consumer declares its effects: external calls, such as payments, that cannot be committed.
 
-What is staged is undone where its commit fails; such a call is not. So it is claimed before it is made, made with a key
-that lets the other side recognise a repetition, and confirmed with the commit. Whoever finds a claim without its end
-asks the other side, repeats with the same key where that is safe, or leaves it to a person.
+A failed commit discards the staged writes, but cannot undo an external call. Each call (a step) is therefore recorded
+beforehand in a claim, which is an early version of the message's marker. The call carries an idempotency key that lets
+the provider recognise a repetition, and the commit confirms the call. A worker that finds an unconfirmed claim asks the
+provider for the outcome, repeats the call with the same key if that is safe, or leaves the decision to an operator.
 """
 
 import hashlib
@@ -18,14 +19,17 @@ from ..outcome import Json
 from .results import MAX_RESULT_BYTES, Shape, describe, mismatch, size_of, storable
 
 MAX_STEPS = 500
-"""For one message. Every step rewrites the claim with all earlier steps, so the cost grows quadratically."""
+"""The maximum number of steps for one message.
+
+Every step rewrites the claim with all earlier steps, so the cost grows quadratically.
+"""
 _KEY_VERSION = "effect 1"
-_LONGEST_ITEM = 200
-"""Characters in a step's `key`: enough for an id, and `MAX_STEPS` of them fit in a marker beside the results."""
-_LONGEST_REPR = 1_000
-"""Characters kept of an invalid result, for the operator who enters a valid one."""
-_MOST_NAMED = 5
-"""Steps named in a dead-letter description, which has a size limit."""
+_MAX_KEY_LENGTH = 200
+"""The maximum length of a step's `key`. An id fits, and `MAX_STEPS` such keys fit in a marker beside the results."""
+_MAX_REPR_LENGTH = 1_000
+"""This many characters of an invalid result are kept, to help the operator who enters a valid result."""
+_MAX_NAMED_STEPS = 5
+"""A dead-letter description names at most this many steps, because its size is limited."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,19 +41,25 @@ class Done:
 
 
 class CannotSay(Exception):
-    """Raise from a look-up when the provider cannot tell whether a call happened."""
+    """Raise this from `look_up` when the provider cannot determine whether a call happened."""
 
 
 class NotPerformed(TransientFailure):
-    """Raise from `perform` when the call certainly did not happen and can be retried, such as after HTTP 429."""
+    """Raise this from `perform` when the call certainly did not happen and can be retried, such as after HTTP 429."""
 
 
 type Perform = Callable[[str], Awaitable[Json]]
-"""Makes the call with the given idempotency key. Raises a `Rejection` for a final refusal, or `NotPerformed`. Any other
-exception leaves the call in doubt."""
+"""A function that makes the call with the given idempotency key.
+
+It raises a `Rejection` if the provider refuses permanently, or `NotPerformed` if the call did not happen. Any other
+exception leaves the call in doubt, which means that its outcome is unknown.
+"""
 type LookUp = Callable[[str], Awaitable[Done | None]]
-"""Asks the provider about an idempotency key. Returns None if the call did not happen and is not in progress. Raises
-`CannotSay`, or `TransientFailure` if the provider is unavailable."""
+"""A function that asks the provider about an idempotency key.
+
+It returns None if the call did not happen and is not in progress. It raises `CannotSay` if the provider cannot
+determine the outcome, or `TransientFailure` if the provider is unavailable.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,11 +67,11 @@ class Effect:
     """Declares an external call that a handler makes with `work.effect`."""
 
     name: str
-    """Part of the idempotency key: renaming an effect repeats it for messages that have not committed."""
+    """The name is part of the idempotency key, so renaming an effect repeats it for uncommitted messages."""
     look_up: LookUp | None = None
-    """Finds the outcome of an in-doubt call. None if the provider has no such API."""
+    """Asks the provider about a call whose outcome is unknown. Leave it None if the provider has no such API."""
     keys_honoured_for: timedelta = timedelta()
-    """How long the provider deduplicates calls by idempotency key. Zero if it ignores keys."""
+    """How long the provider deduplicates calls by idempotency key. Leave it zero if the provider ignores keys."""
     deadline: timedelta = timedelta(seconds=30)
     """The timeout of one call or look-up."""
     result_shape: Shape | None = field(default=None, hash=False)
@@ -69,7 +79,7 @@ class Effect:
 
     @property
     def expected_result(self) -> str | None:
-        """`result_shape` as operators see it."""
+        """The text of `result_shape` that is shown to operators."""
         return None if self.result_shape is None else describe(self.result_shape)
 
     def check_result(self, result: Json) -> None:
@@ -78,7 +88,7 @@ class Effect:
             raise ValueError(f"Invalid result for effect {self.name}: {difference}. Expected {self.expected_result}.")
 
     def is_honoured(self, begun: EffectRecord, now: datetime, skew: timedelta) -> bool:
-        """Whether the provider will still know the key when a call that is made now arrives."""
+        """Return whether the provider will still recognise the idempotency key when a call that starts now arrives."""
         return now < begun.begun_at + self.keys_honoured_for - self.deadline - skew
 
     def __post_init__(self) -> None:
@@ -90,10 +100,13 @@ class Effect:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claims:
-    """Lease settings for messages that have effects."""
+    """The lease settings for claims. A claim reserves a message for one worker while its effects run."""
 
     lease: timedelta = timedelta(seconds=30)
-    """How long a claim lasts. It is renewed during a call. After a crash the message waits this long, plus `skew`."""
+    """How long a claim lasts unless it is renewed, which happens automatically during a call.
+
+    After a crash, the message waits this long plus `skew`.
+    """
     skew: timedelta = timedelta(minutes=1)
     """The largest expected difference between the clocks of two workers."""
 
@@ -106,66 +119,67 @@ class Effects(Protocol):
     """Performs the effects of one message."""
 
     async def effect(self, name: str, perform: Perform) -> Json:
-        """As `UnitOfWork.effect`."""
+        """Make an external call or return its recorded result. See `UnitOfWork.effect`."""
         ...
 
 
 @runtime_checkable
 class RecordedEffects(Protocol):
-    """`Effects` that also have keyed steps and can be asked for recorded results."""
+    """Extends `Effects` with a key for each call, and with access to recorded results."""
 
     async def effect(self, name: str, perform: Perform, key: str | int | None = None) -> Json:
-        """As `UnitOfWork.effect`."""
+        """Make an external call or return its recorded result. See `UnitOfWork.effect`."""
         ...
 
     async def completed_effect(self, name: str, key: str | int | None = None) -> Done | None:
-        """As `UnitOfWork.completed_effect`."""
+        """Return the result of a call that has already completed. See `UnitOfWork.completed_effect`."""
         ...
 
 
 def step_id(name: str, key: object) -> str:
-    """Identifies a call within its message. Raises `TypeError` or `ValueError` for an unusable key."""
+    """Return the id of a call within its message. Raises `TypeError` or `ValueError` for an unusable key."""
     if key is None:
         return name
     if not isinstance(key, str | int):
         raise TypeError(f"The key of effect {name} is a {type(key).__name__}. Pass the item's id as str or int.")
     item = str(key)
-    if not (0 < len(item) <= _LONGEST_ITEM and item.isprintable()):
-        raise ValueError(f"The key of effect {name} must have 1 to {_LONGEST_ITEM} printable characters.")
+    if not (0 < len(item) <= _MAX_KEY_LENGTH and item.isprintable()):
+        raise ValueError(f"The key of effect {name} must have 1 to {_MAX_KEY_LENGTH} printable characters.")
     return f"{name}[{item}]"
 
 
 def effect_name(step: str, record: EffectRecord) -> str:
-    """The name that `step_id` was given."""
+    """Return the effect name from which `step_id` built this step's id."""
     return step if record.item is None else step.removesuffix(f"[{record.item}]")
 
 
 def effect_of(declared: Iterable[Effect], step: str, record: EffectRecord) -> Effect | None:
-    """The declaration of a recorded step; None if a deployment has removed it."""
+    """Return the declaration of a recorded step, or None if a deployment has removed the effect."""
     name = effect_name(step, record)
     return next((effect for effect in declared if effect.name == name), None)
 
 
 def with_result(records: Mapping[str, EffectRecord], step: str, result: object) -> EffectRecord:
-    """The record of a step that has completed. It can be stored whatever the call returned."""
+    """Return the step's record, marked as completed. The record can be stored whatever the call returned."""
     room = MAX_RESULT_BYTES - size_of([record.result for other, record in records.items() if other != step])
     try:
         return replace(records[step], done=True, result=storable(result, room), invalid=None)
     except ValueError as error:
-        return replace(records[step], done=True, result=ascii(result)[:_LONGEST_REPR], invalid=str(error))
+        return replace(records[step], done=True, result=ascii(result)[:_MAX_REPR_LENGTH], invalid=str(error))
 
 
 def idempotency_key(partition: str, message: str, effect: str) -> str:
-    """40 hexadecimal digits, the same for every delivery, attempt and worker, and no other effect's.
+    """Return a step's key: 40 hexadecimal digits that are the same for every delivery, attempt and worker.
 
-    `partition`: where the message has its marker. Messages of one key in two partitions are two messages. `message`:
-    digest of that key. `effect`: the step id.
+    `message` is the digest of the deduplication key, and `effect` is the step id, so no two steps share a key.
+    `partition` is the marker's partition. It is included because the same deduplication key in two partitions
+    identifies two messages.
     """
     return hashlib.sha256(json.dumps([_KEY_VERSION, partition, message, effect]).encode()).hexdigest()[:40]
 
 
 def uncertain(effect: str, begun: EffectRecord, key: str) -> Uncertain:
-    """The rejection for a call that stays in doubt."""
+    """Build the rejection for a call whose outcome remains unknown."""
     since = begun.begun_at.isoformat(timespec="seconds")
     return Uncertain(
         f"Effect {effect} started at {since} with idempotency key {key}, and its outcome is unknown. "
@@ -174,10 +188,10 @@ def uncertain(effect: str, begun: EffectRecord, key: str) -> Uncertain:
 
 
 def unaccounted(steps: Collection[str], cause: str, detail: str = "") -> Unaccounted:
-    """The rejection for completed calls that no commit accounts for."""
-    more = f" and {len(steps) - _MOST_NAMED} more" if len(steps) > _MOST_NAMED else ""
+    """Build the rejection for completed calls that no commit accounts for."""
+    more = f" and {len(steps) - _MAX_NAMED_STEPS} more" if len(steps) > _MAX_NAMED_STEPS else ""
     return Unaccounted(
-        f"Effect {', '.join(sorted(steps)[:_MOST_NAMED])}{more} completed, but {cause}. Nothing was committed. "
+        f"Effect {', '.join(sorted(steps)[:_MAX_NAMED_STEPS])}{more} completed, but {cause}. Nothing was committed. "
         "Reverse the call and run `effects close`, or fix the cause, run `effects lift` and resubmit the message."
         + (f" Cause: {detail}" if detail else "")
     )

@@ -1,7 +1,8 @@
-"""Our claim of a message, as long as we hold it.
+"""Writes and renews the claim with which one worker reserves a message while it makes external calls.
 
-The claim is the marker, written early. Its etag is the fence: whoever writes it anew owns it, and the writes of anybody
-else fail, a late confirmation included. No clock decides who wins; clocks only say when a claim may be taken over.
+The claim is the message's marker, written early. Its ETag acts as a fencing token: the last worker to write the claim
+owns it, and every write by a previous owner fails, including a late commit. Clocks never decide who owns a claim. They
+only decide when a claim may be taken over.
 """
 
 import asyncio
@@ -19,8 +20,8 @@ from ..markers.claims import Claim, EffectRecord
 from ..markers.placement import marker_in
 from ..store import Create, Operation, Replace
 
-_RENEWALS = 3
-"""In the time for which a claim is made: one may fail, and another comes in time."""
+_RENEWALS_PER_LEASE = 3
+"""The claim is renewed this many times per lease, so that if one renewal fails the next is still in time."""
 
 
 class CallTimeout(TransientFailure):
@@ -34,7 +35,7 @@ def provider_failure(description: str) -> TransientFailure:
 
 
 def over_claim(operations: list[Operation], etag: str | None) -> list[Operation]:
-    """A commit whose first operation creates the marker, changed to replace one version of its claim."""
+    """Change a commit's first operation from creating the marker to replacing the claim that has this ETag."""
     marker = operations[0]
     if etag is None or not isinstance(marker, Create):
         return operations
@@ -42,26 +43,26 @@ def over_claim(operations: list[Operation], etag: str | None) -> list[Operation]
 
 
 class Lease[M]:
-    """Makes or takes over the claim of one delivery, renews it, and gives it up."""
+    """Creates or takes over the claim of one delivery, renews it, and releases it."""
 
     def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage) -> None:
         self.etag: str | None = None
-        """Of what stands where the marker belongs, as far as we know; None while nothing does."""
+        """The last known ETag of the marker document, or None if the document does not exist."""
         self.is_held = False
-        """Whether others may be waiting for us."""
+        """Whether other workers may be waiting for this worker to release the claim."""
         self._config = config
         self._message = message
-        self._ends = 0.0  # on the clock's monotonic scale
+        self._expires_at = 0.0  # This is a time on the monotonic clock.
         self._effects: Mapping[str, EffectRecord] = {}
         self._lost_a_response = False
 
     @property
     def has_expired(self) -> bool:
-        """Whether the last confirmed write is too old to start a call on."""
-        return self._config.clock.monotonic() >= self._ends
+        """Whether the lease from the last confirmed write has ended, so that no call may start."""
+        return self._config.clock.monotonic() >= self._expires_at
 
-    def over(self, operations: list[Operation]) -> list[Operation]:
-        """A commit whose first operation creates the marker. Over a claim, it replaces the one we know and no other."""
+    def replacing_claim(self, operations: list[Operation]) -> list[Operation]:
+        """Make a commit that creates the marker replace the last known version of the claim, if there is one."""
         return over_claim(operations, self.etag)
 
     async def write(
@@ -72,19 +73,21 @@ class Lease[M]:
         refusal: Rejection | None = None,
         closed: bool = False,
     ) -> None:
-        """Make, take over, renew or give up the claim. Raises `MarkerConflict` when somebody else has written it."""
+        """Create, take over, renew or release the claim. Raises `MarkerConflict` if another worker has written it."""
         config, message, lease = self._config, self._message, self._config.claims.lease
         now, started = config.clock.now(), config.clock.monotonic()
         claim = Claim(until=now + lease, released=released, refusal=refusal, closed=closed)
         marker = replace(message.marker(None, now), effects=effects, claim=claim)
         await self._commit(config.placement.with_marker(message.marker_id, marker, ()))
         self.is_held = not released and refusal is None
-        self._ends, self._effects = started + lease.total_seconds(), dict(effects)
+        self._expires_at, self._effects = started + lease.total_seconds(), dict(effects)
 
     async def _commit(self, operations: list[Operation]) -> None:
         while True:
             try:
-                (self.etag,) = await self._config.store.commit(self._message.partition, self.over(operations))
+                (self.etag,) = await self._config.store.commit(
+                    self._message.partition, self.replacing_claim(operations)
+                )
             except Doubtful:
                 self._lost_a_response = self.is_held = True
                 raise
@@ -96,7 +99,10 @@ class Lease[M]:
                 return
 
     async def _recover_etag(self, bookmark: str | None) -> bool:
-        """Whether a conflict was with our own write, whose response was lost. If so, continue from that write."""
+        """Return whether the conflict was with this worker's own write, whose response was lost.
+
+        If so, continue from that write's ETag.
+        """
         message = self._message
         document = await self._config.store.read(message.partition, message.marker_id, bookmark=bookmark)
         marker = marker_in(document)
@@ -106,39 +112,40 @@ class Lease[M]:
         self.etag = document.etag
         return True
 
-    async def keep[R](self, call: Awaitable[R], deadline: timedelta) -> R:
-        """What a call answers; the claim is renewed meanwhile.
+    async def renew_during[R](self, call: Awaitable[R], deadline: timedelta) -> R:
+        """Await a call and return its result, renewing the claim in the meantime.
 
-        The call ends with its deadline, and with the claim: whoever takes over must not meet it. Raises
-        `TransientFailure` then, and `MarkerConflict` when the claim has been taken over already.
+        The call is cancelled at its timeout. It is also cancelled when the lease expires, so that it does not overlap
+        with a worker that takes over the claim. Both cases raise `CallTimeout`. Raises `MarkerConflict` if another
+        worker has already taken over the claim.
         """
-        clock, calling = self._config.clock, asyncio.ensure_future(call)
-        patience = deadline.total_seconds()
-        latest = clock.monotonic() + patience
-        pause = self._config.claims.lease.total_seconds() / _RENEWALS
+        clock, task = self._config.clock, asyncio.ensure_future(call)
+        timeout = deadline.total_seconds()
+        timeout_at = clock.monotonic() + timeout
+        pause = self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
         try:
-            while not calling.done():
-                left = min(latest, self._ends) - clock.monotonic()
-                if left <= 0:
-                    # It may still arrive at the other side: whoever asks there what became of it asks later.
-                    raise CallTimeout("The provider did not respond in time.", retry_after=patience)
-                await until_done(calling, clock.sleep(min(left, pause)))
-                if left > pause and not calling.done():
-                    await self._renew(calling)
-            return calling.result()
+            while not task.done():
+                remaining = min(timeout_at, self._expires_at) - clock.monotonic()
+                if remaining <= 0:
+                    # The request may still reach the provider, so the retry waits before it looks up the outcome.
+                    raise CallTimeout("The provider did not respond in time.", retry_after=timeout)
+                await until_done(task, clock.sleep(min(remaining, pause)))
+                if remaining > pause and not task.done():
+                    await self._renew(task)
+            return task.result()
         except TransientFailure as failure:
             failure.from_provider = True
             raise
         finally:
-            if calling.cancel():
-                await asyncio.wait({calling})
+            if task.cancel():
+                await asyncio.wait({task})
 
-    async def _renew(self, calling: asyncio.Future[Any]) -> None:
-        """An answer that has come by then counts, whoever owns the claim now."""
+    async def _renew(self, task: asyncio.Future[Any]) -> None:
+        """Renew the claim. If the call has finished by then, its result is kept even if the claim was taken over."""
         try:
             await self.write(self._effects)
         except TransientFailure:
-            pass  # there is time for another
+            pass  # The lease leaves time for another renewal.
         except MarkerConflict:
-            if not calling.done():
+            if not task.done():
                 raise

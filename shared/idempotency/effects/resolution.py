@@ -1,7 +1,7 @@
-"""What an operator can do about a message whose effects have started and that has not committed.
+"""The operator's actions on a claim, which records the external calls (steps) of a message that has not committed.
 
-Every change raises `LookupError` if it does not apply to the claim, and `CommitConflict` if the claim changed in the
-meantime. With `dry_run` it makes the same checks and writes nothing.
+Every action raises `LookupError` if it does not apply to the claim, and `CommitConflict` if the claim changed in the
+meantime. With `dry_run`, an action makes the same checks but writes nothing.
 """
 
 from collections.abc import AsyncIterator
@@ -19,7 +19,7 @@ from .stored_claims import StoredClaim, listed_claims
 
 
 async def open_claims[M](consumer: ConsumerConfig[M]) -> AsyncIterator[StoredClaim]:
-    """The consumer's claims that no worker is processing, oldest first. Its store must be a `ClaimStore`."""
+    """Yield the consumer's claims that no worker is processing, oldest first. The store must be a `ClaimStore`."""
     latest = consumer.clock.now() + consumer.claims.lease + consumer.claims.skew
     async for stored in listed_claims(cast(ClaimStore, consumer.store), latest):
         if stored.marker.consumer == consumer.name and _is_idle(consumer, stored):
@@ -27,7 +27,10 @@ async def open_claims[M](consumer: ConsumerConfig[M]) -> AsyncIterator[StoredCla
 
 
 async def read_claim[M](consumer: ConsumerConfig[M], partition: str, marker_id: str) -> StoredClaim | None:
-    """One claim of the consumer, listed or not. None if there is none, or the message has committed."""
+    """Read one claim of the consumer, even if `open_claims` does not list it.
+
+    Returns None if the claim does not exist or the message has committed.
+    """
     stored = await _read(consumer.store, partition, marker_id)
     return stored if stored and stored.marker.consumer == consumer.name else None
 
@@ -82,7 +85,7 @@ async def lift_refusal[M](
 async def close_claim[M](consumer: ConsumerConfig[M], partition: str, marker_id: str, *, dry_run: bool = False) -> None:
     """Record that an operator reversed or completed the message's calls by hand. This cannot be undone.
 
-    The claim is no longer listed, and copies of the message are `Refused` for the retention window.
+    The claim is no longer listed, and copies of the message are rejected as `Refused` for the retention window.
     """
     stored = await _idle_claim(consumer, partition, marker_id)
     _require_no_doubt(stored)
@@ -94,10 +97,10 @@ async def close_claim[M](consumer: ConsumerConfig[M], partition: str, marker_id:
 
 
 async def resolve(store: Store, partition: str, marker_id: str, effect: str, answer: Done | None) -> None:
-    """Resolve an in-doubt step of a rejected message. `resolve_effect` also validates and corrects results."""
+    """Record the outcome of a rejected message's in-doubt call. `resolve_effect` can also check and correct results."""
     stored = await _read(store, partition, marker_id)
     record = stored.marker.effects.get(effect) if stored else None
-    # A claim without a refusal may have an owner who is just making the call.
+    # If the claim has no refusal, its owner may be making the call right now.
     if stored is None or stored.claim.refusal is None or record is None or record.done:
         raise LookupError(f"Marker {marker_id} in partition {partition} has no step {effect!r} to resolve.")
     await stored.rewrite(store, *_resolved(stored, effect, record, answer))
@@ -106,7 +109,7 @@ async def resolve(store: Store, partition: str, marker_id: str, effect: str, ans
 def _resolved(
     stored: StoredClaim, step: str, record: EffectRecord, answer: Done | None
 ) -> tuple[dict[str, EffectRecord], Rejection | None]:
-    """The steps with the operator's answer, and the rejection that remains."""
+    """Apply the operator's decision. Return the updated steps and the rejection that remains, if any."""
     effects = {other: each for other, each in stored.marker.effects.items() if other != step}
     if answer:
         is_operators = record.resolved or not record.done
@@ -119,7 +122,7 @@ def _resolved(
 
 
 def _undone_record[M](consumer: ConsumerConfig[M], stored: StoredClaim, step: str) -> EffectRecord | None:
-    """A step that was resolved as not done has no record left, so a correction starts from the declaration."""
+    """Rebuild a step's record from its declaration, because resolving a step as not done deletes the record."""
     for effect in consumer.effects:
         if step == effect.name:
             return EffectRecord(begun_at=stored.marker.processed_at)

@@ -1,4 +1,4 @@
-"""Checks on the result of an effect: that it can be stored, and that it has the declared shape."""
+"""Checks that the result of an external call (an effect) can be stored and has the declared shape."""
 
 import json
 from collections.abc import Mapping
@@ -12,13 +12,13 @@ type Shape = type | UnionType | Mapping[str, Shape]
 """A JSON type such as `str` or `int | None`, or the required fields of an object with their shapes."""
 
 MAX_RESULT_BYTES = 1_500_000
-"""For all results of one message. They share a marker, and a Cosmos DB item holds 2 MB."""
+"""The size limit for all results of one message. They share one marker, and a Cosmos DB item holds 2 MB."""
 _MAX_EXACT_INTEGER = 2**53
 _JSON_TYPES = (str, int, float, bool, list, dict, type(None))
 
 
 def storable(result: object, room: int = MAX_RESULT_BYTES) -> Json:
-    """A copy of `result` as the store will return it. Raises `ValueError` with the cause, never the value."""
+    """Return a copy of `result` as the store will return it. Raises `ValueError`, which never quotes the value."""
     try:
         encoded = json.dumps(to_json(result), allow_nan=False, ensure_ascii=False).encode()
     except UnicodeEncodeError:
@@ -32,12 +32,12 @@ def storable(result: object, room: int = MAX_RESULT_BYTES) -> Json:
 
 
 def size_of(result: Json) -> int:
-    """Bytes, as `storable` counts them."""
+    """Return the size of a result in bytes, counted in the same way as in `storable`."""
     return len(json.dumps(result, ensure_ascii=False).encode())
 
 
 def describe(shape: Shape) -> str:
-    """The shape as operators see it. Raises `ValueError` if JSON cannot have that shape."""
+    """Format a shape for operators. Raises `ValueError` if no JSON value can have that shape."""
     if isinstance(shape, Mapping):
         return "{" + ", ".join(f'"{name}": {describe(each)}' for name, each in shape.items()) + "}"
     if any(each not in _JSON_TYPES for each in _types(shape)):
@@ -46,7 +46,7 @@ def describe(shape: Shape) -> str:
 
 
 def mismatch(result: Json, shape: Shape, path: str = "result") -> str | None:
-    """The first difference between a result and its shape, or None. Extra fields are allowed."""
+    """Describe the first difference between a result and its shape, or return None. Extra fields are allowed."""
     if not isinstance(shape, Mapping):
         fits = type(result) in _types(shape) or (type(result) is int and float in _types(shape))
         return None if fits else f"{path} must be {describe(shape)}"

@@ -1,4 +1,7 @@
-"""The effects of one run of a handler. None of them outlives the run."""
+"""Runs the external calls (effects) that one run of a handler requests, and ensures that none outlives the run.
+
+A step is one call of an effect. Each step is first recorded in the claim, an early version of the message's marker.
+"""
 
 import asyncio
 import copy
@@ -18,17 +21,17 @@ _USE_KEYS = "If these are separate calls, give each its own key: work.effect(nam
 
 
 class EffectScope[M]:
-    """An async context manager around the handler.
+    """An async context manager that wraps the handler.
 
-    Each step runs in a task of the scope. A handler that fails or cancels its own tasks therefore never interrupts a
-    call, which would leave it in doubt: the scope waits for that call and starts no other.
+    Each step runs in a task that the scope owns. A handler that fails or cancels its own tasks therefore never
+    interrupts a call, which would leave the outcome unknown. The scope waits for the running call and starts no other.
     """
 
     def __init__(self, consumer: str, declared: Sequence[Effect], steps: Steps[M]) -> None:
         self.attempted: set[str] = set()
-        """Steps for which this run contacted the provider."""
+        """The steps for which this run contacted the provider."""
         self.received: set[str] = set()
-        """Steps whose result the handler received. Its commit accounts for these."""
+        """The steps whose result the handler received. The handler's commit accounts for these steps."""
         self._consumer = consumer
         self._declared = declared
         self._steps = steps
@@ -36,12 +39,12 @@ class EffectScope[M]:
         self._not_failed: set[str] = set()
         self._tasks: list[asyncio.Task[None]] = []
         self._awaited: set[asyncio.Task[None]] = set()
-        self._one_by_one = asyncio.Lock()
+        self._step_lock = asyncio.Lock()
         self._is_open = True
-        self._fatal: Exception | None = None  # ends the run even if the handler catches it
+        self._fatal: Exception | None = None  # This error ends the run even if the handler catches it.
 
     async def __aenter__(self) -> None:
-        """Nothing is claimed until the first step."""
+        """Do nothing, because the claim is not written until the first step."""
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         is_cancelled = error is not None and not isinstance(error, Exception)
@@ -57,7 +60,7 @@ class EffectScope[M]:
             raise self._fatal
 
     async def effect(self, name: str, perform: Perform, key: str | int | None = None) -> Json:
-        """As `UnitOfWork.effect`."""
+        """Implement `UnitOfWork.effect`."""
         effect, step = self._identify(name, key)
         given = EffectCallable.of(perform)
         if cause := call_problem(given.original):
@@ -67,7 +70,8 @@ class EffectScope[M]:
             problem = f"Effect {name} was called twice with the same key and different callables or captured values."
             retry = "If this is a retry, keep the key and pass the same function with the same values."
             raise self._fail(ValueError(f"{problem} {retry} {_USE_KEYS}"))
-        if step in self._not_failed and given.original != first.original:  # may be a loop over equal items
+        # The handler may be looping over equal items.
+        if step in self._not_failed and given.original != first.original:
             warn_once(
                 "%s requested effect %s twice with equal values; it runs once. %s", self._consumer, name, _USE_KEYS
             )
@@ -98,7 +102,7 @@ class EffectScope[M]:
         return self._receive(name, step)
 
     async def completed_effect(self, name: str, key: str | int | None = None) -> Done | None:
-        """As `UnitOfWork.completed_effect`."""
+        """Implement `UnitOfWork.completed_effect`."""
         _, step = self._identify(name, key)
 
         async def run(_: _IsWanted) -> None:
@@ -121,13 +125,13 @@ class EffectScope[M]:
             raise self._fail(error) from None
 
     async def _in_turn(self, step: str, run: Callable[[_IsWanted], Awaitable[None]]) -> None:
-        """Run a step after those requested before it, unless its outcome is recorded by then."""
+        """Run a step after the steps that were requested before it, unless its outcome has been recorded by then."""
 
         def is_wanted() -> bool:
             return self._is_open and self._fatal is None and task in self._awaited
 
         async def take_turn() -> None:
-            async with self._one_by_one:
+            async with self._step_lock:
                 if is_wanted() and not self._is_recorded(step):
                     try:
                         await run(is_wanted)
@@ -137,11 +141,12 @@ class EffectScope[M]:
         if self._is_recorded(step):
             return
         task = asyncio.create_task(take_turn())
-        task.add_done_callback(_failure_of)  # its caller may be gone
+        # The callback retrieves the task's exception, because the caller may no longer be waiting.
+        task.add_done_callback(_failure_of)
         self._tasks.append(task)
         self._awaited.add(task)
         try:
-            await asyncio.wait({task})  # unlike `await task`, this does not pass a cancellation on
+            await asyncio.wait({task})  # Unlike `await task`, this does not propagate a cancellation.
         finally:
             self._awaited.discard(task)
         task.result()
@@ -152,16 +157,16 @@ class EffectScope[M]:
             raise self._fail(TooLarge(f"A message can have {MAX_STEPS} effect steps. Publish one message per item."))
         try:
             return await self._steps.claim(step, None if key is None else str(key))
-        except Exception as error:  # the store's failure, which the handler must not take for the provider's
+        except Exception as error:  # The store failed. The handler must not mistake that for a failure of the provider.
             self._fail(error)
             raise
 
     async def _drain(self) -> None:
-        """Wait for the steps that the handler left behind. If it returned, their failures are the run's."""
-        await asyncio.sleep(0)  # a task that the handler has only just created requests its step now
-        while left := [task for task in self._tasks if not task.done() or task in self._awaited]:
-            unobserved = [task for task in left if self._is_open and task in self._awaited]
-            await asyncio.wait(left)
+        """Wait for the steps that are still running. If the handler returned normally, their failures fail the run."""
+        await asyncio.sleep(0)  # This lets a task that the handler has just created request its step.
+        while unfinished := [task for task in self._tasks if not task.done() or task in self._awaited]:
+            unobserved = [task for task in unfinished if self._is_open and task in self._awaited]
+            await asyncio.wait(unfinished)
             await asyncio.sleep(0)
             for failure in map(_failure_of, unobserved):
                 if isinstance(failure, Exception):

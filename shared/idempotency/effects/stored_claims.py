@@ -1,4 +1,8 @@
-"""Claims as reconciliation and operators see them: read from the store, without their message."""
+"""Reads and rewrites stored claims for reconciliation and for operators, who do not have the message.
+
+A claim is a marker that records the external calls (steps) of a message that has not committed. A claim is listed if
+its document has `claimedUntil`, the field that `ClaimStore.claimed` queries.
+"""
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
@@ -15,10 +19,10 @@ from ..store import ClaimStore, Document, Replace, Store
 from .declaration import effect_name, idempotency_key, unaccounted, uncertain
 
 EXPIRING_SCHEMA = 2
-"""Claims of this schema were given a TTL once all their calls had completed, or one of them was refused."""
+"""Claims with this schema were given a TTL once all their calls had completed or one call was refused."""
 _EPOCH = datetime.fromtimestamp(0, UTC)
-_PAGE = 100
-"""Claims in a full response of `ClaimStore.claimed`."""
+_PAGE_SIZE = 100
+"""The number of claims in a full response from `ClaimStore.claimed`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +30,7 @@ class Step:
     """One external call of a message."""
 
     id: str
-    """`effect`, or `effect[item]`."""
+    """The step's id, which has the form `effect` or `effect[item]`."""
     effect: str
     """The name of the declared effect."""
     item: str | None
@@ -36,16 +40,16 @@ class Step:
     state: StepState
     """What is known about the call."""
     begun_at: datetime
-    """When the call was first claimed, UTC."""
+    """The time at which the call was first claimed, in UTC."""
     result: Json = field(repr=False)
-    """The recorded result. For an invalid result, the start of its `repr`."""
+    """The recorded result. If the result is invalid, this is the start of its `repr`."""
     detail: str | None
     """Why the call was refused, or why its result is invalid."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredClaim:
-    """A message that has started its effects and has not committed."""
+    """The stored record of a message that has started its external calls and has not committed."""
 
     partition: str
     document: Document
@@ -54,7 +58,7 @@ class StoredClaim:
 
     @classmethod
     def of(cls, partition: str, document: Document) -> "StoredClaim | None":
-        """None if the document holds no claim that this version can read."""
+        """Parse a document. Returns None if the document holds no claim that this version can read."""
         with suppress(IdentityMismatch, TransientFailure):
             if (marker := marker_in(document)) and marker.claim:
                 return cls(partition, document, marker, marker.claim)
@@ -80,22 +84,23 @@ class StoredClaim:
     def taken_over(
         self, effects: Mapping[str, EffectRecord], refusal: Rejection | None, *, closed: bool = False
     ) -> Marker:
-        """The released claim under a new attempt id, so that an owner that is still running sees it as another's."""
+        """Return the claim as released and with a new attempt id, so that a running owner sees that it has lost it."""
         claim = replace(self.claim, released=True, refusal=refusal, closed=closed)
         return replace(self.marker, attempt_id=uuid4().hex, effects=effects, claim=claim)
 
     async def rewrite(self, store: Store, effects: Mapping[str, EffectRecord], refusal: Rejection | None) -> None:
-        """Store the claim as listed and without a TTL. Raises `CommitConflict` if it changed since it was read."""
+        """Store the claim as listed and without a TTL. Raises `CommitConflict` if it changed after it was read."""
         body = {name: value for name, value in self.document.body.items() if name != "ttl"}
         body |= {FIELD: self.taken_over(effects, refusal).to_json(), CLAIMED_UNTIL: self.claim.until.timestamp()}
         await store.commit(self.partition, [Replace(self.document.id, body, self.document.etag)])
 
 
 def relisted_state(stored: StoredClaim) -> tuple[Mapping[str, EffectRecord], Rejection] | None:
-    """The arguments for `rewrite` if this is a refused claim of `EXPIRING_SCHEMA` with a completed call; else None.
+    """Return the arguments for `rewrite` if this is a refused claim of `EXPIRING_SCHEMA` with a completed call.
 
-    Such a claim is not listed and expires, although its completed call needs an operator. It does not record which
-    step was refused. If several steps have no result, all of them therefore stay in doubt.
+    Return None for any other claim. Such a claim is unlisted and expires, although its completed call needs an
+    operator. The claim does not record which step was refused, so if several steps have no result, they all stay in
+    doubt.
     """
     effects, refusal = stored.marker.effects, stored.claim.refusal
     done = [step for step, record in effects.items() if record.done]
@@ -110,7 +115,7 @@ def relisted_state(stored: StoredClaim) -> tuple[Mapping[str, EffectRecord], Rej
 
 
 async def listed_claims(store: ClaimStore, until: datetime) -> AsyncIterator[StoredClaim]:
-    """The listed claims of a container whose lease ends by `until`, oldest first."""
+    """Yield the listed claims of a container whose lease ends by `until`, oldest first."""
     since, seen = _EPOCH, set[tuple[str, str]]()
     while True:
         page = await store.claimed(since, until)
@@ -121,7 +126,7 @@ async def listed_claims(store: ClaimStore, until: datetime) -> AsyncIterator[Sto
             if stored := StoredClaim.of(partition, document):
                 yield stored
         if not new:
-            if len(page) < _PAGE:
+            if len(page) < _PAGE_SIZE:
                 return
             # A full page with one timestamp must not hide the later claims.
             since = max(since, datetime.fromtimestamp(page[-1][1].body[CLAIMED_UNTIL], UTC)) + timedelta.resolution
