@@ -1,7 +1,8 @@
-"""What a message causes next: messages that a handler publishes, staged with its documents and sent after the commit.
+"""The messages that a handler publishes, and their destinations.
 
-A handler that sends by itself has sent before it knows whether its commit stands, or has committed before it knows
-whether it will get to send. Staged in the same commit, a message leaves if and only if the commit happened.
+A handler that sends a message directly must either send before its commit has succeeded, or commit before its send has
+succeeded. An outbox message is stored in the same commit as the documents, so it is sent if and only if the commit
+succeeded. The relay sends it from the change feed, and a periodic sweep sends whatever the relay missed.
 """
 
 from collections.abc import Mapping
@@ -15,16 +16,16 @@ from ..errors import Malformed
 from ..identity.delivery import Property
 
 CAUSATION_ID = "causationId"
-"""The application property that names the message that caused this one: the digest of its key."""
+"""The application property that identifies the incoming message that caused this one, by the digest of its key."""
 TRACE_PARENTS = ("traceparent", "Diagnostic-Id")
-"""Where the trace context travels: W3C's own name, and that of the Azure SDKs and the Functions host."""
-_OURS = frozenset({CAUSATION_ID, *TRACE_PARENTS})
-_LONGEST_ID = 128
-"""Characters (Microsoft Learn, "Service Bus quotas")."""
-_TIMES_TO_LIVE = timedelta(seconds=1), timedelta(days=49)
-"""The SDK rounds to seconds, and AMQP's `ttl` is a 32-bit number of milliseconds."""
-_LARGEST_INTEGER = 2**63
-"""AMQP's `long` ends here (OASIS AMQP 1.0, part 1, 1.6.8)."""
+"""The properties that carry the trace context: the W3C name, and the name in the Azure SDKs and the Functions host."""
+_RESERVED_PROPERTIES = frozenset({CAUSATION_ID, *TRACE_PARENTS})
+_MAX_ID_LENGTH = 128
+"""The maximum number of characters in a message id (Microsoft Learn, "Service Bus quotas")."""
+_TTL_RANGE = timedelta(seconds=1), timedelta(days=49)
+"""The minimum and maximum time to live. The SDK rounds to seconds, and AMQP's `ttl` is 32 bits of milliseconds."""
+_INTEGER_LIMIT = 2**63
+"""The exclusive upper limit of AMQP's `long` (OASIS AMQP 1.0, part 1, 1.6.8)."""
 
 
 class DestinationKind(StrEnum):
@@ -39,25 +40,31 @@ class WhenRefused(StrEnum):
     """What happens to later messages when a destination permanently refuses one."""
 
     PARK = "park"
-    """The message is parked, and later ones are sent."""
+    """The refused message is parked, which means that it is kept for an operator. Later messages are sent."""
     KEY_WAITS = "key waits"
-    """Later messages from its partition to this destination wait until it is sent or an operator gives it up."""
+    """Later messages from the same partition to this destination wait.
+
+    They continue when the refused message is sent or an operator gives up on it.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """Where a consumer may publish to."""
+    """A queue, topic or event hub to which a consumer may publish."""
 
     name: str
-    """The queue, topic or event hub."""
+    """The name of the queue, topic or event hub."""
     kind: DestinationKind
     """The entity type."""
     requires_session: bool = False
     """Whether messages need a session id."""
     when_refused: WhenRefused = WhenRefused.PARK
-    """What happens to later messages when it permanently refuses one."""
+    """What happens to later messages when the destination permanently refuses one."""
     send_immediately: bool = False
-    """Send in the background right after the commit, in no guaranteed order. Relay and sweep send whatever is left."""
+    """Whether to send messages in the background right after the commit, in no guaranteed order.
+
+    The change feed relay and the periodic sweep send any message that is left.
+    """
 
     def __post_init__(self) -> None:
         if self.send_immediately and (self.requires_session or self.when_refused is WhenRefused.KEY_WAITS):
@@ -77,31 +84,37 @@ class OutboxMessage:
     destination: str
     """The name of one of the destinations that the consumer declares."""
     body: bytes = field(repr=False)
-    """The payload, byte for byte."""
+    """The payload, which is sent unchanged."""
     name: str | None = None
-    """Distinguishes the messages of one handler run in their default ids. Defaults to the position."""
+    """Distinguishes the generated ids of the messages from one handler run. The default is the message's position."""
     subject: str | None = None
     """The subject (label)."""
     content_type: str | None = None
-    """Media type of the body."""
+    """The media type of the body."""
     properties: Mapping[str, Property] = field(default_factory=_no_properties, repr=False)
-    """Application properties: `str`, `int`, `float`, `bool` or `bytes`."""
+    """The application properties. Each value must be a `str`, `int`, `float`, `bool` or `bytes`."""
     session_id: str | None = None
-    """The session it belongs to. Not for an event hub."""
+    """The id of the message's session. Event hubs do not support sessions."""
     partition_key: str | None = None
     """The broker's partition key."""
     delay: timedelta | None = None
-    """Delays delivery, counted from the handler's start. Service Bus only."""
+    """How long after the handler's start the message is delivered. Only Service Bus supports a delay."""
     message_id: str | None = None
-    """Replaces the generated id; at most 128 characters. Derive it from the incoming message, and keep it unique."""
+    """Replaces the generated id. Derive it from the incoming message, and keep it unique and within 128 characters."""
     reply_to: str | None = None
     """The address to which the receiver should reply."""
     time_to_live: timedelta | None = None
-    """Counted from when the broker enqueues it; 1 second to 49 days. Not for an event hub."""
+    """How long the message lives after the broker enqueues it, from 1 second to 49 days.
+
+    Event hubs do not support a time to live.
+    """
 
     def check(self, destination: Destination) -> None:
-        """Validate it for a destination. Raises `ValueError` or `TypeError` for a programming error, and `Malformed`
-        for a string that is not valid Unicode, which only the incoming message can have brought."""
+        """Validate the message for a destination.
+
+        Raises `ValueError` or `TypeError` for a programming error. Raises `Malformed` for a string that is not valid
+        Unicode, because such a string can only come from the incoming message.
+        """
         if not isinstance(self.body, bytes):
             raise TypeError(
                 f"The body of a message to {destination.name!r} must be bytes, not {type(self.body).__name__}."
@@ -114,13 +127,15 @@ class OutboxMessage:
             raise ValueError("With a session id, the partition key must be omitted or equal to it.")
         if self.delay and self.delay < timedelta():
             raise ValueError("A delay must not be negative.")
-        if (id := self.message_id) is not None and not (isinstance(id, str) and id.strip() and len(id) <= _LONGEST_ID):
-            raise ValueError(f"message_id must be a non-blank string of at most {_LONGEST_ID} characters.")
-        ttl, (shortest, longest) = self.time_to_live, _TIMES_TO_LIVE
+        if (id := self.message_id) is not None and not (
+            isinstance(id, str) and id.strip() and len(id) <= _MAX_ID_LENGTH
+        ):
+            raise ValueError(f"message_id must be a non-blank string of at most {_MAX_ID_LENGTH} characters.")
+        ttl, (shortest, longest) = self.time_to_live, _TTL_RANGE
         if ttl is not None and not (isinstance(ttl, timedelta) and shortest <= ttl <= longest):
             raise ValueError(f"time_to_live must be a timedelta between 1 second and {longest.days} days.")
-        if ours := sorted(_OURS.intersection(self.properties)):
-            raise ValueError(f"Properties {ours} are set by the outbox.")
+        if reserved := sorted(_RESERVED_PROPERTIES.intersection(self.properties)):
+            raise ValueError(f"Properties {reserved} are set by the outbox.")
         for name, value in self.properties.items():
             _check_property(name, value)
         texts = (self.name, self.subject, self.content_type, self.session_id, self.partition_key)
@@ -134,7 +149,7 @@ def _check_property(name: str, value: Property) -> None:
             _check_text(value)
         case bool() | bytes():
             pass
-        case int() if -_LARGEST_INTEGER <= value < _LARGEST_INTEGER:
+        case int() if -_INTEGER_LIMIT <= value < _INTEGER_LIMIT:
             pass
         case float() if isfinite(value):
             pass

@@ -1,4 +1,4 @@
-"""What causes the writes of a handler: the message it works on, and what of it travels on to whatever it causes."""
+"""Describes the message that a handler is processing, and the ids that are passed on to outgoing messages and calls."""
 
 import hashlib
 import json
@@ -12,35 +12,35 @@ from ..identity.keys import DeduplicationKey
 from .messages import TRACE_PARENTS
 
 _TRACE_PARENT = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
-"""W3C, "Trace Context", 3.2: what is none is not passed on."""
-_LONGEST_CORRELATION_ID = 128
-"""As Service Bus takes it of a message id ("Service Bus quotas"); longer ones are cut."""
+"""The format from W3C, "Trace Context", section 3.2. A value that does not match is not passed on."""
+_MAX_CORRELATION_ID_LENGTH = 128
+"""Longer correlation ids are truncated. This is the Service Bus limit for a message id ("Service Bus quotas")."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """The message that a handler works on."""
+    """The incoming message that a handler is processing."""
 
     key: DeduplicationKey
-    """The deduplication key, the same for every delivery."""
+    """The deduplication key, which is the same for every delivery."""
     partition: str
     """The marker's partition. The same key in another partition is another message."""
     delivery: Delivery
     """The current delivery."""
     traceparent: str | None
-    """The trace that its handler runs in (W3C, "Trace Context"); None where there is none."""
+    """The W3C `traceparent` of the trace in which the handler runs, or None if there is no trace."""
     at: datetime
-    """When its handler began."""
+    """The time at which the handler started."""
 
     @property
     def correlation_id(self) -> str | None:
         """The correlation id for outgoing messages and calls."""
         text = self.delivery.correlation_id or self.delivery.message_id or ""
-        return text.encode(errors="backslashreplace").decode()[:_LONGEST_CORRELATION_ID] or None
+        return text.encode(errors="backslashreplace").decode()[:_MAX_CORRELATION_ID_LENGTH] or None
 
 
 def producers_trace(delivery: Delivery) -> str | None:
-    """The trace context that the producer sent along; None where there is none."""
+    """Return the trace context that the producer sent, or None if the message has no valid one."""
     for name in TRACE_PARENTS:
         found = delivery.properties.get(name)
         text = found.decode("ascii", errors="replace") if isinstance(found, bytes) else found
@@ -50,10 +50,10 @@ def producers_trace(delivery: Delivery) -> str | None:
 
 
 def downstream_headers(cause: Origin | Delivery | DeduplicationKey) -> Mapping[str, str]:
-    """HTTP headers for an outgoing call: a stable, quoted `Idempotency-Key`, and tracing headers.
+    """Return HTTP headers for an outgoing call: a stable, quoted `Idempotency-Key`, and tracing headers.
 
-    Pass `work.origin`. With a `Delivery`, the key covers only source and message id, so two consumers would share it.
-    Raises `NoStableKey` if the delivery has no usable id.
+    Pass `work.origin`. With a `Delivery`, the key covers only the source and message id, so two consumers would share
+    it. Raises `NoStableKey` if the delivery has no usable id.
     """
     match cause:
         case DeduplicationKey():
@@ -69,6 +69,8 @@ def downstream_headers(cause: Origin | Delivery | DeduplicationKey) -> Mapping[s
 
 
 def _header(text: str | None) -> str | None:
-    """What a header can carry (RFC 9110, section 5.5): visible ASCII. Anything else is left out, and with it nothing
-    that decides."""
+    """Return the text if it is printable ASCII, which a header can carry (RFC 9110, section 5.5), or else None.
+
+    Omitting the header is safe, because deduplication does not depend on it.
+    """
     return text if text and text.isascii() and text.isprintable() else None

@@ -1,4 +1,4 @@
-"""Warns when a consumer publishes to a destination for which this process has no relay."""
+"""Warns when a consumer publishes to a destination for which this process has no relay to send the stored messages."""
 
 from collections.abc import Iterable
 
@@ -13,7 +13,7 @@ def register_relay(destinations: Iterable[str]) -> None:
 
 
 def check_relay(consumer: str, destination: str) -> None:
-    """Called after a commit with an outgoing message. The relay may run in another app, so this only warns."""
+    """Warn if a committed outgoing message has no relay here. This is no error, because another app may relay it."""
     if destination not in _relayed:
         warn_once(
             "Consumer %s published a message to %s, but this process has created no OutboxRelay for that destination. "

@@ -1,7 +1,8 @@
-"""How an outbox message is stored until it is sent, and after.
+"""The format of an outbox document, before and after its message is sent.
 
-The change feed rewrites what looks like a date, and long decimals, on their way to the function (docs/outbox.md).
-So all that is sent stands in one opaque text.
+The change feed rewrites date-like strings and long decimals before they reach the function. Everything that will be
+sent is therefore stored in one opaque base64 string. A message that its destination refuses permanently is parked,
+which means that its document is kept for an operator.
 """
 
 import base64
@@ -23,19 +24,24 @@ from .origin import Origin
 
 _TYPE = "outbox"
 UNSENT = "unsent"
-"""When it was staged, in seconds since 1970, UTC: there only until it is sent or parked, so that its index is small."""
+"""The field that holds the time at which the message was staged, in seconds since 1970 (UTC).
+
+The field is removed when the message is sent or parked, which keeps its index small.
+"""
 _ID_VERSION = "outbox 1"
-_HEAD_VERSION = 2
-"""Of the header in `message`. Version 1 has no `version`, `replyTo` or `timeToLive`."""
+_HEADER_VERSION = 2
+"""The version of the header inside the `message` field. Version 1 has no `version`, `replyTo` or `timeToLive`."""
 _CHOSEN_ID = "outboxMessageId"
-"""The message id, if the handler chose it. Otherwise it is the end of the document's id."""
-_LONGEST_DESCRIPTION = 300
-"""Characters of a refusal's description that are stored: a message that filled its commit has room for them, since the
-marker that was beside it is not written again."""
+"""The field that holds a message id that the handler chose. A generated id is the end of the document's id."""
+_MAX_DESCRIPTION_LENGTH = 300
+"""This many characters of a refusal's description are stored.
+
+They fit even if the message filled its commit, because the marker from that commit is not written again.
+"""
 _ALIASES = {"key": "outboxKey", "destination": "outboxDestination"}
-"""Where a field is stored if the container's partition key has its name."""
+"""The alternative name of each field, which is used if the container's partition key has the field's usual name."""
 _BYTES = "base64"
-"""Bytes among the properties, told from text: {"base64": "…"}."""
+"""A property of type `bytes` is stored as `{"base64": "…"}`, to distinguish it from a string."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,27 +49,27 @@ class Outgoing:
     """An outbox message as it is sent to the broker."""
 
     message_id: str
-    """The same on every send."""
+    """The message id, which is the same on every send."""
     body: bytes = field(repr=False)
     """The payload."""
     subject: str | None
-    """As published."""
+    """The subject that the handler published."""
     content_type: str | None
-    """As published."""
+    """The media type that the handler published."""
     properties: Mapping[str, Property] = field(repr=False)
-    """The published properties, plus causation id and trace context."""
+    """The published properties, plus the causation id and the trace context."""
     session_id: str | None
-    """As published."""
+    """The session id that the handler published."""
     partition_key: str | None
-    """As published."""
+    """The broker's partition key that the handler published."""
     correlation_id: str | None
     """The incoming message's correlation id."""
     due: datetime | None
     """The scheduled enqueue time, if any."""
     reply_to: str | None = None
-    """As published."""
+    """The reply address that the handler published."""
     time_to_live: timedelta | None = None
-    """As published."""
+    """The time to live that the handler published."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,15 +85,15 @@ class Unsent:
     destination: str
     """The queue, topic or event hub."""
     sequence: int
-    """The position within its commit."""
+    """The message's position within its commit."""
     key: str
-    """Digest of the key of the message that caused it."""
+    """The key digest of the incoming message that caused this message."""
     staged_at: datetime
-    """When it was staged, UTC."""
+    """The time at which the message was staged, in UTC."""
     message: Outgoing | None
-    """The message; None if it cannot be decoded."""
+    """The message to send, or None if it cannot be decoded."""
     refused: bool
-    """Whether it was permanently refused and blocks later messages of its partition."""
+    """Whether the message was permanently refused and blocks later messages of its partition."""
     _text: object = field(repr=False)
     _aliased: tuple[str, ...] = field(default=(), repr=False)
 
@@ -106,7 +112,7 @@ class Unsent:
             staged_at = datetime.fromtimestamp(since, UTC)
         except (ValueError, OverflowError, OSError):
             return None
-        own_partition, message = _opened(text)
+        own_partition, message = _decode(text)
         sequence = body.get("sequence")
         return cls(
             id=id,
@@ -123,20 +129,20 @@ class Unsent:
         )
 
     def sent(self, at: datetime) -> dict[str, Any]:
-        """The record to store after sending, without the body."""
-        return {**self._known(), "sentAt": at.isoformat()}
+        """Return the document to store after sending. It no longer contains the message."""
+        return {**self._common_fields(), "sentAt": at.isoformat()}
 
     def parked(self, at: datetime, reason: SendRefusal, why: str) -> dict[str, Any]:
-        """The record to store after a permanent refusal. Restoring `unsent` sends it again."""
-        return {**self._known(), "message": self._text, "parked": _judgement(at, reason, why)}
+        """Return the document to store after a permanent refusal. Restoring `unsent` sends the message again."""
+        return {**self._common_fields(), "message": self._text, "parked": _refusal_record(at, reason, why)}
 
     def first_in_line(self, at: datetime, reason: SendRefusal, why: str) -> dict[str, Any]:
-        """Like `parked`, but the message stays unsent and blocks later ones."""
+        """Return a document like that of `parked`, except that the message stays unsent and blocks later ones."""
         unsent = {UNSENT: self.staged_at.timestamp(), "message": self._text}
-        return {**self._known(), **unsent, "refused": _judgement(at, reason, why)}
+        return {**self._common_fields(), **unsent, "refused": _refusal_record(at, reason, why)}
 
-    def _known(self) -> dict[str, Any]:
-        known = {
+    def _common_fields(self) -> dict[str, Any]:
+        fields = {
             "id": self.id,
             "type": _TYPE,
             "destination": self.destination,
@@ -145,34 +151,34 @@ class Unsent:
             "stagedAt": self.staged_at.isoformat(),
         }
         if self.message and OUTBOX_PREFIX + self.message.message_id != self.id:
-            known[_CHOSEN_ID] = self.message.message_id
-        return _avoiding(self._aliased, known)
+            fields[_CHOSEN_ID] = self.message.message_id
+        return _with_aliases(self._aliased, fields)
 
 
 def field_of(body: Body, name: str) -> Any:
-    """A field of an outbox document, whatever the container's partition key is called."""
+    """Return a field of an outbox document, whether it is stored under its usual name or its alias."""
     return body.get(_ALIASES.get(name, name), body.get(name))
 
 
 def message_id_of(body: Body) -> str:
-    """The id under which an outbox document's message is, or was, sent."""
-    _, message = _opened(body.get("message"))
+    """Return the id under which an outbox document's message is or was sent."""
+    _, message = _decode(body.get("message"))
     return message.message_id if message else str(body.get(_CHOSEN_ID) or body["id"].removeprefix(OUTBOX_PREFIX))
 
 
-def _avoiding(taken: Collection[str], body: Body) -> dict[str, Any]:
+def _with_aliases(taken: Collection[str], body: Body) -> dict[str, Any]:
     return {_ALIASES.get(name, name) if name in taken else name: value for name, value in body.items()}
 
 
 def ready_to_commit(operations: Sequence[Operation], now: datetime, partition_property: str) -> list[Operation]:
-    """Give a commit's outbox documents its time and their position in it, which together order them for sending.
+    """Stamp a commit's outbox documents with the commit time and their position, which set the order of sending.
 
-    Fields that have the name of the partition key are renamed.
+    A field that has the same name as the partition key is renamed to its alias.
     """
     sequence = itertools.count()
     taken = [level.names[0] for level in PartitionKey.parse(partition_property).levels]
     return [
-        replace(each, body=_avoiding(taken, {**each.body, "sequence": next(sequence)}) | {UNSENT: now.timestamp()})
+        replace(each, body=_with_aliases(taken, {**each.body, "sequence": next(sequence)}) | {UNSENT: now.timestamp()})
         if isinstance(each, Upsert) and each.id.startswith(OUTBOX_PREFIX)
         else each
         for each in operations
@@ -180,7 +186,7 @@ def ready_to_commit(operations: Sequence[Operation], now: datetime, partition_pr
 
 
 def unsent_in(partition: str, operations: Sequence[Operation], etags: Sequence[str]) -> list[Unsent]:
-    """The outgoing messages that a commit wrote."""
+    """Return the outgoing messages that a commit wrote."""
     return [
         entry
         for each, etag in zip(operations, etags, strict=True)
@@ -189,7 +195,7 @@ def unsent_in(partition: str, operations: Sequence[Operation], etags: Sequence[s
 
 
 def message_id(origin: Origin, message: OutboxMessage, place: int) -> str:
-    """40 hexadecimal digits, the same whenever this message causes that one, and no other's."""
+    """Return 40 hexadecimal digits that identify an outgoing message, and are the same on every run of the handler."""
     named = ["place", str(place)] if message.name is None else ["name", message.name]
     return hashlib.sha256(json.dumps([_ID_VERSION, origin.partition, origin.key.digest, *named]).encode()).hexdigest()[
         :40
@@ -197,11 +203,11 @@ def message_id(origin: Origin, message: OutboxMessage, place: int) -> str:
 
 
 def unsent_document(origin: Origin, message: OutboxMessage, id: str, *, sequence: int) -> dict[str, Any]:
-    """What is staged. `id`: of the message. `sequence`: its place among all that share the commit."""
+    """Build the outbox document to stage. `id` is the generated message id, and `sequence` its place in the commit."""
     trace = dict.fromkeys(TRACE_PARENTS, origin.traceparent) if origin.traceparent else {}
     properties: Mapping[str, Property] = {**message.properties, **trace, CAUSATION_ID: origin.key.digest}
-    head = {
-        "version": _HEAD_VERSION,
+    header = {
+        "version": _HEADER_VERSION,
         "partition": origin.partition,
         "id": message.message_id or id,
         "replyTo": message.reply_to,
@@ -221,35 +227,35 @@ def unsent_document(origin: Origin, message: OutboxMessage, id: str, *, sequence
         "sequence": sequence,
         "key": origin.key.digest,
         UNSENT: round(origin.at.timestamp(), 3),
-        "message": base64.b64encode(json.dumps(head).encode() + b"\n" + message.body).decode(),
+        "message": base64.b64encode(json.dumps(header).encode() + b"\n" + message.body).decode(),
     }
 
 
-def _judgement(at: datetime, reason: SendRefusal, why: str) -> dict[str, str]:
-    return {"reason": reason.value, "description": why[:_LONGEST_DESCRIPTION], "at": at.isoformat()}
+def _refusal_record(at: datetime, reason: SendRefusal, why: str) -> dict[str, str]:
+    return {"reason": reason.value, "description": why[:_MAX_DESCRIPTION_LENGTH], "at": at.isoformat()}
 
 
-def _opened(text: object) -> tuple[str | None, Outgoing | None]:
-    """The partition that a message was staged in, as it was before anybody rewrote it, and what to send.
+def _decode(text: object) -> tuple[str | None, Outgoing | None]:
+    """Decode the `message` field into the partition and the message to send. Both are None if decoding fails.
 
-    Nothing of what cannot be read.
+    The partition is read from here because the change feed may have rewritten the document's own field.
     """
     try:
         line, _, payload = base64.b64decode(str(text), validate=True).partition(b"\n")
-        head = json.loads(line)
-        due = head["due"]
-        return head["partition"], Outgoing(
-            message_id=head["id"],
+        header = json.loads(line)
+        due = header["due"]
+        return header["partition"], Outgoing(
+            message_id=header["id"],
             body=payload,
-            subject=head["subject"],
-            content_type=head["contentType"],
-            properties={name: _from_json(value) for name, value in head["properties"].items()},
-            session_id=head["sessionId"],
-            partition_key=head["partitionKey"],
-            correlation_id=head["correlationId"],
+            subject=header["subject"],
+            content_type=header["contentType"],
+            properties={name: _from_json(value) for name, value in header["properties"].items()},
+            session_id=header["sessionId"],
+            partition_key=header["partitionKey"],
+            correlation_id=header["correlationId"],
             due=None if due is None else datetime.fromtimestamp(due, UTC),
-            reply_to=head.get("replyTo"),
-            time_to_live=timedelta(seconds=head["timeToLive"]) if head.get("timeToLive") else None,
+            reply_to=header.get("replyTo"),
+            time_to_live=timedelta(seconds=header["timeToLive"]) if header.get("timeToLive") else None,
         )
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError, OSError, RecursionError):
         return None, None
