@@ -1,7 +1,7 @@
-"""For events that carry a whole state: the newest is kept, whatever comes twice or late. No marker, one write.
+"""Keeps the newest state of each entity, even if events arrive twice or late. It needs one write and no marker.
 
-An event such as "the price is now 12.50" says all there is to say. Whoever keeps it with its version needs no proof
-that it was processed: what is there is as new or newer.
+An event such as "the price is now 12.50" carries the entity's whole state. The state is stored with its version, so no
+marker is needed to detect a duplicate: the stored version is then the same or newer.
 """
 
 import asyncio
@@ -29,10 +29,10 @@ from ..store import Body, Create, Replace, Store
 from ..store_features import latest_bookmark
 from .version_numbers import VERSION, version_fields, version_number
 
-_AT_ONCE = 8
-"""Documents written side by side, as many as partitions of a batch elsewhere."""
-_REMEMBERED = 10_000
-"""Documents of which version and etag are kept in the process: their next write needs no look."""
+_MAX_CONCURRENT_WRITES = 8
+"""The maximum number of documents that are written concurrently. Batches of other consumers use the same limit."""
+_MAX_CACHED_VERSIONS = 10_000
+"""The process caches the version and ETag of this many documents, so that their next write needs no read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class State:
     document: Body
     """The whole document, with its `id`. The library adds `version`."""
     version: int | datetime
-    """Increases with every change: an integer, or a timezone-aware time from a single clock."""
+    """An integer, or a timezone-aware time from a single clock. It must increase with every change."""
 
     @property
     def order(self) -> int:
@@ -55,24 +55,24 @@ class State:
 
 
 type _Place = tuple[str, str]
-"""A partition, and the id of a document."""
+"""The partition and id of a document."""
 
 
 @dataclass(slots=True)
 class _Candidate:
     """An event that may be the newest of its document."""
 
-    tracked: DeliveryState
+    delivery_state: DeliveryState
     place: _Place
     state: State
 
 
 @dataclass(frozen=True, slots=True)
-class _Known:
-    """What is known to be stored."""
+class _StoredVersion:
+    """The last known version and ETag of a stored document."""
 
     order: float
-    """An int, unless an earlier release stored a fraction."""
+    """The version is an int, unless an earlier release stored a fraction."""
     etag: str
 
 
@@ -84,15 +84,15 @@ class LatestStateConsumer[M]:
     """
 
     name: str
-    """The name in telemetry and operator commands."""
+    """The consumer's name in telemetry and operator commands."""
     parse: Callable[[Delivery], M]
-    """Converts a delivery to a message. Raises a `Rejection` if it is invalid."""
+    """Converts a delivery to a message. It raises a `Rejection` if the delivery is invalid."""
     partition: Callable[[Delivery], object]
-    """Returns the partition key value. An empty one rejects the event."""
+    """Returns the partition key value. An empty value rejects the event."""
     state: Callable[[M], State]
     """Extracts the state from a message."""
     store: Store
-    """Where the documents are."""
+    """The store that holds the documents."""
     max_body_bytes: int = 64 * 1024
     """Larger bodies are rejected before parsing."""
     trust_original_message_id: bool | None = None
@@ -107,9 +107,11 @@ class LatestStateConsumer[M]:
     hook: Hook = silent
     """Receives telemetry events."""
     random: Callable[[], float] = random.random
-    """Uniform in [0, 1): jitter."""
+    """Returns a uniform random number in [0, 1), which adds jitter to retries."""
     _retries: Retries = field(init=False, repr=False, compare=False)
-    _known: OrderedDict[_Place, _Known] = field(init=False, repr=False, compare=False, default_factory=OrderedDict)
+    _known: OrderedDict[_Place, _StoredVersion] = field(
+        init=False, repr=False, compare=False, default_factory=OrderedDict
+    )
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "_retries", Retries(self))
@@ -117,45 +119,48 @@ class LatestStateConsumer[M]:
     async def consume_all(
         self, deliveries: Sequence[Delivery], *, patience: float = 30.0, queue: QueueLimits | None = None
     ) -> list[Outcome]:
-        """Write each entity's newest state, whatever the order. Raises like `IdempotentConsumer.consume_all`."""
-        trusted, deadline = self.trust_original_message_id, self.clock.monotonic() + patience
-        progress = [DeliveryState(identified(each, self.name, trusted), each) for each in deliveries]
-        with reporting(progress, self.name, self.clock, self.hook):
-            await self._retries.run(progress, partial(self._settle, deadline=deadline), deadline, queue)
-        return [tracked.result() for tracked in progress]
+        """Write each entity's newest state, whatever the order of the deliveries.
 
-    async def _settle(self, progress: Sequence[DeliveryState], deadline: float) -> None:
+        `patience` is the retry budget in seconds. Raises the same errors as `IdempotentConsumer.consume_all`.
+        """
+        trusted, deadline = self.trust_original_message_id, self.clock.monotonic() + patience
+        delivery_states = [DeliveryState(identified(each, self.name, trusted), each) for each in deliveries]
+        with reporting(delivery_states, self.name, self.clock, self.hook):
+            await self._retries.run(delivery_states, partial(self._try_once, deadline=deadline), deadline, queue)
+        return [delivery_state.result() for delivery_state in delivery_states]
+
+    async def _try_once(self, delivery_states: Sequence[DeliveryState], deadline: float) -> None:
         by_place: dict[_Place, list[_Candidate]] = {}
-        for candidate in filter(None, map(self._read, progress)):
+        for candidate in filter(None, map(self._parse_candidate, delivery_states)):
             by_place.setdefault(candidate.place, []).append(candidate)
-        at_once = asyncio.Semaphore(_AT_ONCE)
+        write_slots = asyncio.Semaphore(_MAX_CONCURRENT_WRITES)
 
         async def write(candidates: Sequence[_Candidate]) -> None:
-            async with at_once:
-                await self._keep_newest(candidates, Backoff(deadline, self.clock, self.random))
+            async with write_slots:
+                await self._write_newest(candidates, Backoff(deadline, self.clock, self.random))
 
         await asyncio.gather(*map(write, by_place.values()))
 
-    async def _keep_newest(self, candidates: Sequence[_Candidate], backoff: Backoff) -> None:
+    async def _write_newest(self, candidates: Sequence[_Candidate], backoff: Backoff) -> None:
         """Write the newest state that can be stored. The older ones are stale only once that has succeeded."""
         ranked = sorted(candidates, key=lambda candidate: -candidate.state.order)
         for position, candidate in enumerate(ranked):
             try:
-                candidate.tracked.outcome = await self._keep(candidate, backoff)
+                candidate.delivery_state.outcome = await self._write_if_newer(candidate, backoff)
             except TransientFailure as failure:
                 for waiting in ranked[position:]:
-                    waiting.tracked.error = failure
+                    waiting.delivery_state.error = failure
                 return
-            except Exception as error:  # noqa: BLE001 - kept, and raised when the others are done
-                candidate.tracked.fail(error)
+            except Exception as error:  # noqa: BLE001 - the error is recorded, and raised after the other events
+                candidate.delivery_state.fail(error)
             else:
                 for older in ranked[position + 1 :]:
-                    older.tracked.outcome = _not_newer(older.state, candidate.state.order)
+                    older.delivery_state.outcome = _not_newer(older.state, candidate.state.order)
                 return
 
-    def _read(self, tracked: DeliveryState) -> _Candidate | None:
-        """What an event says; None when that already is its end."""
-        delivery = tracked.delivery
+    def _parse_candidate(self, delivery_state: DeliveryState) -> _Candidate | None:
+        """Parse an event. If that fails, record the failure and return None."""
+        delivery = delivery_state.delivery
         try:
             if delivery.rejection:
                 raise delivery.rejection
@@ -166,17 +171,17 @@ class LatestStateConsumer[M]:
             partition = named_partition(self.partition(delivery), self.store)
             state = self.state(self.parse(delivery))
             state = State(to_json(state.document), state.order)
-            return _Candidate(tracked, (partition, document_id(state.document["id"])), state)
-        except Exception as error:  # noqa: BLE001 - it fails only this event
-            tracked.fail(error)
+            return _Candidate(delivery_state, (partition, document_id(state.document["id"])), state)
+        except Exception as error:  # noqa: BLE001 - the error fails only this event
+            delivery_state.fail(error)
         return None
 
-    async def _keep(self, candidate: _Candidate, backoff: Backoff) -> Outcome:
-        """Write the state unless what is there is as new. Who writes at the same time is found out by the etag."""
+    async def _write_if_newer(self, candidate: _Candidate, backoff: Backoff) -> Outcome:
+        """Write the state unless the stored version is the same or newer. The ETag detects a concurrent writer."""
         place, state = candidate.place, candidate.state
         known = self._known.get(place)
-        if known and known.order >= state.order:  # the document may have been deleted or restored since
-            known = await self._look(place, None, backoff)
+        if known and known.order >= state.order:  # The document may have been deleted or restored since it was cached.
+            known = await self._read_version(place, None, backoff)
         in_doubt = False
         while True:
             if known and known.order >= state.order:
@@ -184,18 +189,21 @@ class LatestStateConsumer[M]:
             body = {**state.document, **version_fields(state.order)}
             write = Replace(place[1], body, known.etag) if known else Create(place[1], body)
             try:
-                if etags := await self.store.commit(place[0], [write]):  # a custom store may return none
-                    self._remember(place, _Known(state.order, etags[0]))
+                if etags := await self.store.commit(place[0], [write]):  # A custom store may return no ETags.
+                    self._remember(place, _StoredVersion(state.order, etags[0]))
                 return Processed(None)
             except CommitConflict as conflict:
-                known = await self._look(place, conflict.bookmark, backoff)
+                known = await self._read_version(place, conflict.bookmark, backoff)
             except TransientFailure as failure:
                 in_doubt = in_doubt or isinstance(failure, Doubtful)
                 await self.clock.sleep(backoff.delay_after(failure))
-                known = await self._look(place, None, backoff) if in_doubt else known
+                known = await self._read_version(place, None, backoff) if in_doubt else known
 
-    async def _look(self, place: _Place, bookmark: str | None, backoff: Backoff) -> _Known | None:
-        """What is stored now. Raises `IdentityMismatch` for a document that has no version."""
+    async def _read_version(self, place: _Place, bookmark: str | None, backoff: Backoff) -> _StoredVersion | None:
+        """Read the stored version and ETag. Raises `IdentityMismatch` if the document has no version.
+
+        A bookmark is a Cosmos DB session token. It makes the read see the writes of other processes.
+        """
         while True:
             try:
                 bookmark = bookmark or await latest_bookmark(self.store, place[0])
@@ -211,13 +219,13 @@ class LatestStateConsumer[M]:
             raise IdentityMismatch(
                 f"Document {place[1]} exists but has no version. Add one, or use another document id."
             )
-        self._remember(place, _Known(order, document.etag))
+        self._remember(place, _StoredVersion(order, document.etag))
         return self._known[place]
 
-    def _remember(self, place: _Place, known: _Known) -> None:
+    def _remember(self, place: _Place, known: _StoredVersion) -> None:
         self._known[place] = known
         self._known.move_to_end(place)
-        if len(self._known) > _REMEMBERED:
+        if len(self._known) > _MAX_CACHED_VERSIONS:
             self._known.popitem(last=False)
 
 

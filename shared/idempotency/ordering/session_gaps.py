@@ -1,4 +1,4 @@
-"""What a line of messages lacks: written down when one of them is refused, so that no gap is silent."""
+"""Records a gap in a session whenever one of its messages is rejected, so that no message goes missing unnoticed."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -18,16 +18,19 @@ from ..store_features import read_latest
 from .sessions import AWAITED, AfterRejection, Line, LineFull, line_id, with_missing, without_done
 
 type _Change = Callable[[Document | None], dict[str, Any] | None]
-"""From what is kept of a line to what is kept next; None where that is the same."""
+"""A function that returns the new body of a session's document, or None if nothing changes."""
 
-_TRIES = 5
-"""For writing down what is missing: a line has one worker, so hardly anybody else writes there."""
-_MOST_UNWRITTEN = 100
-"""Gaps kept in memory during a database outage. Each holds its message and took all of its deliveries to arise."""
+_MAX_WRITE_ATTEMPTS = 5
+"""The number of attempts to record a gap. Conflicts are rare, because a session has only one worker at a time."""
+_MAX_UNWRITTEN_GAPS = 100
+"""The maximum number of gaps that are kept in memory during a database outage.
+
+Each gap holds on to its message, and arises only after that message has used up all its deliveries.
+"""
 
 
 class Sessions[M]:
-    """Runs the deliveries of a consumer with a `Line`, recording each gap before the next delivery starts."""
+    """Runs the deliveries of a session consumer (see `Line`), and records each gap before the next delivery starts."""
 
     def __init__(self, config: ConsumerConfig[M], line: Line) -> None:
         self._config = config
@@ -40,28 +43,28 @@ class Sessions[M]:
         run: Callable[[Sequence[DeliveryState]], Awaitable[None]],
         deadline: float,
     ) -> None:
-        """Give each state its outcome or exception, one after the other."""
+        """Process the deliveries one after another, and give each an outcome or an error."""
         backoff = Backoff(deadline, self._config.clock, self._config.random)
         retried: dict[str, DeliveryState] = {}
         for state in states:
             try:
                 partition = named_partition(self._config.partition(state.delivery), self._config.store)
-            except Exception:  # noqa: BLE001 - it names no line, and fails the same way when it runs
+            except Exception:  # noqa: BLE001 - the delivery has no session, and fails in the same way when it runs
                 await run([state])
                 continue
             if earlier := retried.get(partition):
                 state.wait_for(earlier)
             elif await self._write(partition, state, backoff):
                 await run([state])
-            await self._note_end(partition, state, backoff)
+            await self._record_outcome(partition, state, backoff)
             if state.error:
                 retried.setdefault(partition, state)
 
-    async def _note_end(self, partition: str, state: DeliveryState, backoff: Backoff) -> None:
-        """Record that a message is missing from its line, or no longer is."""
+    async def _record_outcome(self, partition: str, state: DeliveryState, backoff: Backoff) -> None:
+        """Record that a message is missing from its session, or that it is no longer missing."""
         line, delivery, key = self._line, state.delivery, state.key.digest if state.key else ""
-        last = delivery.attempt >= line.max_deliveries
-        if last and isinstance(state.error, Exception):
+        is_last_delivery = delivery.attempt >= line.max_deliveries
+        if is_last_delivery and isinstance(state.error, Exception):
             why = "Claimed by another worker" if isinstance(state.error, Contended) else place_of(state.error)
             state.fail(Failed(f"{why}, at the last of {line.max_deliveries} deliveries."))
         match state.outcome:
@@ -69,37 +72,44 @@ class Sessions[M]:
                 name = self._config.name
                 gap = partial(with_missing, line=line, consumer=name, key=key, delivery=delivery, reason=reason)
                 written = await self._write(partition, state, backoff, gap)
-                if last and not written:  # the broker dead-letters it anyway
+                if is_last_delivery and not written:  # The broker dead-letters the message anyway.
                     self._unwritten.append((partition, gap))
-                    del self._unwritten[:-_MOST_UNWRITTEN]
-                if reason is not Reason.BLOCKED if written else last:
-                    _tell(self._config, state, reason, stopped=written and line.after_rejection is AfterRejection.STOP)
-            case Duplicate() | Stale():  # a duplicate perhaps by a worker that committed after the rejection
+                    del self._unwritten[:-_MAX_UNWRITTEN_GAPS]
+                if reason is not Reason.BLOCKED if written else is_last_delivery:
+                    _report_gap(
+                        self._config, state, reason, stopped=written and line.after_rejection is AfterRejection.STOP
+                    )
+            case Duplicate() | Stale():
+                # A rejected message can become a duplicate if another worker committed it after the rejection.
                 done = partial(without_done, key=key, delivery=delivery, copy=isinstance(state.outcome, Duplicate))
                 await self._write(partition, state, backoff, done)
 
     async def _write(
         self, partition: str, state: DeliveryState, backoff: Backoff, change: _Change | None = None
     ) -> bool:
-        """Write the partition's unwritten gaps, then `change`. If that fails, the delivery must come again."""
+        """Write the partition's unwritten gaps, then `change`.
+
+        If that fails, return False and give the delivery a transient error, so that it is redelivered.
+        """
         try:
             for unwritten in [each for each in self._unwritten if each[0] == partition]:
-                with suppress(LineFull):  # it is blocked already, and its resubmissions must get through
-                    await self._retrying(*unwritten, backoff)
+                # A full session is already blocked, and its resubmitted messages must still be processed.
+                with suppress(LineFull):
+                    await self._write_with_retries(*unwritten, backoff)
                 self._unwritten = [each for each in self._unwritten if each is not unwritten]
             if change:
-                await self._retrying(partition, change, backoff)
+                await self._write_with_retries(partition, change, backoff)
         except Rejection:
-            pass  # the store has no such partition, so there is no line to stop
+            pass  # The store cannot hold this partition, so there is no session to block.
         except (TransientFailure, CommitConflict) as failure:
             state.outcome, state.error = None, TransientFailure(f"The session's gap cannot be recorded: {failure}")
             return False
         return True
 
-    async def _retrying(self, partition: str, change: _Change, backoff: Backoff) -> None:
+    async def _write_with_retries(self, partition: str, change: _Change, backoff: Backoff) -> None:
         while True:
             try:
-                return await _change(self._config.store, partition, self._config.name, change)
+                return await _apply_change(self._config.store, partition, self._config.name, change)
             except TransientFailure as failure:
                 await self._config.clock.sleep(backoff.delay_after(failure))
 
@@ -112,8 +122,8 @@ async def unblock(store: Store, partition: str, consumer: str) -> None:
     await store.commit(partition, [Replace(document.id, {**document.body, AWAITED: []}, document.etag)])
 
 
-async def _change(store: Store, partition: str, consumer: str, change: _Change) -> None:
-    for turn in range(_TRIES):
+async def _apply_change(store: Store, partition: str, consumer: str, change: _Change) -> None:
+    for attempt in range(_MAX_WRITE_ATTEMPTS):
         document = await read_latest(store, partition, line_id(consumer))
         body = change(document)
         if body is None:
@@ -123,11 +133,11 @@ async def _change(store: Store, partition: str, consumer: str, change: _Change) 
             await store.commit(partition, [write])
             return
         except CommitConflict:
-            if turn == _TRIES - 1:
+            if attempt == _MAX_WRITE_ATTEMPTS - 1:
                 raise
 
 
-def _tell[M](config: ConsumerConfig[M], state: DeliveryState, reason: Reason, *, stopped: bool) -> None:
+def _report_gap[M](config: ConsumerConfig[M], state: DeliveryState, reason: Reason, *, stopped: bool) -> None:
     config.hook(
         LineBroken(
             consumer=config.name,

@@ -1,7 +1,8 @@
-"""Messages that build on each other: what happens to those behind one that was refused.
+"""Decides what happens to the later messages of a session after one of its messages is rejected.
 
-A broker keeps a line in order, a session for instance, and then dead-letters its third message and delivers the fourth
-as if nothing had happened. So the line remembers what it lacks, beside the documents that its messages work on.
+A broker delivers a session in order, but after it dead-letters the third message it still delivers the fourth. The
+missing messages are therefore recorded in a session document, in the same partition as the documents that the messages
+change. Public names and the stored format call a session a "line".
 """
 
 import hashlib
@@ -17,34 +18,39 @@ from ..identity.delivery import Delivery
 from ..store import Document
 
 AWAITED = "awaited"
-"""Member of the line's document: what has to be sent again before anything else runs, in this order."""
+"""The field of the session document that lists, in order, the messages to resubmit before any other can run."""
 PASSED_OVER = "passedOver"
-"""Member of the line's document: what is missing and nobody waits for."""
+"""The field of the session document that lists the missing messages that do not block the session."""
 _WITH_BODY_HASH = 2
-"""Version of a document whose entries may have `bodyHash`. Version 1 is not marked."""
+"""The schema version of a document whose entries may have `bodyHash`. Version 1 documents have no version field."""
 REPLACES = "replacesMessageId"
-"""Application property of a message resubmitted under a new id: its old id, or "" if it had none."""
-_MOST_MISSING = 1000
-"""Kept of one line, in some 200 KB. A line that lacks more gives its messages back instead."""
+"""The application property that holds the old id of a message resubmitted under a new id, or "" if it had none."""
+_MAX_MISSING = 1000
+"""The maximum number of missing messages that one session records, which takes about 200 KB.
+
+Beyond this limit, messages are abandoned instead of rejected.
+"""
 
 
 class LineFull(TransientFailure):
-    """The line cannot record another missing message."""
+    """The session document cannot record another missing message."""
 
 
 class AfterRejection(StrEnum):
     """What happens to a session's later messages after one is rejected."""
 
     STOP = "stop"
-    """They are rejected as `Blocked` and must be resubmitted in order, after the rejected one. Costs one read for each
-    message."""
+    """Later messages are rejected as `Blocked`, and must be resubmitted in order after the rejected message.
+
+    This setting costs one read for each message.
+    """
     GO_ON = "go on"
-    """They are processed. The gap is recorded and reported."""
+    """Later messages are processed. The gap is recorded and reported."""
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """Ordered processing of a session. The broker must deliver one message of a partition at a time."""
+    """The settings for processing a session in order. The broker must deliver one message of a partition at a time."""
 
     max_deliveries: int
     """The entity's `MaxDeliveryCount`. A failing last delivery is rejected, so that the gap is recorded."""
@@ -53,7 +59,7 @@ class Line:
 
 
 def position(missing: Sequence[Mapping[str, Any]], key: str, delivery: Delivery) -> int | None:
-    """A message's index among the missing ones, or None. `key`: digest of its key, "" if it has none."""
+    """Return a message's index among the missing ones, or None. `key` is its key digest, or "" if it has no key."""
     id, replaces = delivery.message_id, delivery.properties.get(REPLACES)
 
     def is_same(entry: Mapping[str, Any]) -> bool:
@@ -67,12 +73,15 @@ def position(missing: Sequence[Mapping[str, Any]], key: str, delivery: Delivery)
 
 
 def _body_hash(delivery: Delivery) -> str:
-    """Tells messages without an id apart."""
+    """Return a hash that distinguishes messages that have no id."""
     return hashlib.sha256(delivery.body).hexdigest()[:16]
 
 
 async def keep_in_line(line: Line, consumer: str, key: str, work: UnitOfWork) -> None:
-    """Let a message run only if it is its turn. `key`: digest of the message's key. Raises `Blocked`."""
+    """Raise `Blocked` if the session is waiting for another message. `key` is the digest of this message's key.
+
+    If this is the first awaited message, stage its removal from the session document.
+    """
     if line.after_rejection is not AfterRejection.STOP:
         return
     document = await work.get(line_id(consumer), for_update=True)
@@ -88,37 +97,40 @@ async def keep_in_line(line: Line, consumer: str, key: str, work: UnitOfWork) ->
 def with_missing(
     document: Document | None, line: Line, consumer: str, key: str, delivery: Delivery, reason: Reason
 ) -> dict[str, Any] | None:
-    """What is kept of a line once another message is missing from it; None where that is written down already.
+    """Return the session document with this message recorded as missing, or None if it is already recorded.
 
-    Raises `TransientFailure` when the line lacks too many.
+    Raises `LineFull` if the session has too many missing messages.
     """
-    of_nothing = {"id": line_id(consumer), "type": "line", "consumer": consumer, AWAITED: [], PASSED_OVER: []}
-    body: dict[str, Any] = dict(document.body) if document else of_nothing
-    which = AWAITED if line.after_rejection is AfterRejection.STOP else PASSED_OVER
-    entries = list(body[which])
+    empty = {"id": line_id(consumer), "type": "line", "consumer": consumer, AWAITED: [], PASSED_OVER: []}
+    body: dict[str, Any] = dict(document.body) if document else empty
+    field = AWAITED if line.after_rejection is AfterRejection.STOP else PASSED_OVER
+    entries = list(body[field])
     entry = {"messageId": delivery.message_id, "key": key, "reason": reason.value}
     if not (key or delivery.message_id):
         entry["bodyHash"] = _body_hash(delivery)
         body["lineSchema"] = _WITH_BODY_HASH
     index = position(entries, key, delivery)
     if index is None:
-        if len(entries) == _MOST_MISSING:
-            raise LineFull(f"The session already has {_MOST_MISSING} missing messages. Resubmit or unblock.")
+        if len(entries) == _MAX_MISSING:
+            raise LineFull(f"The session already has {_MAX_MISSING} missing messages. Resubmit or unblock.")
         entries.append(entry)
     elif (entries[index]["key"], entries[index]["messageId"]) == (key, delivery.message_id):
         return None
     else:
         entries[index] = entry
-    return body | {which: entries}
+    return body | {field: entries}
 
 
 def without_done(document: Document | None, key: str, delivery: Delivery, *, copy: bool) -> dict[str, Any] | None:
-    """What is kept of a line once an awaited message ends as a duplicate (`copy`) or as stale; None if not awaited."""
+    """Return the session document without an awaited message that ended as a duplicate (`copy`) or as stale.
+
+    Return None if the session was not waiting for this message.
+    """
     if document is None or (index := position(document.body[AWAITED], key, delivery)) is None:
         return None
     awaited = list(document.body[AWAITED])
     entry = awaited.pop(index)
-    # A copy of the id's first user is not the message that reused the id, nor is a copy the next message without one.
+    # A duplicate does not fill the gap of a different message that reused its id, or of a message without an id.
     reused = entry["reason"] == Reason.FINGERPRINT_MISMATCH and entry["key"] == key
     if copy and (reused or not (entry["key"] or entry["messageId"])):
         return None
@@ -126,5 +138,5 @@ def without_done(document: Document | None, key: str, delivery: Delivery, *, cop
 
 
 def line_id(consumer: str) -> str:
-    """Id of the document that says what a line lacks; a partition has one line of a consumer."""
+    """Return the id of the session document. Each partition has at most one for each consumer."""
     return "line-" + hashlib.sha256(json.dumps([consumer]).encode()).hexdigest()[:40]

@@ -1,4 +1,4 @@
-"""Version numbers of up to 64 bits, stored exactly although Cosmos DB rounds integers above 2^53."""
+"""Stores version numbers of up to 64 bits exactly, although Cosmos DB rounds integers above 2^53."""
 
 import re
 from typing import Any
@@ -9,13 +9,16 @@ VERSION = "version"
 """The field of a document that holds its version."""
 _SCHEMA = "versionSchema"
 _AS_DIGITS = 2
-"""Schema 2 stores the version as a string of digits. Without a schema it is a JSON number."""
+"""Schema 2 stores the version as a string of digits. In a document without a schema, the version is a JSON number."""
 _DIGITS = re.compile(r"-?[0-9]{1,20}")
 _LIMIT = 2**64
 
 
 def version_number(value: object) -> int | None:
-    """A whole number of up to 64 bits, or its digits as JSON producers write an int64. None for anything else."""
+    """Parse a whole number of up to 64 bits, or return None.
+
+    A string of digits is accepted, because JSON producers write an int64 that way.
+    """
     if isinstance(value, str) and _DIGITS.fullmatch(value):
         value = int(value)
     if isinstance(value, float) and value.is_integer() and abs(value) <= MAX_EXACT_INTEGER:
@@ -24,5 +27,5 @@ def version_number(value: object) -> int | None:
 
 
 def version_fields(version: int) -> dict[str, Any]:
-    """The fields that store a version."""
+    """Return the document fields that store a version."""
     return {VERSION: version} if abs(version) <= MAX_EXACT_INTEGER else {VERSION: str(version), _SCHEMA: _AS_DIGITS}

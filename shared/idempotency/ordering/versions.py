@@ -1,7 +1,7 @@
-"""Messages that carry a version: an older one, come late, changes nothing.
+"""Drops a message that arrives after a message with a newer version.
 
-The last version is kept in a document beside the markers and written with whatever the message causes, so that of two
-workers only one can be right. That costs a read before the commit.
+The latest version is stored in a document in the markers' partition, and is committed with the handler's writes. If two
+workers race, only one of them can therefore commit. This costs one read before the commit.
 """
 
 import hashlib
@@ -16,7 +16,7 @@ from ..identity.fingerprint import Fingerprint
 from .version_numbers import version_fields, version_number
 
 
-def _whole_partition(delivery: Delivery) -> str:  # noqa: ARG001 - the signature of a declaration
+def _whole_partition(delivery: Delivery) -> str:  # noqa: ARG001 - `Versions.entity` needs this signature
     return ""
 
 
@@ -25,9 +25,9 @@ class Versions:
     """Declares where a message's version is, so that older messages are dropped."""
 
     of: Callable[[Delivery], object]
-    """The message's version: an increasing whole number of up to 64 bits, or its digits as a string."""
+    """Returns the message's version: an increasing whole number of up to 64 bits, or its digits as a string."""
     entity: Callable[[Delivery], str] = _whole_partition
-    """Names the versioned entity, if a partition holds several."""
+    """Returns the name of the versioned entity. Set it if a partition holds several entities."""
     strict: bool = False
     """If true, versions start at 1 and each message waits for its predecessor. Otherwise gaps are allowed."""
 
@@ -35,10 +35,11 @@ class Versions:
 async def advance(
     versions: Versions, consumer: str, delivery: Delivery, fingerprint: Fingerprint, work: UnitOfWork
 ) -> None:
-    """Stage the message's version as the last one.
+    """Stage the message's version as the latest version.
 
-    Raises `Superseded` for an older one and for a copy of the last, `FingerprintMismatch` for other content under the
-    last version, `TransientFailure` while one before it is missing, `NoStableKey` for a message without a version.
+    Raises `Superseded` for an older version or a copy of the latest one, and `FingerprintMismatch` if the latest
+    version had different content. Raises `TransientFailure` in strict mode while an earlier version is missing, and
+    `NoStableKey` if the message has no usable version.
     """
     version = version_number(versions.of(delivery))
     if version is None or version < 0:
@@ -52,15 +53,15 @@ async def advance(
         if last["fingerprint"] != str(fingerprint):
             raise FingerprintMismatch(f"Version {version} was processed with different content. Check the producer.")
         raise Superseded(f"Version {version} was already applied.")
-    awaited = int(last["version"]) + 1 if last else 1
-    if versions.strict and version > awaited:
-        gap = TransientFailure(f"Version {awaited} has not arrived; version {version} is waiting for it.")
-        gap.waits_for = f"version {awaited} of {entity or 'the entity'} in partition {work.origin.partition}"
+    expected = int(last["version"]) + 1 if last else 1
+    if versions.strict and version > expected:
+        gap = TransientFailure(f"Version {expected} has not arrived; version {version} is waiting for it.")
+        gap.waits_for = f"version {expected} of {entity or 'the entity'} in partition {work.origin.partition}"
         raise gap
     document = {"id": id, "type": "version", "consumer": consumer, "entity": entity}
     (work.replace if last else work.create)(document | version_fields(version) | {"fingerprint": str(fingerprint)})
 
 
 def _id(consumer: str, entity: str) -> str:
-    """Neither of them is fit for an id."""
+    """Return the id of the version document. The names are hashed, because they may not be valid in an id."""
     return "version-" + hashlib.sha256(json.dumps([consumer, entity]).encode()).hexdigest()[:40]
