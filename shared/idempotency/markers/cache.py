@@ -1,4 +1,4 @@
-"""Completed markers remembered in the process: a hot duplicate costs no store call and is compared all the same."""
+"""Caches completed markers in the process. A recent duplicate then needs no request, but is still compared."""
 
 from collections import OrderedDict
 from datetime import datetime, timedelta
@@ -7,9 +7,9 @@ from typing import Any
 from .marker import Marker
 
 _MAX_BYTES = 16 * 1024 * 1024
-"""For one consumer; an instance of 2 GB has room for a dozen of them."""
+"""The memory limit for one consumer's cache. An instance with 2 GB has room for a dozen such caches."""
 _MARKER_BYTES = 1_000
-"""What a marker takes beside its result: measured, some 900 bytes with its place in the cache."""
+"""The memory that a marker needs apart from its result. About 900 bytes were measured, including the cache entry."""
 
 
 class CompletedMarkers:
@@ -26,9 +26,10 @@ class CompletedMarkers:
         self._markers: OrderedDict[tuple[str, str], tuple[Marker, int]] = OrderedDict()
 
     def recall(self, *given: Any, partition: str = "", key: str = "", now: datetime | None = None) -> Marker | None:
-        """`recall([partition,] key, now)`: the marker of a key digest, unless it is unknown or has expired.
+        """Return the cached marker for a key digest, or None if it is unknown or has expired.
 
-        The first release had no `partition`, so it is optional although it comes first.
+        Call it as `recall([partition,] key, now)`. The first release had no `partition`, so that argument is optional
+        although it comes first.
         """
         rest = list(given)
         now, key = now or rest.pop(), key or rest.pop()
@@ -44,7 +45,7 @@ class CompletedMarkers:
         return marker
 
     def remember(self, partition: str | Marker = "", marker: Marker | None = None) -> None:
-        """`remember([partition,] marker)`: keep a committed marker; the least recently used ones make room."""
+        """Cache a committed marker, evicting the least recently used. Call it as `remember([partition,] marker)`."""
         if isinstance(partition, Marker):
             marker = partition
             partition = ""

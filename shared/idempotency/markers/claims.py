@@ -1,4 +1,7 @@
-"""What a marker says as long as the work is begun and not done: by whom, for how long, and how far its effects are."""
+"""The stored format of a claim, which is the marker of a message that has started external calls but not committed.
+
+A claim records how long its worker holds the message, and the state of each call (step).
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -10,8 +13,10 @@ from ..errors import Reason, Rejection, Unaccounted, Uncertain, rejection_of
 from ..outcome import Json
 
 CLAIMED_UNTIL = "claimedUntil"
-"""Beside the marker in its document, in seconds since 1970, UTC: there only while it is a claim, so that its index is
-small."""
+"""The document field that holds the end of a claim's lease, in seconds since 1970 (UTC).
+
+The field exists only while the claim is open, which keeps its index small.
+"""
 
 
 class StepState(StrEnum):
@@ -25,10 +30,10 @@ class StepState(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EffectRecord:
-    """The recorded state of one step of a message."""
+    """The recorded state of one external call (step) of a message."""
 
     begun_at: datetime
-    """When the call was first claimed, UTC."""
+    """The time at which the call was first claimed, in UTC."""
     done: bool = False
     """Whether the call is known to have happened."""
     result: Json = field(default=None, repr=False)
@@ -40,7 +45,7 @@ class EffectRecord:
     invalid: str | None = None
     """Why the result of a completed call could not be stored. `result` then holds the start of its `repr`."""
     resolved: bool = False
-    """Whether an operator, not the provider, said that the call happened."""
+    """Whether an operator, rather than the provider, confirmed that the call happened."""
 
     @property
     def in_doubt(self) -> bool:
@@ -55,7 +60,10 @@ class EffectRecord:
         return StepState.REFUSED if self.refusal else StepState.IN_DOUBT
 
     def to_json(self) -> dict[str, Any]:
-        """As stored. Only a usable result is stored as `result`, so a reader of schema 2 takes the rest as in doubt."""
+        """Return the stored form.
+
+        Only a usable result is stored as `result`, so a reader of schema 2 treats every other step as in doubt.
+        """
         optional = {
             "item": self.item,
             "refusal": _refusal_to_json(self.refusal),
@@ -67,7 +75,7 @@ class EffectRecord:
 
     @classmethod
     def from_json(cls, stored: Mapping[str, Any]) -> "EffectRecord":
-        """Raises `KeyError`, `TypeError` or `ValueError` for what `to_json` has not written."""
+        """Parse the output of `to_json`. Raises `KeyError`, `TypeError` or `ValueError` for anything else."""
         begun_at, invalid = datetime.fromisoformat(stored["begunAt"]), stored.get("invalid")
         return cls(
             begun_at=begun_at,
@@ -82,14 +90,14 @@ class EffectRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claim:
-    """Somebody works on a message, or has stopped in the middle of it."""
+    """Records that a worker is processing a message, or stopped before it finished."""
 
     until: datetime
-    """The work may go on so long, UTC; whoever has neither renewed nor confirmed it by then has stopped."""
+    """The end of the lease, in UTC. An owner that has neither renewed nor committed by then is considered stopped."""
     released: bool = False
-    """Whether its owner has given it up before that."""
+    """Whether the owner released the claim before the lease ended."""
     refusal: Rejection | None = None
-    """Why the message is refused for good, or waits for a person; None while it can go on."""
+    """Why the message is permanently rejected or needs an operator. None if processing can continue."""
     closed: bool = False
     """Whether the message ended without any call having happened, or an operator has dealt with its calls."""
 
@@ -99,17 +107,17 @@ class Claim:
         return self.closed or (self.refusal is not None and not isinstance(self.refusal, Uncertain | Unaccounted))
 
     def is_live(self, passed: datetime) -> bool:
-        """Whether its owner may still be at work. `passed`: a moment that lies behind on every worker's clock."""
+        """Return whether the owner may still be working. `passed` is a time that has passed on every worker's clock."""
         return not self.released and passed < self.until
 
     def to_json(self) -> dict[str, Any]:
-        """As stored."""
+        """Return the stored form."""
         stored = {"until": self.until.isoformat(), "released": self.released, "refusal": _refusal_to_json(self.refusal)}
         return {**stored, "closed": True} if self.closed else stored
 
     @classmethod
     def from_json(cls, stored: Mapping[str, Any]) -> "Claim":
-        """Raises `KeyError`, `TypeError` or `ValueError` for what `to_json` has not written."""
+        """Parse the output of `to_json`. Raises `KeyError`, `TypeError` or `ValueError` for anything else."""
         return cls(
             until=datetime.fromisoformat(stored["until"]),
             released=stored["released"],

@@ -5,13 +5,13 @@ while more than half of the deliveries are duplicates. Either way, the commit de
 """
 
 _READ_FIRST_FROM = 5
-"""A few stray copies must not make new messages pay for a read."""
+"""The marker is read first once duplicates lead by this many, so that a few copies do not cost new messages a read."""
 _MAX_LEAD = 8
-"""After a replay of any length, at most four new messages in a row pay for a read."""
+"""The lead is capped, so that after a replay of any length at most four new messages in a row pay for a read."""
 
 
 class DuplicateRate:
-    """The recent lead of duplicates over new messages, among deliveries that neither broker nor cache announced."""
+    """Counts how far recent duplicates outnumber new messages. Redeliveries and cache hits are not counted."""
 
     def __init__(self) -> None:
         self._lead = 0

@@ -1,4 +1,8 @@
-"""The durable proof that a key was finished, and the table that says what seeing one means."""
+"""Defines the marker, which records that a message was processed, and the table that decides what a marker means.
+
+A message with external calls (effects) writes its marker early, as a claim. The claim reserves the message for one
+worker and records each call (step) until the commit.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -12,23 +16,23 @@ from ..outcome import Json
 from .claims import Claim, EffectRecord
 
 MARKER_PREFIX = "marker-"
-"""Ids that begin so belong to markers; handlers cannot touch them."""
+"""Document ids with this prefix are reserved for markers. Handlers cannot use them."""
 FIELD = "marker"
-"""The member of a document that carries a marker: alone in an inbox marker, beside the business in an entity."""
+"""The document field that holds the marker, either in a separate marker document or beside an entity's own fields."""
 SCHEMA = 3
-"""Version of the stored form that this app reads. A newer app may have written a higher one: see `Marker.from_json`."""
+"""The newest version of the stored format that this app knows. See `Marker.from_json` for higher versions."""
 LEGACY_IDENTITY, IDENTITY_VERSION = 1, 2
-"""Versions of the rules that derive key and content from a message. A marker that names none has the first."""
+"""The versions of the rules that derive a message's key and content. A marker without a version has version 1."""
 _SCHEMA_OF_COMPLETED = 1
-"""What is done is written as the first version reads it."""
+"""A completed marker is written with schema 1, so that the first release can read it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Marker:
-    """The stored record that a message was processed, or is claimed."""
+    """The stored record that a message was processed, or that a worker has claimed it to make external calls."""
 
     key: str
-    """Digest of the `DeduplicationKey`."""
+    """The digest of the `DeduplicationKey`."""
     consumer: str
     """The consumer's name."""
     source: str
@@ -38,11 +42,11 @@ class Marker:
     fingerprint: Fingerprint
     """The content hash that every copy is compared with."""
     selected_fingerprint: Fingerprint | None = None
-    """Of the fields that the consumer compares. A copy matches either print, so the selection can change."""
+    """The hash of the fields that the consumer compares. A copy may match either hash, so the selection can change."""
     identity_version: int = IDENTITY_VERSION
-    """The rules by which the message was read."""
+    """The version of the rules by which the message was identified."""
     attempt_id: str
-    """Unique to a delivery, so that a worker recognises its own commit after a lost response."""
+    """An id that is unique to one delivery, so that a worker recognises its own commit after a lost response."""
     delivery_attempt: int
     """The broker's delivery count when the work was done."""
     processed_at: datetime
@@ -50,12 +54,12 @@ class Marker:
     result: Json
     """What the handler returned."""
     effects: Mapping[str, EffectRecord] = field(default_factory=dict)
-    """How far the message's effects are, by step id."""
+    """The state of the message's external calls, by step id."""
     claim: Claim | None = None
-    """None once the work is done."""
+    """The claim, or None once the message has committed."""
 
     def to_json(self) -> dict[str, Any]:
-        """The stored form. A release without claims retries a claimed message."""
+        """Return the stored form. A release that does not support claims retries a claimed message."""
         end = (
             {"schema": SCHEMA, "claim": self.claim.to_json(), "claimedAt": self.processed_at.isoformat()}
             if self.claim
@@ -106,7 +110,7 @@ class Marker:
 
 
 class Standing(StrEnum):
-    """What stands where the marker belongs, seen from one attempt."""
+    """How the document at the marker's id relates to the current attempt."""
 
     ABSENT = "absent"
     OURS = "ours"
@@ -120,7 +124,7 @@ class Standing(StrEnum):
 
 
 class ReadReason(StrEnum):
-    """Why we look."""
+    """The reason why a marker is read."""
 
     REDELIVERED = "redelivered"
     CONFLICT = "conflict"
@@ -128,11 +132,11 @@ class ReadReason(StrEnum):
 
 
 Told = ReadReason
-"""The name in earlier releases."""
+"""The name of `ReadReason` in earlier releases."""
 
 
 class Verdict(StrEnum):
-    """What follows."""
+    """What the pipeline does with a message after reading its marker."""
 
     RUN = "run"
     PROCESSED = "processed"
@@ -146,31 +150,34 @@ class Verdict(StrEnum):
 
 
 _NO_LEASE_ENDED = datetime.min.replace(tzinfo=UTC)
-_WHAT_STANDS = {
+_VERDICT_BY_STANDING = {
     Standing.OURS: Verdict.PROCESSED,
     Standing.SAME: Verdict.DUPLICATE,
     Standing.OTHER: Verdict.FINGERPRINT_MISMATCH,
     Standing.FOREIGN: Verdict.IDENTITY_MISMATCH,
-    # Done, and nobody can say whether with this content: another version of the app, which is being rolled out or back.
+    # The message was processed, but its content cannot be compared. Another version of the app wrote the marker, during
+    # a rollout or rollback.
     Standing.INCOMPARABLE: Verdict.HOLD,
     Standing.AT_WORK: Verdict.WAIT,
-    # Begun, and nobody is at it: whoever runs now takes the claim over, and knows from it how far its effects are.
+    # No worker holds the claim. This worker takes the claim over, and continues from the recorded steps.
     Standing.LEFT: Verdict.RUN,
     Standing.REFUSED: Verdict.REFUSE,
 }
 TRANSITIONS: Mapping[tuple[ReadReason, Standing], Verdict] = {
-    (reason, standing): verdict for reason in ReadReason for standing, verdict in _WHAT_STANDS.items()
+    (reason, standing): verdict for reason in ReadReason for standing, verdict in _VERDICT_BY_STANDING.items()
 } | {
     (ReadReason.REDELIVERED, Standing.ABSENT): Verdict.RUN,
-    # Nothing was committed. Should the lost commit land after all, our next one meets it: same attempt id.
+    # Nothing was committed. If the lost commit arrives later, the next commit conflicts with it and recognises it by
+    # the attempt id.
     (ReadReason.DOUBT, Standing.ABSENT): Verdict.RUN,
-    # A conflict promised a marker that a read does not show: a lagging replica or one expiring just now. Never "new".
+    # The conflict shows that a marker exists, so the message is never treated as new. The read may have reached a
+    # lagging replica, or the marker may have just expired.
     (ReadReason.CONFLICT, Standing.ABSENT): Verdict.LOOK_AGAIN,
 }
 
 
 def is_newer(stored: object) -> bool:
-    """Whether a stored marker says that a newer version of the app wrote it."""
+    """Return whether a newer version of the app wrote the stored marker."""
     schema = stored.get("schema") if isinstance(stored, Mapping) else None
     return isinstance(schema, int) and schema > SCHEMA
 
@@ -183,10 +190,11 @@ def standing(
     attempt_id: str,
     passed: datetime = _NO_LEASE_ENDED,
 ) -> Standing:
-    """How a marker that was read stands to this attempt. The attempt id comes first: our own is never a duplicate.
+    """Classify a marker relative to this attempt.
 
-    `fingerprint`: of this delivery, of the same version as the marker's; None when there is none. `passed`: a moment
-    that lies behind on every worker's clock.
+    The attempt id is compared before the content, so that an attempt's own commit never counts as a duplicate.
+    `fingerprint` is this delivery's fingerprint in the same version as the marker's, or None if that cannot be
+    computed. `passed` is a time that has already passed on every worker's clock.
     """
     if marker is None:
         return Standing.ABSENT

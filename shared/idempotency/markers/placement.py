@@ -1,4 +1,4 @@
-"""Where a marker lives: beside the documents, or in one of them. Either way it is the first operation of the commit."""
+"""Stores a marker in its own document or inside an entity. Either way, it is the first operation of the commit."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -21,33 +21,33 @@ class Placement(Protocol):
 
     @property
     def documents(self) -> int:
-        """How many documents a marker adds to what the handler stages."""
+        """The number of documents that the marker adds to the handler's staged writes."""
         ...
 
     def marker_id(self, delivery: Delivery, key: DeduplicationKey) -> str:
-        """Id of the document that carries the marker; the same for every delivery of a message.
+        """Return the id of the document that holds the marker. The id is the same for every delivery of a message.
 
-        Raises a `Rejection` when the message names none that can be used.
+        Raises a `Rejection` if the message does not supply a usable id.
         """
         ...
 
     def with_marker(self, marker_id: str, marker: Marker, staged: Sequence[Operation]) -> list[Operation]:
-        """The operations to commit, marker first: a conflict on operation 0 is then a conflict on the marker.
+        """Return the operations to commit. The marker comes first, so a conflict on operation 0 is a marker conflict.
 
-        Raises `LookupError` when what is staged leaves no place for the marker.
+        Raises `LookupError` if the staged writes have no document that can hold the marker.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class InboxMarker:
-    """A marker document beside the business documents; it expires on its own, they do not."""
+    """Stores each marker in its own document, beside the business documents. Only the marker expires."""
 
     retention: RetentionWindow
     """How long the marker lives after its commit."""
     documents: ClassVar[int] = 1
 
-    def marker_id(self, delivery: Delivery, key: DeduplicationKey) -> str:  # noqa: ARG002 - the port's signature
+    def marker_id(self, delivery: Delivery, key: DeduplicationKey) -> str:  # noqa: ARG002 - `Placement` requires it
         return MARKER_PREFIX + key.digest
 
     def with_marker(self, marker_id: str, marker: Marker, staged: Sequence[Operation]) -> list[Operation]:
@@ -56,22 +56,26 @@ class InboxMarker:
         if claim and not claim.is_final:
             body[CLAIMED_UNTIL] = claim.until.timestamp()
             if any(record.done or record.in_doubt for record in marker.effects.values()):
-                # No TTL: a call that may have happened stays listed until a commit or an operator accounts for it.
+                # The claim gets no TTL, because an external call that may have happened must stay listed until a commit
+                # or an operator accounts for it.
                 return [Create(marker_id, body), *staged]
         return [Create(marker_id, body, ttl=self.retention.seconds), *staged]
 
 
 @dataclass(frozen=True, slots=True)
 class EntityAsMarker:
-    """The document that the message creates is its own marker: one document, one create, kept as long as the entity."""
+    """Stores the marker inside the document that the message creates.
+
+    This needs only one document and one create operation, and the marker is kept as long as the entity.
+    """
 
     entity_id: Callable[[Delivery], object]
-    """The created document's id, taken from what identifies the message. May raise a `Rejection`."""
+    """Returns the created document's id, derived from the values that identify the message. May raise a `Rejection`."""
     retention: RetentionWindow | None = None
-    """How long the marker outlives an entity that a handler deletes; 30 days if None."""
+    """How long the marker is kept after a handler deletes the entity. None means 30 days."""
     documents: ClassVar[int] = 0
 
-    def marker_id(self, delivery: Delivery, key: DeduplicationKey) -> str:  # noqa: ARG002 - the port's signature
+    def marker_id(self, delivery: Delivery, key: DeduplicationKey) -> str:  # noqa: ARG002 - `Placement` requires it
         entity_id = named(self.entity_id(delivery), "entity")
         try:
             return document_id(entity_id)
@@ -79,11 +83,12 @@ class EntityAsMarker:
             raise NoStableKey(f"The message's entity id is invalid: {error}") from error
 
     def with_marker(self, marker_id: str, marker: Marker, staged: Sequence[Operation]) -> list[Operation]:
-        """Add the marker to the entity. The handler must create it, and the commit must not delete it."""
+        """Add the marker to the entity. The handler must create the entity, and the commit must not delete it."""
         writes = [position for position, operation in enumerate(staged) if operation.id == marker_id]
         if len(writes) == 1 and isinstance(create := staged[writes[0]], Create | Recreate):
             retention = {RETENTION: self.retention.seconds} if self.retention else {}
-            # A create even over a tombstone, which may be this very message's.
+            # The write is a create even if a deleted entity left a tombstone, because the tombstone may hold this same
+            # message's marker.
             entity = Create(marker_id, {**create.body, FIELD: marker.to_json() | retention})
             check_ttl(entity.body)
             return [entity, *staged[: writes[0]], *staged[writes[0] + 1 :]]
@@ -91,10 +96,10 @@ class EntityAsMarker:
 
 
 def marker_in(document: Document | None) -> Marker | None:
-    """The marker that a document carries; None where there is no document.
+    """Return the marker in a document, or None if there is no document.
 
-    Raises `IdentityMismatch` for a document without a readable marker: something else than a message of this kind
-    wrote it. Raises `TransientFailure` for a marker that only a newer version of the app can read.
+    Raises `IdentityMismatch` if the document has no readable marker, because something other than such a message wrote
+    it. Raises `Unresolved` if only a newer version of the app can read the marker.
     """
     if document is None:
         return None

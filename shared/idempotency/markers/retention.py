@@ -1,19 +1,19 @@
-"""How long markers live: later than any redelivery, computed from the broker's own limits, never guessed."""
+"""Computes from the broker's limits how long a marker must be kept to outlast every redelivery."""
 
 from dataclasses import dataclass
 from datetime import timedelta
 from math import ceil
 
 _MAX_SECONDS = 2**31 - 1
-"""The largest time to live a Cosmos DB item may carry (Microsoft Learn, "Time to Live (TTL) in Azure Cosmos DB")."""
+"""The maximum TTL of a Cosmos DB item (Microsoft Learn, "Time to Live (TTL) in Azure Cosmos DB")."""
 
 
 @dataclass(frozen=True, slots=True)
 class RetentionWindow:
-    """How long a marker is kept after its commit. Later copies are processed again."""
+    """How long a marker is kept after its commit. A copy that arrives later is processed again."""
 
     seconds: int
-    """Whole seconds, from 1 to 2,147,483,647."""
+    """The length in whole seconds, from 1 to 2,147,483,647."""
 
     def __post_init__(self) -> None:
         if type(self.seconds) is not int or not 1 <= self.seconds <= _MAX_SECONDS:
@@ -29,22 +29,25 @@ class RetentionWindow:
         duplicate_detection_window: timedelta,
         resubmission_allowance: timedelta,
     ) -> "RetentionWindow":
-        """The retention for a queue: a message's lifetime, `resubmission_allowance`, and a second lifetime.
+        """Return the retention for a queue: a message's lifetime, `resubmission_allowance`, and a second lifetime.
 
         A lifetime is the longest of the lock duration times the maximum delivery count, the time to live, and the
-        duplicate detection window.
+        duplicate detection window. If the allowance is zero, the retention is one lifetime.
         """
-        life = max(lock_duration * max_deliveries, message_ttl, duplicate_detection_window)
-        return cls._covering_two_lives(life, resubmission_allowance)
+        lifetime = max(lock_duration * max_deliveries, message_ttl, duplicate_detection_window)
+        return cls._covering_two_lifetimes(lifetime, resubmission_allowance)
 
     @classmethod
     def covering_stream(cls, *, event_retention: timedelta, resubmission_allowance: timedelta) -> "RetentionWindow":
-        """The retention for a stream: its event retention twice, plus `resubmission_allowance`."""
-        return cls._covering_two_lives(event_retention, resubmission_allowance)
+        """Return the retention for a stream: twice its event retention, plus `resubmission_allowance`.
+
+        If the allowance is zero, the result is the event retention itself.
+        """
+        return cls._covering_two_lifetimes(event_retention, resubmission_allowance)
 
     @classmethod
-    def _covering_two_lives(cls, life: timedelta, resubmission_allowance: timedelta) -> "RetentionWindow":
-        whole = life + resubmission_allowance + life if resubmission_allowance else life
+    def _covering_two_lifetimes(cls, lifetime: timedelta, resubmission_allowance: timedelta) -> "RetentionWindow":
+        whole = lifetime + resubmission_allowance + lifetime if resubmission_allowance else lifetime
         return cls(ceil(whole.total_seconds()))
 
     @property
