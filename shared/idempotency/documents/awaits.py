@@ -9,7 +9,7 @@ type Pending[T] = Coroutine[Any, Any, T]
 
 
 class Awaits:
-    """The coroutines that one run of a handler was given."""
+    """Tracks the coroutines that the unit of work returned to one run of a handler."""
 
     __slots__ = ("_calls",)
 
@@ -21,12 +21,15 @@ class Awaits:
         return call
 
     async def check(self, *, rejected: bool = False) -> None:
-        """Raise `RuntimeError` for a call that never started. A handler that rejects may leave effects unstarted."""
+        """Raise `RuntimeError` for a call that never started.
+
+        A handler that rejects its message may leave `work.effect` calls unstarted.
+        """
         calls, self._calls = self._calls, []
         left = [(method, call) for method, call in calls if _is_new(call) and not (rejected and method == "effect")]
         if not left:
             return
-        await asyncio.sleep(0)  # a task that the handler has only just created starts now
+        await asyncio.sleep(0)  # This lets a task that the handler has just created start.
         if forgotten := [(method, call) for method, call in left if _is_new(call)]:
             for _, call in forgotten:
                 call.close()

@@ -33,8 +33,8 @@ def with_ttl_tied_to_id(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def has_inherited_ttl(document: object, id: str) -> bool:
-    """Whether `ttl` came along with the other fields of a document that has a different id."""
-    fields = getattr(document, "model_extra", document)  # a pydantic model keeps undeclared fields there
+    """Return whether `ttl` was copied along with the other fields from a document that has a different id."""
+    fields = getattr(document, "model_extra", document)  # A pydantic model keeps undeclared fields there.
     ttl = dict.get(fields, TTL) if isinstance(fields, dict) else None
     return isinstance(ttl, _StoredTtl) and ttl.document_id != id
 

@@ -1,4 +1,4 @@
-"""What `work.find` selects: business documents whose fields equal given values, compared as Cosmos DB compares them."""
+"""Defines the filter of `work.find`, which compares the fields of business documents as Cosmos DB does."""
 
 from ..markers.marker import MARKER_PREFIX
 from ..markers.tombstones import is_tombstone
@@ -7,11 +7,15 @@ from ..store import Body, Where
 from .ids import OUTBOX_PREFIX
 
 MAX_FOUND = 1000
-"""Documents that one `find` may return: they all stay in memory until the commit."""
+"""The maximum number of documents that one `find` returns. They all stay in memory until the commit."""
 _MAX_FIELDS = 10
 LIBRARY_PREFIXES = (MARKER_PREFIX, OUTBOX_PREFIX)
 LIBRARY_TYPES = ("version", "line")
-"""Handlers may use these types too. The library's documents also name a `consumer` and have the type as id prefix."""
+"""The `type` values of the library's own documents.
+
+Handlers may use these types too, so a document is the library's only if it also has a `consumer` field and its id
+starts with the type.
+"""
 _ABSENT = object()
 
 
@@ -31,7 +35,7 @@ def check_filter(where: Where, limit: int) -> None:
 
 
 def matches(body: Body, where: Where) -> bool:
-    """Whether `find` returns this document. A missing field equals nothing, and `true` is not 1."""
+    """Return whether `find` selects this document. A missing field equals no value, and `true` does not equal 1."""
     found = ((field_at(body, field.split("."), _ABSENT), value) for field, value in where.items())
     equal = all(stored == value and isinstance(stored, bool) == isinstance(value, bool) for stored, value in found)
     return equal and not _belongs_to_library(body)

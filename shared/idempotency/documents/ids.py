@@ -1,18 +1,21 @@
-"""Which ids documents may have: those that every store can keep, and that are nobody else's."""
+"""Checks that a document id is valid in every store and is not reserved for the library."""
 
 from ..errors import Unstorable
 from ..markers.marker import MARKER_PREFIX
 
 OUTBOX_PREFIX = "outbox-"
-"""Ids that begin so belong to what is published; handlers cannot touch them."""
+"""Document ids with this prefix are reserved for outgoing messages. Handlers cannot use them."""
 _FORBIDDEN = "/\\#?"
-"""Characters that create but cannot be read back (Microsoft Learn, "Azure Cosmos DB service quotas")."""
+"""A document with one of these characters in its id can be created, but cannot be read back.
+
+The source is Microsoft Learn, "Azure Cosmos DB service quotas".
+"""
 _MAX_BYTES = 255
-"""Stricter than Cosmos DB's 1,023 bytes, so that one handler fits every store."""
+"""This limit is stricter than the 1,023 bytes of Cosmos DB, so that the same handler works with every store."""
 
 
 def document_id(id: object) -> str:
-    """A usable document id. `ValueError` says what is wrong, found before anything is sent."""
+    """Return the id if it is valid. Otherwise raise `ValueError` with the cause, before any request is sent."""
     if id is None or id == "":
         raise ValueError('The document id is missing or empty. Every document needs a string in its "id" field.')
     if not isinstance(id, str):

@@ -1,4 +1,4 @@
-"""The partitions of one batch, side by side: they share no commit, but what they read at one moment is one request."""
+"""Combines the simultaneous reads of a batch's partitions into one request. The partitions still commit separately."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -7,71 +7,72 @@ from .. import store_features
 from ..errors import TransientFailure
 from ..store import MOST_PLACES, Document, Operation, Place, Store, Where
 
-_REQUESTS_AT_ONCE = 8
-"""Enough to hide a round trip, few enough for one connection pool and one instance."""
+_MAX_CONCURRENT_REQUESTS = 8
+"""This many concurrent requests hide the round-trip time without overloading one connection pool or instance."""
 
 
 class SharedReads:
-    """The `Store` that they see."""
+    """Wraps the `Store` for the partitions of one batch. Every method waits until a request slot is free."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self.partition_property = getattr(store, "partition_property", "")
-        self._turns = asyncio.Semaphore(_REQUESTS_AT_ONCE)
-        self._asked: list[Place] = []
-        self._answer: asyncio.Task[Mapping[Place, Document]] | None = None
-        self._apart = False  # once a shared request has failed: one partition in trouble does not hold up the others
+        self._request_slots = asyncio.Semaphore(_MAX_CONCURRENT_REQUESTS)
+        self._queued: list[Place] = []
+        self._request: asyncio.Task[Mapping[Place, Document]] | None = None
+        # Reads are no longer shared after a shared request fails, so that one failing partition does not delay the
+        # others.
+        self._reads_separately = False
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
-        """As `Store.read`. Shares a request with all others that ask before the event loop turns to what is new."""
-        if bookmark or self._apart:
-            async with self._turns:
+        """Read a document, sharing one request with the other reads that start in the same event loop iteration.
+
+        A read with a bookmark (a session token for its partition) is sent by itself.
+        """
+        if bookmark or self._reads_separately:
+            async with self._request_slots:
                 return await self._store.read(partition, id, bookmark=bookmark)
-        if self._answer is None or len(self._asked) == MOST_PLACES:
-            self._asked = []
-            self._answer = asyncio.create_task(self._ask(self._asked))
-        self._asked.append((partition, id))
-        found = await asyncio.shield(self._answer)  # one that is cancelled does not take the others with it
+        if self._request is None or len(self._queued) == MOST_PLACES:
+            self._queued = []
+            self._request = asyncio.create_task(self._send(self._queued))
+        self._queued.append((partition, id))
+        # The shield keeps a cancelled caller from cancelling the request for the others.
+        found = await asyncio.shield(self._request)
         return found.get((partition, id))
 
     async def read_many(
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
-        """As `Store.read_many`, in its turn."""
-        async with self._turns:
+        async with self._request_slots:
             return await store_features.read_many(self._store, partition, ids, bookmark=bookmark)
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        """As `Store.read_across`, in its turn."""
-        async with self._turns:
+        async with self._request_slots:
             return await store_features.read_across(self._store, places)
 
     async def find(
         self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
     ) -> Sequence[Document]:
-        """As `FilteringStore.find`, in its turn."""
-        async with self._turns:
+        async with self._request_slots:
             return await store_features.find(self._store, partition, where, limit=limit, bookmark=bookmark)
 
     async def latest_bookmark(self, partition: str) -> str | None:
-        """As `ReplicatedStore.latest_bookmark`, in its turn."""
-        async with self._turns:
+        async with self._request_slots:
             return await store_features.latest_bookmark(self._store, partition)
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
-        """As `Store.commit`, in its turn."""
-        async with self._turns:
+        async with self._request_slots:
             return await self._store.commit(partition, operations)
 
-    async def _ask(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        if self._asked is places:
-            self._answer = None  # whoever asks from now on is the next
+    async def _send(self, places: Sequence[Place]) -> Mapping[Place, Document]:
+        if self._queued is places:
+            self._request = None  # Later reads start a new request.
         if len(places) == 1:
-            async with self._turns:
+            async with self._request_slots:
                 document = await self._store.read(*places[0])
             return {places[0]: document} if document else {}
         try:
             return await self.read_across(places)
         except TransientFailure:
-            self._apart = True
+            self._reads_separately = True
             raise
