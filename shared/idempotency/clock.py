@@ -1,4 +1,4 @@
-"""Time and waiting, as a port: the library never looks at a clock by itself, so tests decide what time it is."""
+"""The interface for reading the time and for sleeping. The library uses it so that tests can control time."""
 
 import asyncio
 import time
@@ -11,11 +11,11 @@ class Clock(Protocol):
     """The library's source of time. Replace it in tests."""
 
     def now(self) -> datetime:
-        """The current time, timezone-aware, in UTC."""
+        """Return the current time as a timezone-aware value in UTC."""
         ...
 
     def monotonic(self) -> float:
-        """Monotonic seconds from an arbitrary start."""
+        """Return the seconds since an arbitrary start. The value never decreases."""
         ...
 
     async def sleep(self, seconds: float) -> None:
@@ -24,7 +24,7 @@ class Clock(Protocol):
 
 
 class SystemClock:
-    """The system clock."""
+    """The default `Clock`, which uses real time."""
 
     def now(self) -> datetime:
         return datetime.now(UTC)
@@ -37,7 +37,7 @@ class SystemClock:
 
 
 async def until_done(call: asyncio.Future[Any], pause: Coroutine[Any, Any, None]) -> None:
-    """Wait until a call has ended or a pause of a clock is over, whichever comes first."""
+    """Wait until `call` is done or `pause` has ended, whichever comes first. The call is not cancelled."""
     pausing = asyncio.ensure_future(pause)
     try:
         await asyncio.wait({call, pausing}, return_when=asyncio.FIRST_COMPLETED)

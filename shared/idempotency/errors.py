@@ -1,9 +1,12 @@
-"""Whose fault it is and what happens next: the errors of the library.
+"""The library's exceptions. The type of an exception decides what happens to the message.
 
-Two families decide everything. A `Rejection` is the message's fault: no retry can help, it goes to the dead-letter
-queue at once. A `TransientFailure` is nobody's fault: the same message is tried again and must never be dead-lettered
-or taken for a duplicate. Any other exception is a programming error: it is held, and travels to the host, which
-delivers again.
+A `Rejection` means that no retry can help, so the message is dead-lettered at once. If its source has no dead-letter
+queue, the message is parked, which means that it is stored for an operator.
+
+A `TransientFailure` is retried, and never counts as a duplicate. The message is rejected as `Failed` after
+`Holding.longest`, unless the database or the provider of an external call is down.
+
+Any other exception is unexpected. The message is retried, and then rejected as retries/policy.py decides.
 """
 
 from enum import StrEnum
@@ -34,11 +37,14 @@ class SendRefusal(StrEnum):
     NO_SUCH_DESTINATION = "NoSuchDestination"
     NOT_ALLOWED = "NotAllowed"
     REFUSED = "Refused"
-    """An apparently transient error persisted."""
+    """An error that appeared to be transient did not go away."""
 
 
 class Rejection(Exception):
-    """A permanent failure: the message is not retried. Operators read `description`; keep the body out of it."""
+    """A permanent failure, after which the message is not retried.
+
+    Operators read `description`, so keep the message's body out of it.
+    """
 
     reason: Reason
 
@@ -54,7 +60,7 @@ class NoStableKey(Rejection):
 
 
 class Malformed(Rejection):
-    """The body is invalid. The description names fields, not values."""
+    """The body is invalid. The description names the fields, but never quotes their values."""
 
     reason = Reason.MALFORMED
 
@@ -66,13 +72,13 @@ class IdentityMismatch(Rejection):
 
 
 class FingerprintMismatch(Rejection):
-    """A known id arrived with different content."""
+    """The message has the id of an earlier message, but different content."""
 
     reason = Reason.FINGERPRINT_MISMATCH
 
 
 class AlreadyExists(Rejection):
-    """The message creates a document that another message created before it."""
+    """The message creates a document that another message has already created."""
 
     reason = Reason.ALREADY_EXISTS
 
@@ -82,11 +88,11 @@ class TooLarge(Rejection):
 
     reason = Reason.TOO_LARGE
     excess_bytes = 0
-    """A store sets this if a commit exceeds its limit by a known amount, although each of its documents fits."""
+    """The number of bytes by which a commit is too large. A store sets it, if known, when each document alone fits."""
 
 
 class Unstorable(ValueError):
-    """A value or id can never be stored. If a handler lets this escape, its message is rejected as `Failed` at once."""
+    """A value or id can never be stored. If this is not caught, the message is rejected as `Failed` at once."""
 
 
 class Refused(Rejection):
@@ -102,7 +108,7 @@ class Failed(Rejection):
 
 
 class Uncertain(Rejection):
-    """An external call is in doubt. It is not repeated until an operator resolves it."""
+    """The outcome of an external call is unknown. The call is not repeated until an operator resolves it."""
 
     reason = Reason.UNCERTAIN
 
@@ -114,13 +120,13 @@ class Unaccounted(Rejection):
 
 
 class Blocked(Rejection):
-    """An earlier message of the session was rejected. Resubmit that one first."""
+    """An earlier message of the session was rejected. Resubmit that message first."""
 
     reason = Reason.BLOCKED
 
 
 def rejection_of(reason: Reason, description: str) -> Rejection:
-    """A rejection that was written down."""
+    """Rebuild a rejection from its stored reason and description."""
     return next(kind for kind in Rejection.__subclasses__() if kind.reason is reason)(description)
 
 
@@ -129,7 +135,11 @@ class Superseded(Exception):
 
 
 class TransientFailure(Exception):
-    """A temporary failure, such as throttling or an outage. The message is retried."""
+    """A temporary failure, such as throttling or an outage. The message is retried.
+
+    If the failure lasts for `Holding.longest`, the message is rejected as `Failed`. That limit does not apply while the
+    database or the provider of an external call is down.
+    """
 
     def __init__(self, message: str, *, retry_after: float | None = None) -> None:
         """`retry_after` is the delay in seconds that the service requested, if any."""
@@ -137,24 +147,24 @@ class TransientFailure(Exception):
         self.retry_after = retry_after
 
     from_handler = False
-    """Set by the library if the handler raised it and the store did not."""
+    """The library sets this if the failure came from the handler and not from the store."""
     from_provider = False
-    """Set by the library if an external call or its look-up raised it."""
+    """The library sets this if the failure came from an external call or its look-up."""
     waits_for: str | None = None
-    """Names what is missing, if known. Messages that wait for the same thing share one time limit."""
+    """Describes what the message is waiting for, if known. Messages that wait for the same thing share a time limit."""
 
     @property
     def is_outage(self) -> bool:
-        """Whether the database failed. Only such a failure is retried without the limit of `Holding.longest`."""
+        """Whether the database failed. Such a failure is retried without the limit of `Holding.longest`."""
         return not (self.from_handler or self.from_provider or isinstance(self, Unresolved))
 
 
 class Doubtful(TransientFailure):
-    """A commit's response was lost. The marker shows whether it succeeded."""
+    """The response to a commit was lost. The marker shows whether the commit succeeded."""
 
 
 class Unresolved(TransientFailure):
-    """The database responds, but this message cannot be committed yet. The text never quotes the message's body."""
+    """The database responds, but this message cannot be committed yet. The error text never quotes the body."""
 
 
 class Released(TransientFailure):
@@ -162,14 +172,17 @@ class Released(TransientFailure):
 
 
 class Contended(Unresolved):
-    """Another worker holds the message's claim. Retry later."""
+    """Another worker has claimed the message to make its external calls. Retry later."""
 
 
 class CommitConflict(Exception):
     """An operation's condition failed, so the commit wrote nothing."""
 
     def __init__(self, message: str, *, index: int, bookmark: str | None = None) -> None:
-        """`index` is the failed operation. Pass `bookmark` to `Store.read` to see the conflicting write."""
+        """`index` is the position of the failed operation.
+
+        `bookmark` is a session token. Pass it to `Store.read` to see the conflicting write.
+        """
         super().__init__(message)
         self.index = index
         self.bookmark = bookmark

@@ -1,4 +1,4 @@
-"""What happens, told to whoever listens. Telemetry hangs on these events and nothing else."""
+"""The events that the library passes to a hook. All telemetry is built on these events."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -16,17 +16,17 @@ class DeliveryEnded:
     consumer: str
     """The consumer's name."""
     delivery: Delivery
-    """What came."""
+    """The delivery that ended."""
     key: str | None
-    """Digest of the key; None when the message had no stable one."""
+    """The digest of the deduplication key, or None if the message has no stable key."""
     attempt_id: str | None = None
-    """The id stored in the marker if this delivery committed; None if processing never started."""
+    """The id that is stored in the marker if this delivery committed. None if processing never started."""
     outcome: Outcome | None
-    """None when an exception was raised."""
+    """The outcome, or None if an exception was raised."""
     error: BaseException | None
-    """The exception, when there is no outcome."""
+    """The exception, if there is no outcome."""
     seconds: float
-    """From arrival to outcome, waiting included."""
+    """The seconds from arrival to outcome, including waits."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,31 +38,31 @@ class Retrying:
     delivery: Delivery
     """The delivery, or the first of those that share a commit."""
     key: str | None
-    """Digest of the key; None if it could not be computed."""
+    """The digest of the deduplication key, or None if the key could not be computed."""
     cause: Exception
-    """What went wrong."""
+    """The exception that failed the attempt."""
     delay: float
-    """Seconds until the next attempt. For a released message it is the lock duration, which is an upper limit."""
+    """The seconds until the next attempt. For a released message, this is an upper limit: the lock duration."""
     released: bool = False
     """Whether the message is left to the broker, which redelivers it when its lock expires."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreCall:
-    """Hook event: one round trip to a store."""
+    """Hook event: a request to a store has ended."""
 
     operation: str
     """The operation, such as `read`, `read_many` or `commit`."""
     container: str
     """The container or table."""
     status: int
-    """The status code; 0 if there was no response."""
+    """The HTTP status code, or 0 if there was no response."""
     request_charge: float
-    """Request units, as the store reported them; 0.0 where it has none."""
+    """The request units that the store reported, or 0.0 if the store has no such measure."""
     started_at: datetime
-    """When it was sent."""
+    """The time at which the request was sent."""
     seconds: float
-    """Seconds until the response or timeout."""
+    """The seconds until the response or timeout."""
     system: str = "azure.cosmosdb"
     """The `db.system.name` of OpenTelemetry."""
 
@@ -74,25 +74,25 @@ class SettlementFailed:
     consumer: str
     """The consumer's name."""
     source: str
-    """Where the message came from."""
+    """The queue or topic that the message came from."""
     message_id: str | None
-    """The producer's id."""
+    """The message id that the producer set."""
     settlement: str
-    """What was tried: `complete`, `dead_letter` or `abandon`."""
+    """The operation that failed: `complete`, `dead_letter` or `abandon`."""
     error: Exception
-    """What went wrong."""
+    """The exception that the operation raised."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parked:
-    """Hook event: a rejected event was parked, because its source has no dead-letter queue."""
+    """Hook event: a rejected event was parked (stored for an operator), because its source has no dead-letter queue."""
 
     consumer: str
     """The consumer's name."""
     delivery: Delivery
-    """What came."""
+    """The rejected delivery."""
     reason: Reason
-    """Why it was rejected."""
+    """The reason for the rejection."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,15 +102,15 @@ class Held:
     consumer: str
     """The consumer's name."""
     delivery: Delivery
-    """What came."""
+    """The delivery that failed."""
     key: str | None
-    """Digest of the key; None if it could not be computed."""
+    """The digest of the deduplication key, or None if the key could not be computed."""
     error: Exception
-    """The programming error."""
+    """The unexpected exception."""
     calls: int
-    """The invocations in which this message has failed in this process, including this one."""
+    """The number of invocations in which this message has failed in this process, including this one."""
     seconds: float
-    """Seconds since its first failure in this process."""
+    """The seconds since the message first failed in this process."""
     others_got_through: bool
     """Whether another message has succeeded in this process since this one first failed."""
 
@@ -124,11 +124,11 @@ class LineBroken:
     delivery: Delivery
     """The rejected delivery."""
     key: str | None
-    """Digest of its key; None when it has no stable key."""
+    """The digest of the deduplication key, or None if the message has no stable key."""
     reason: Reason
-    """Why."""
+    """The reason for the rejection."""
     stopped: bool
-    """Whether later messages are blocked."""
+    """Whether later messages of the session are blocked."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -138,29 +138,32 @@ class EffectDone:
     consumer: str
     """The consumer's name."""
     key: str
-    """Digest of the message's key."""
+    """The digest of the message's deduplication key."""
     effect: str
     """The effect's name."""
     how: str
-    """`performed`, or `found` if a look-up confirmed an earlier call."""
+    """`performed` if the call was made now, or `found` if a look-up confirmed an earlier call."""
     seconds: float
-    """Duration of the claim and the call."""
+    """The duration of the call or look-up in seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClaimLeft:
-    """Hook event: a claim's lease expired without a commit, and its message has not been redelivered."""
+    """Hook event: a message started external calls but did not commit, and has not been redelivered.
+
+    The claim, which records the calls and reserves the message for one worker, has expired or been released.
+    """
 
     consumer: str
     """The consumer's name."""
     source: str
-    """Where the message came from."""
+    """The source of the message, such as its queue."""
     message_id: str
-    """The raw identity of the message."""
+    """The readable identity of the message."""
     key: str
-    """Digest of its key."""
+    """The digest of the message's deduplication key."""
     seconds: float
-    """Seconds since the lease expired."""
+    """The seconds since the claim's lease expired."""
     needs_a_person: bool
     """Whether an operator must resolve the claim."""
 
@@ -172,11 +175,11 @@ class OutboxStaged:
     consumer: str
     """The name of the consumer that published it."""
     key: str
-    """Digest of the key of the message that caused it."""
+    """The key digest of the incoming message that caused the outgoing message."""
     destination: str
     """The queue, topic or event hub."""
     message_id: str
-    """Its own id."""
+    """The id of the outgoing message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -186,63 +189,63 @@ class OutboxSent:
     container: str
     """The container that holds the outbox."""
     key: str
-    """Digest of the key of the message that caused it."""
+    """The key digest of the incoming message that caused the outgoing message."""
     destination: str
     """The queue, topic or event hub."""
     message_id: str
-    """Its own id."""
+    """The id of the outgoing message."""
     by: str
-    """`feed`, `sweep`, or `consumer` for a send right after the commit."""
+    """The sender: `feed` (the change feed relay), `sweep` (the timer), or `consumer` (right after the commit)."""
     again: bool
-    """Whether another sender is known to have sent it too."""
+    """Whether another sender is known to have sent the message too."""
     seconds: float
-    """Seconds from the handler's start to the broker's acknowledgement."""
+    """The seconds from the commit until the message was recorded as sent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxParked:
-    """Hook event: a destination permanently refused a message. It is kept for an operator."""
+    """Hook event: a destination permanently refused a message. The message is kept for an operator."""
 
     container: str
     """The container that holds the outbox."""
     key: str
-    """Digest of the key of the message that caused it."""
+    """The key digest of the incoming message that caused the outgoing message."""
     destination: str
     """The queue, topic or event hub."""
     document: str
-    """Id of its document."""
+    """The id of the outbox document."""
     reason: SendRefusal
-    """Why."""
+    """The reason for the refusal."""
     description: str
-    """The cause, for an operator. Never contains the body."""
+    """The cause, written for an operator. It never contains the body."""
     key_waits: bool
-    """Whether later messages of its partition wait for it."""
+    """Whether later messages of the same partition wait for this message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxWaiting:
-    """Hook event: a sweep checked for overdue messages."""
+    """Hook event: a sweep, which is the periodic search for overdue outbox messages, has run."""
 
     container: str
-    """Where."""
+    """The container that holds the outbox."""
     oldest: float
-    """Age in seconds of the oldest that it found; 0.0 when there was none."""
+    """The age in seconds of the oldest message that the sweep found, or 0.0 if it found none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RelayRetrying:
-    """Hook event: sending messages or marking them as sent failed, and will be retried."""
+    """Hook event: the outbox relay failed to send messages or to mark them as sent, and will retry."""
 
     container: str
     """The container that holds the outbox."""
     destination: str | None
-    """The queue, topic or event hub; None if the store failed."""
+    """The queue, topic or event hub, or None if the store failed."""
     waiting: int
-    """The number of messages."""
+    """The number of messages that wait for the retry."""
     cause: Exception
-    """What went wrong."""
+    """The exception that caused the retry."""
     refusal: SendRefusal | None
-    """The destination's reason for a possibly temporary refusal; None for other failures."""
+    """The destination's reason for a refusal that may be temporary, or None for other failures."""
 
 
 type Event = (
@@ -265,4 +268,4 @@ type Hook = Callable[[Event], None]
 
 
 def silent(event: Event) -> None:
-    """The default hook, which ignores all events."""
+    """Ignore the event. This is the default hook."""

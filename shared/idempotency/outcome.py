@@ -1,6 +1,6 @@
-"""How a delivery ended. A closed set: transports map it to a settlement in exactly one place.
+"""The five outcomes of a delivery. Each transport maps them to its settlement in one place.
 
-Failures that should be retried are not outcomes; they are raised (`TransientFailure`, programming errors).
+A failure that should be retried, such as a `TransientFailure` or an unexpected exception, is raised instead.
 """
 
 from dataclasses import dataclass
@@ -14,20 +14,20 @@ type Json = str | int | float | bool | list[Json] | dict[str, Json] | None
 
 @dataclass(frozen=True, slots=True)
 class Processed:
-    """This delivery did the work: its writes and its marker are committed."""
+    """This delivery processed the message. Its writes and its marker are committed."""
 
     result: Json
-    """What the handler returned; every duplicate gets the same."""
+    """The value that the handler returned. Every duplicate gets the same value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Duplicate:
-    """The work was done before, with the same content. Nothing was written."""
+    """A message with the same id and content was processed before. Nothing was written."""
 
     result: Json
-    """What the handler returned the first time."""
+    """The value that the handler returned for the original message."""
     processed_at: datetime
-    """When the original was committed."""
+    """The time at which the original message was committed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,20 +40,26 @@ class Stale:
 
 @dataclass(frozen=True, slots=True)
 class Busy:
-    """Another worker held the claim for the whole retry budget. The message must be redelivered."""
+    """Another worker held the message's claim for the whole retry budget. The message must be redelivered.
+
+    A claim reserves a message for one worker while that worker makes external calls.
+    """
 
     description: str
-    """Names the claimed message."""
+    """Why the message could not be processed now."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """The message failed permanently and its writes were discarded. Dead-letter or park it."""
+    """The message failed permanently, and its writes were discarded.
+
+    Dead-letter the message. If its source has no dead-letter queue, park it (store it for an operator).
+    """
 
     reason: Reason
     """The stable reason code."""
     description: str
-    """The cause, for an operator. Never contains the body."""
+    """The cause, written for an operator. It never contains the body."""
 
 
 type Outcome = Processed | Duplicate | Stale | Busy | Rejected

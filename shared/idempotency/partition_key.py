@@ -1,7 +1,8 @@
-"""A container's partition key: its paths, and the string that stands for each of its values.
+"""Describes a container's partition key, and converts its values to and from strings.
 
 The library passes a partition around as one string. A string key is that string, a numeric key is its JSON form (`7`),
-and a hierarchical key is a compact JSON array (`["acme",7]`). Only a store turns it back into the database's value.
+and a hierarchical key is a compact JSON array (`["acme",7]`). Only a store converts the string back to the database's
+value.
 """
 
 import json
@@ -14,7 +15,7 @@ type KeyValue = str | int | float
 
 _NUMBER = ":number"
 _MAX_LEVELS = 3
-"""Microsoft Learn, "Hierarchical partition keys in Azure Cosmos DB"."""
+"""The limit comes from Microsoft Learn, "Hierarchical partition keys in Azure Cosmos DB"."""
 MAX_EXACT_INTEGER = 2**53
 """Cosmos DB stores numbers as IEEE 754 doubles, so it rounds larger integers."""
 
@@ -31,7 +32,7 @@ class Level:
         return "/" + "/".join(self.names)
 
     def checked(self, value: object) -> KeyValue:
-        """The value as it is stored. A numeric level also takes a number's JSON form, as in a route or a session id."""
+        """Return the value to store. A numeric level also accepts a number as text, as in a route or a session id."""
         if not self.numeric:
             if isinstance(value, str) and value:
                 return value
@@ -54,7 +55,7 @@ class PartitionKey:
 
     @staticmethod
     def parse(definition: str | Sequence[str]) -> "PartitionKey":
-        """Read `/accountId`, `/hotel/code`, `/hotelId:number`, or up to three of those in a list or joined by commas.
+        """Parse `/accountId`, `/hotel/code`, `/hotelId:number`, or up to three of those in a list or joined by commas.
 
         Leading slashes are optional.
         """
@@ -65,7 +66,7 @@ class PartitionKey:
 
     @property
     def paths(self) -> list[str]:
-        """As Cosmos DB lists them."""
+        """The paths in the form in which Cosmos DB lists them."""
         return [level.path for level in self.levels]
 
     @property
@@ -79,7 +80,7 @@ class PartitionKey:
         return "/id" in self.paths
 
     def values(self, partition: object) -> list[KeyValue]:
-        """The value of each level, from a partition's string or from the value or values themselves."""
+        """Return the value of each level. `partition` is either the partition's string or its value or values."""
         if len(self.levels) == 1:
             return [self.levels[0].checked(partition)]
         values = _parsed(partition) if isinstance(partition, str) else partition
@@ -89,27 +90,27 @@ class PartitionKey:
         return [level.checked(value) for level, value in zip(self.levels, values, strict=True)]
 
     def value(self, partition: object) -> KeyValue | list[KeyValue]:
-        """The `partition_key` argument of the Cosmos DB SDK."""
+        """Return the `partition_key` argument for the Cosmos DB SDK."""
         values = self.values(partition)
         return values if len(values) > 1 else values[0]
 
     def text(self, partition: object) -> str:
-        """The one string that stands for a partition."""
+        """Return the canonical string for a partition."""
         value = self.value(partition)
         return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, separators=(",", ":"))
 
     def of(self, document: Mapping[str, Any]) -> str:
-        """The partition of a stored document."""
+        """Return the partition of a stored document."""
         values = [field_at(document, level.names) for level in self.levels]
         return self.text(values if len(values) > 1 else values[0])
 
     def placeholder(self, name: str) -> str:
-        """A valid partition, for a health check that reads a document which need not exist."""
+        """Return a valid partition for a health check, which reads a document that need not exist."""
         values = [0 if level.numeric else name for level in self.levels]
         return self.text(values if len(values) > 1 else values[0])
 
     def fill(self, document: Mapping[str, Any], partition: str) -> dict[str, Any]:
-        """A copy of the document with the key's fields. Raises `ValueError` if it names another partition."""
+        """Copy the document and add the key's fields. Raises `ValueError` if the document names another partition."""
         filled = dict(document)
         for level, value in zip(self.levels, self.values(partition), strict=True):
             if not _set(filled, level.names, value):
@@ -124,13 +125,13 @@ class PartitionKey:
 
 
 def partition_key_of(store: object) -> PartitionKey | None:
-    """A store's partition key. A custom store need not declare one."""
+    """Return a store's partition key, or None for a custom store that declares none."""
     definition = getattr(store, "partition_property", "")
     return PartitionKey.parse(definition) if definition else None
 
 
 def field_at(document: object, names: Sequence[str], default: object = None) -> object:
-    """The value of a nested field, or `default` if the document does not have it."""
+    """Return the value of a nested field, or `default` if the document does not have the field."""
     for name in names:
         if not isinstance(document, Mapping) or name not in document:
             return default

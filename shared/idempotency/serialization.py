@@ -10,7 +10,7 @@ from uuid import UUID
 
 _PLAIN = frozenset({str, int, float, bool, type(None)})
 _MAX_EXPONENT = 100
-"""Beyond this a decimal keeps its exponent: `1E+999999` would otherwise become a million characters."""
+"""A decimal with a larger exponent keeps its notation, because `1E+999999` would become a million characters."""
 
 
 def to_json(value: Any) -> Any:
@@ -41,7 +41,7 @@ def to_json(value: Any) -> Any:
             return str(value)
         case type():
             return value
-    if hasattr(value, "model_dump"):  # the core does not import pydantic
+    if hasattr(value, "model_dump"):  # The check uses an attribute, because the core does not import pydantic.
         return value.model_dump(mode="json", by_alias=True)
     if is_dataclass(value):
         return {field.name: to_json(getattr(value, field.name)) for field in fields(value)}

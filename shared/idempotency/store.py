@@ -1,6 +1,7 @@
-"""The port to a database: what a store must offer so that a marker and its documents are committed together.
+"""The interface that a database must implement so that a marker and its documents are committed together.
 
-One contract suite holds every store to it.
+The same contract tests run against every store. A bookmark is an opaque token, such as a Cosmos DB session token, that
+makes a read see a particular write.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -13,41 +14,41 @@ type Body = Mapping[str, Any]
 TTL = "ttl"
 """The field of a written body that sets its time to live in seconds, unless the operation sets one."""
 type Where = Mapping[str, str | int | float | bool | None]
-"""Required field values. A dot in a name selects a nested field."""
+"""The field values that a document must have. A dot in a name selects a nested field."""
 
 type Place = tuple[str, str]
-"""Where a document is: its partition and its id."""
+"""The partition and id of a document."""
 MOST_PLACES = 100
-"""That one request reads."""
+"""The maximum number of documents that one request reads."""
 
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A stored document as a store read it."""
+    """A document that was read from a store."""
 
     id: str
-    """Unique within its partition."""
+    """The id, which is unique within its partition."""
     body: Body
     """The document's fields, without the store's system fields."""
     etag: str
-    """Changes with every write of the document."""
+    """The ETag, which changes with every write of the document."""
     ttl: int | None = field(default=None, compare=False)
-    """Seconds from its last write until it expires, if it has a time to live."""
+    """The seconds from the document's last write until it expires, or None if it has no time to live."""
 
     @property
     def whole(self) -> Body:
-        """The body with its `ttl`: write this back to keep the document as it is."""
+        """The body including its `ttl`. Write this back to keep the document unchanged."""
         return self.body if self.ttl is None else {**self.body, TTL: self.ttl}
 
 
 @dataclass(frozen=True, slots=True)
 class Create:
-    """Create a document. Fails if it exists."""
+    """Create a document. The commit fails if the document exists."""
 
     id: str
     body: Body
     ttl: int | None = None
-    """Seconds until the document expires; None for never."""
+    """The seconds until the document expires, or None if it never expires."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,13 +61,13 @@ class Upsert:
 
 @dataclass(frozen=True, slots=True)
 class Replace:
-    """Overwrite the version of a document that was read."""
+    """Overwrite a document. The commit fails unless the document still has this ETag."""
 
     id: str
     body: Body
     etag: str
     ttl: int | None = None
-    """Seconds until the document expires; None for never."""
+    """The seconds until the document expires, or None if it never expires."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +76,7 @@ class Delete:
 
     id: str
     etag: str | None
-    """The ETag that was read; None if the same commit creates the document."""
+    """The ETag that was read, or None if the same commit creates the document."""
 
 
 type Operation = Create | Upsert | Replace | Delete
@@ -90,24 +91,24 @@ class Store(Protocol):
 
     @property
     def partition_property(self) -> str:
-        """The partition key, as `PartitionKey.parse` reads it. The store adds its fields to every document."""
+        """The partition key in the format of `PartitionKey.parse`. The store adds the key's fields to each document."""
         ...
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
-        """The document, or None if it is absent or expired, even if not yet purged.
+        """Return the document, or None if it is absent or has expired, even if it has not been purged yet.
 
-        With the `bookmark` of a failed commit, the read sees the conflicting write. Raises `TransientFailure`.
+        If `bookmark` comes from a failed commit, the read sees the conflicting write. Raises `TransientFailure`.
         """
         ...
 
     async def read_many(
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
-        """Like `read`, for up to 100 ids in one request. Absent documents are omitted."""
+        """Read up to 100 documents of one partition in one request, like `read`. Absent documents are omitted."""
         ...
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        """Like `read_many`, for up to 100 documents in several partitions."""
+        """Read up to 100 documents from several partitions, like `read_many`."""
         ...
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
@@ -123,7 +124,10 @@ class ReplicatedStore(Store, Protocol):
     """A store whose reads can miss a recent commit of another process."""
 
     async def latest_bookmark(self, partition: str) -> str | None:
-        """A bookmark that covers every commit to the partition so far; None if reads are always current."""
+        """Return a bookmark with which a read sees every commit to the partition so far.
+
+        Return None if reads are always current.
+        """
         ...
 
 
@@ -133,7 +137,7 @@ class FilteringStore(Store, Protocol):
     async def find(
         self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
     ) -> Sequence[Document]:
-        """Up to `limit` documents of the partition that satisfy `work.filters.matches`, in any order."""
+        """Return up to `limit` documents of the partition that satisfy `documents.filters.matches`, in any order."""
         ...
 
 
@@ -141,7 +145,7 @@ class OutboxStore(Store, Protocol):
     """A store that finds unsent outbox messages across partitions."""
 
     async def unsent(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """The oldest 100 outbox documents whose `unsent` (Unix time) is in the range, with their partitions.
+        """Return the oldest 100 outbox documents whose `unsent` (Unix time) is in the range, with their partitions.
 
         Raises `TransientFailure`.
         """
@@ -149,10 +153,10 @@ class OutboxStore(Store, Protocol):
 
 
 class ClaimStore(Store, Protocol):
-    """A store that finds open claims across partitions."""
+    """A store that finds open claims, which are the markers of messages with unfinished external calls."""
 
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
-        """Like `OutboxStore.unsent`, for markers by `claimedUntil`."""
+        """Return the oldest 100 markers of any partition whose `claimedUntil` is in the range, like `unsent`."""
         ...
 
 
@@ -163,13 +167,13 @@ class IndexedStore(Store, Protocol):
     """
 
     async def lowest(self, member: str, *, above: str, below: str) -> str | None:
-        """The lowest value between two exclusive bounds, or None."""
+        """Return the field's lowest value between two exclusive bounds, or None if there is none."""
         ...
 
     async def highest(self, member: str) -> str | None:
-        """The highest value, or None if no document has the field."""
+        """Return the field's highest value, or None if no document has the field."""
         ...
 
     def having(self, member: str, value: str) -> AsyncIterator[Document]:
-        """All documents with a value, in no order, read a page at a time."""
+        """Yield all documents whose field has this value, in any order. They are read one page at a time."""
         ...
