@@ -85,7 +85,7 @@ class Cosmos:
         app = web.Application(client_max_size=_MOST_BYTES_READ)
         app.add_routes(Control(self.clock, self.faults, self.holds, self.requests, self.replica).routes())
         app.router.add_route("*", f"{PREFIX}/{{unknown:.*}}", _no_such_control)
-        app.router.add_route("*", "/{path:.*}", gateway.handle)
+        app.router.add_route("*", "/{path:(?s:.*)}", gateway.handle)
         runner = web.AppRunner(app, access_log=None, shutdown_timeout=_STOP_SECONDS)
         await runner.setup()
         try:

@@ -8,6 +8,8 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
+from .errors import Unstorable
+
 _PLAIN = frozenset({str, int, float, bool, type(None)})
 _MAX_EXPONENT = 100
 """A decimal with a larger exponent keeps its notation, because `1E+999999` would become a million characters."""
@@ -22,10 +24,13 @@ def to_json(value: Any) -> Any:
     if type(value) in _PLAIN:
         return value
     match value:
-        case Mapping():
-            return {name: to_json(item) for name, item in value.items()}
-        case list() | tuple():
-            return [to_json(item) for item in value]
+        case Mapping() | list() | tuple():
+            try:
+                if isinstance(value, list | tuple):
+                    return [to_json(item) for item in value]
+                return {name: to_json(item) for name, item in value.items()}
+            except RecursionError:
+                raise Unstorable("A value is nested too deeply, or contains itself.") from None
         case Enum():
             return to_json(value.value)
         case int():

@@ -1,14 +1,14 @@
 """Store errors that are reported to operators."""
 
-from ..idempotency import TransientFailure
+from ..idempotency.errors import Unresolved
 
 
 class ContainerUnusable(Exception):
     """A container is inaccessible or unsuitable for deduplication. The message names each problem and its remedy."""
 
 
-class PartitionFull(TransientFailure):
-    """A logical partition has reached its storage limit. Its messages are retried until an operator frees space."""
+class PartitionFull(Unresolved):
+    """A logical partition has reached its storage limit. Only its own messages fail, so this is no outage."""
 
 
 class TableError(Exception):

@@ -59,6 +59,8 @@ class Limits:
     """The largest request, measured as UTF-8 JSON."""
     item_bytes: int = 2 * _MEBIBYTE
     """The largest document, measured as UTF-8 JSON."""
+    levels: int = 128
+    """How deeply objects and arrays may be nested inside a document."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +75,7 @@ class Intake:
         """Return the document for each operation, with its partition key and TTL filled in, or None for a delete.
 
         Raises `TooLarge` if a limit is exceeded. Raises `Malformed` for invalid Unicode, which is assumed to come from
-        the incoming message, and `Unstorable` for a number that cannot be stored. Any other `ValueError` or `TypeError`
+        the incoming message, and `Unstorable` for a value that cannot be stored. Any other `ValueError` or `TypeError`
         indicates a bug in the calling code.
         """
         check_partition(partition)
@@ -82,9 +84,9 @@ class Intake:
         if len(operations) > self.limits.operations:
             raise TooLarge(f"The commit has {len(operations)} operations; the limit is {self.limits.operations}.")
         bodies = [self._body(partition, operation) for operation in operations]
-        upper_bound = _LONGEST_CHARACTER * sum(map(_estimate_length, bodies)) + len(bodies) * (
-            _MAX_ID_BYTES + _ENVELOPE_BYTES
-        )
+        upper_bound = _LONGEST_CHARACTER * sum(_estimate_length(body, self.limits.levels) for body in bodies) + len(
+            bodies
+        ) * (_MAX_ID_BYTES + _ENVELOPE_BYTES)
         if upper_bound > min(self.limits.item_bytes, self.limits.request_bytes):
             # Measuring the exact size is slower, so do it only in the rare case that the estimate exceeds a limit.
             self._measure(operations, bodies)
@@ -179,13 +181,15 @@ def check_places(places: Sequence[Place]) -> None:
         check_id(id)
 
 
-def _estimate_length(value: object, place: str = "") -> int:
+def _estimate_length(value: object, levels: int, place: str = "") -> int:
     """Estimate a value's JSON length, erring on the high side. This is faster than serializing it.
 
     Raises an error for a value that Cosmos DB cannot store unchanged, such as an integer above 2^53. The error names
     the field's path, never its value.
     """
     match value:
+        case dict() | list() | tuple() if levels < 0:
+            raise Unstorable(f"The value at {place[:100]}… is nested too deeply.")
         case dict():
             count = _PUNCTUATION
             for name, member in value.items():
@@ -195,12 +199,12 @@ def _estimate_length(value: object, place: str = "") -> int:
                 if isinstance(member, str) and member.isascii() and name.isascii():
                     count += len(name) + len(member) + _PUNCTUATION
                 else:
-                    count += _estimate_length(name, place) + _estimate_length(
-                        member, f"{place}.{name}" if place else name
+                    count += _estimate_length(name, levels, place) + _estimate_length(
+                        member, levels - 1, f"{place}.{name}" if place else name
                     )
             return count
         case list() | tuple():
-            elements = (_estimate_length(element, f"{place}[{position}]") for position, element in enumerate(value))
+            elements = [_estimate_length(each, levels - 1, f"{place}[{index}]") for index, each in enumerate(value)]
             return _PUNCTUATION + sum(elements)
         case str():
             try:

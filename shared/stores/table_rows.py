@@ -15,6 +15,7 @@ from typing import Any
 from urllib.parse import quote
 
 from ..idempotency import Document, TransientFailure
+from ..idempotency.errors import Unresolved
 from ..idempotency.markers.marker import FIELD, MARKER_PREFIX
 from ..idempotency.partition_key import field_at
 from ..idempotency.store import TTL
@@ -22,7 +23,7 @@ from .items import Limits, as_json, document_of
 
 SCHEMA, EXPIRES_AT, MESSAGE_ID = "DocumentSchema", "ExpiresAt", "MessageId"
 VERSION = 1
-LIMITS = Limits(item_bytes=480 * 1024, request_bytes=1024 * 1024)
+LIMITS = Limits(item_bytes=480 * 1024, request_bytes=1024 * 1024, levels=900)
 """The size limits for a document and a commit, measured as UTF-8 JSON.
 
 They are well below Table storage's limits of 1 MiB for a row and 4 MiB for a transaction. Rows are stored as UTF-16,
@@ -61,7 +62,7 @@ class Row:
             raise self._unreadable("does not hold a JSON document with an id. Repair its Body properties") from None
 
     def _unreadable(self, cause: str) -> TransientFailure:
-        return TransientFailure(f"Table row {self.properties['PartitionKey']}/{self.properties['RowKey']} {cause}.")
+        return Unresolved(f"Table row {self.properties['PartitionKey']}/{self.properties['RowKey']} {cause}.")
 
 
 def encode_key(text: str) -> str:

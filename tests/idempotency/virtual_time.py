@@ -20,7 +20,8 @@ def in_virtual_time(test):
         task = loop.create_task(test(*args, **kwargs))
         loop.run_until_idle()
         while not task.done():
-            assert (timer := loop.next_timer()) is not None, "The test waits for something that never happens."
+            timer = loop.next_timer()
+            assert timer is not None, "The test waits for something that never happens."
             loop.advance_to(timer)
             loop.run_until_idle()
         task.result()

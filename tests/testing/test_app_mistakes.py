@@ -1,6 +1,7 @@
 """Tests that common mistakes in an app are reported with their cause, and that `Harness` simulates time correctly."""
 
 import hmac
+import json
 from dataclasses import dataclass
 from datetime import UTC, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -11,7 +12,17 @@ from idempotent_consumers.app import DeclarationError, StripeSignature
 from idempotent_consumers.testing import Harness, Request, verify
 from pydantic import BaseModel, Field, create_model, model_validator
 
-from idempotent_consumers import BodyField, Duplicate, Include, Occurrence, OutboxMessage, Refused, UnitOfWork
+from idempotent_consumers import (
+    BodyField,
+    Duplicate,
+    Include,
+    Occurrence,
+    OutboxMessage,
+    Reason,
+    Refused,
+    Rejected,
+    UnitOfWork,
+)
 from shared.transports.timer import Every
 
 from .apps import add, bank, body, deposit, queue_app
@@ -164,3 +175,40 @@ def test_swapped_handler_parameters_are_reported():
     for handler in (annotated, named):
         with pytest.raises(DeclarationError, match="swapped"):
             queue_app(handler)
+
+
+async def test_a_value_that_cannot_be_stored_is_rejected_and_fails_verify():
+    async def handler(message: dict, work):
+        work.upsert({"id": "order", "shopId": 2**60})
+
+    assert (await Harness(queue_app(handler)).send("in", body())).reason is Reason.FAILED
+    with pytest.raises(AssertionError, match=r"(?s)cannot be stored.*shopId"):
+        await verify(queue_app(handler), [("in", body())])
+
+
+@pytest.mark.parametrize("raw", [b"{'single': 'quotes'}", b'{"a": "\xff"}', b"[" * 100_000])
+async def test_invalid_json_in_a_custom_parser_is_rejected_at_once(raw):
+    app = queue_app(deposit, parse=lambda delivery: json.loads(delivery.body))
+    assert (await Harness(app).send("in", raw)).reason is Reason.MALFORMED
+
+
+@pytest.mark.parametrize("depth", [600, 1200])
+@pytest.mark.parametrize("use", ["store", "return"])
+async def test_a_deeply_nested_body_is_rejected_at_once(depth, use):
+    async def handler(message: dict, work):
+        return work.upsert({"id": "copy", **message}) if use == "store" else message
+
+    raw = b'{"account": "a", "nested": ' + b'{"a":' * depth + b"1" + b"}" * (depth + 1)
+    assert isinstance(await Harness(queue_app(handler)).send("in", raw), Rejected)
+
+
+async def test_check_first_keeps_a_copy_from_running_the_handler():
+    runs = []
+
+    async def handler(message: dict, work):
+        runs.append(message)
+
+    harness = Harness(queue_app(handler, check_first=True))
+    await harness.send("in", body(), message_id="m1")
+    assert isinstance(await harness.send("in", body(), message_id="m1"), Duplicate)
+    assert len(runs) == 1

@@ -1,0 +1,39 @@
+"""Tests that a consumer's shared commits and unusual document ids work on every store."""
+
+import asyncio
+
+import pytest
+
+from shared.idempotency import Processed
+from tests.counter import Bench, delivery, many
+
+pytestmark = pytest.mark.asyncio(loop_scope="package")
+
+
+async def count(message, work):
+    id = message.get("id", "account")
+    counter = await work.get(id) or {"id": id, "total": 0}
+    await asyncio.sleep(0)
+    work.upsert(counter | {"total": counter["total"] + 1})
+    return counter["total"] + 1
+
+
+async def test_concurrent_messages_for_one_key_share_commits(subject):
+    consumer = Bench(handler=count).consumer(store=subject.store)
+    waiting, totals = iter(many(320, account=subject.partition)), []
+
+    async def slot():
+        for each in waiting:
+            totals.append((await consumer.consume(each, patience=210)).result)
+
+    await asyncio.gather(*(slot() for _ in range(16)))
+    assert sorted(totals) == list(range(1, 321))
+    assert len(subject.events) <= 0.5 * 320
+
+
+@pytest.mark.parametrize("id", [".", "..", "...", "two\nlines"])
+async def test_an_id_that_is_special_in_a_url_does_not_look_like_an_outage(subject, id):
+    consumer = Bench(handler=count).consumer(store=subject.store)
+    for total in (1, 2):
+        message = delivery({"id": id}, message_id=f"m{total}", account=subject.partition)
+        assert await consumer.consume(message, patience=0) == Processed(total)
