@@ -1,7 +1,7 @@
 """Helpers for telemetry tests: a `Telemetry` with in-memory exporters, and an example of each telemetry event."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -264,6 +264,7 @@ def everything() -> list[Event]:
         ended(error=KeyError("secret")),
         *(store_call(operation) for operation in ("read", "read_many", "commit", "unsent", "claimedUntil")),
         retrying(),
+        replace(retrying(), released=True),
         settlement_failed(),
         parked(),
         held(),

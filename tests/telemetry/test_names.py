@@ -21,6 +21,7 @@ from shared.idempotency import (
     SendRefusal,
     SettlementFailed,
 )
+from shared.idempotency.errors import Contended, Unresolved
 from shared.operations.audit_log import log
 from shared.stores.errors import PartitionFull
 from shared.telemetry.ends import End, cause_of, fault_in, those_behind, waits_for
@@ -137,7 +138,7 @@ def test_metric_attribute_values_match_the_reference() -> None:
     assert values["reason"] == {reason.value for reason in Reason}
     causes = [
         dataclasses.replace(retrying(), cause=cause)
-        for cause in (retrying().cause, Doubtful(""), PartitionFull(""), KeyError())
+        for cause in (retrying().cause, Doubtful(""), PartitionFull(""), Contended(""), Unresolved(""), KeyError())
     ]
     refused = relay_retrying(OSError(), SendRefusal.NOT_ALLOWED)
     assert values["cause"] == {*(cause_of(event) for event in causes), cause_of(refused)}
