@@ -324,7 +324,7 @@ BREAKS = {
     "every marker taken for our own": Break("batches", Marker, "from_json", _read_as(_Everything())),
     "our own marker taken for another's": Break("inbox", Marker, "from_json", _read_as("nobody")),
     "a refusal that is not confirmed": Break("inbox", Process, "read", _unconfirmed),
-    "bookmarks not passed on": Break("inbox", Process, "read", _without_bookmark, seed=4),
+    "bookmarks not passed on": Break("inbox", Process, "read", _without_bookmark, seed=3),
     "a delete that does not check what it deletes": Break(
         "entity", Process, "commit", _committing(_delete_unchecked), seed=1
     ),

@@ -7,12 +7,20 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from shared.idempotency import CommitConflict, Create, Document, Operation, Replace
+from shared.idempotency import CommitConflict, Create, Document, Doubtful, Operation, Replace, TransientFailure
 from shared.stores.memory import MemoryStore
 
 MARKER = "marker"
 """The member of a document that carries a marker."""
 _START = datetime(2026, 1, 31, 12, tzinfo=UTC)
+
+
+class Outage(TransientFailure):
+    """A failure of the database. The oracle recognises it by its class, not by the library's own classification."""
+
+
+class OutageInDoubt(Outage, Doubtful):
+    """The database did not respond to a commit."""
 
 
 def without_waiting[T](coroutine: Coroutine[Any, Any, T]) -> T:

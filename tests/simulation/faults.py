@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from shared.idempotency import Doubtful, TransientFailure
 
+from .database import Outage, OutageInDoubt
 from .process import READS_BEHIND, Point
 
 if TYPE_CHECKING:
@@ -24,21 +25,26 @@ class Fault:
 
 
 def _throttled(world: "World", point: Point) -> None:
-    world.go_on(point, error=TransientFailure("too many requests", retry_after=1.0))
+    kind = TransientFailure if point.kind in ("charge", "ask") else Outage
+    world.go_on(point, error=kind("too many requests", retry_after=1.0))
+
+
+def _doubt(point: Point, text: str) -> Doubtful:
+    return OutageInDoubt(text) if point.kind == "commit" else Doubtful(text)
 
 
 def _answer_lost(world: "World", point: Point) -> None:
     world.apply(point)
-    world.go_on(point, error=Doubtful("the connection broke"))
+    world.go_on(point, error=_doubt(point, "the connection broke"))
 
 
 def _request_lost(world: "World", point: Point) -> None:
-    world.go_on(point, error=Doubtful("the connection broke"))
+    world.go_on(point, error=_doubt(point, "the connection broke"))
 
 
 def _lands_late(world: "World", point: Point) -> None:
     world.late.append(point)
-    world.go_on(point, error=Doubtful("timed out"))
+    world.go_on(point, error=_doubt(point, "timed out"))
 
 
 def _stale(world: "World", point: Point) -> None:

@@ -11,6 +11,7 @@ from shared.idempotency import (
     Delete,
     DeliveryEnded,
     Duplicate,
+    Holding,
     Marker,
     Processed,
     Reason,
@@ -20,12 +21,13 @@ from shared.idempotency import (
 )
 
 from .broker import Copy
-from .database import MARKER, Commit, Database, Snapshot
+from .database import MARKER, Commit, Database, Outage, Snapshot
 from .plan import Consumer, Plan, Provider
 from .process import Call
 from .steps import FAILING, REFUSING, redo
 
 _TOMBSTONE = "tombstone"
+_LONGEST = Holding().longest.total_seconds()
 
 
 class Violation(AssertionError):
@@ -37,8 +39,8 @@ class Proof:
     """A marker that was committed."""
 
     marker: Marker
-    call: Call
-    """By which call."""
+    call: int
+    """The number of the call whose handler produced it."""
     window: int
     """In which retention window."""
 
@@ -107,7 +109,7 @@ class Oracle:
             raise Violation(f"a marker of {tag} speaks of {marker.result}")
         if len(self._proofs[identity]) > self._proofs_gone(call.consumer):
             raise Violation(f"{tag} has had its effect twice")
-        self._proofs[identity].append(Proof(marker, call, self._window))
+        self._proofs[identity].append(Proof(marker, marker.result["call"], self._window))
 
     def _proofs_gone(self, consumer: Consumer) -> int:
         """How often the guarantee for a message has ended. An entity's tombstone outlives every run."""
@@ -146,19 +148,21 @@ class Oracle:
                 gives_way = isinstance(end.outcome, Stale) and call.error is not None
                 fits = gives_way or self._overtaken(copy)
             case Processed(result):
-                fits = any(proof.call is call and proof.marker.result == result for proof in same)
+                fits = any(proof.call == call.number and proof.marker.result == result for proof in same)
             case Duplicate(result, processed_at):
                 found = [
                     proof
                     for proof in same
                     if (proof.marker.result, proof.marker.processed_at) == (result, processed_at)
                 ]
-                fits = any(proof.call is not call or self._is_anothers(call, copy) for proof in found)
+                fits = any(proof.call != call.number or self._is_anothers(call, copy) for proof in found)
             case Rejected(Reason.FINGERPRINT_MISMATCH):
                 others = self._claims[self._identity(copy)] - {copy.message.fingerprint}
                 fits = len(same) < len(current) or bool(others)
             case Busy():
                 fits = bool(self._claims[self._identity(copy)])
+            case Rejected(Reason.FAILED, description) if "gave up after" in description:
+                fits = Outage.__name__ not in description and self._has_failed_for_long(call, copy)
             case Rejected() | Stale():
                 fits = self._is_justified(copy, name) and not self._had_seen_its_marker(call, copy)
             case _:
@@ -171,6 +175,11 @@ class Oracle:
             raise Violation(
                 f"{copy} ended as {end.outcome or repr(end.error)}, which the store contradicts"
             ) from end.error
+
+    def _has_failed_for_long(self, call: Call, copy: Copy) -> bool:
+        """Return whether the message has been failing for `Holding.longest`."""
+        now = call.process.monotonic()
+        return now - call.process.failing_since.get((copy.consumer, copy.message), now) >= _LONGEST
 
     def _is_anothers(self, call: Call, copy: Copy) -> bool:
         """Whether another delivery of the message in this call may have done the work: it says so, or does not know."""

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from shared.idempotency import (
+    Busy,
     CompletedMarkers,
     Delivery,
     DeliveryEnded,
@@ -26,6 +27,7 @@ from shared.idempotency import (
     Place,
     Refused,
     RetentionWindow,
+    Retrying,
     State,
     Superseded,
     UnitOfWork,
@@ -35,8 +37,8 @@ from shared.idempotency import (
 
 from . import steps
 from .broker import Copy
-from .database import Time
-from .plan import WINDOW, Consumer, Provider, version_of
+from .database import Outage, Time
+from .plan import WINDOW, Consumer, Message, Provider, version_of
 
 READS_BEHIND = 8
 """For how many reads a lagging replica stays behind."""
@@ -49,6 +51,9 @@ class Call:
     process: "Process"
     copies: list[Copy]
     deliveries: list[Delivery]
+    number: int
+    """The handler puts this into its result, so that a marker names its call even if another task commits it."""
+    started: float
     ends: dict[int, DeliveryEnded] = field(default_factory=dict)
     """What the hook was told, by the delivery's position."""
     error: Exception | None = None
@@ -137,6 +142,8 @@ class Process:
         """By partition: the position of its past that later reads do not go behind."""
         self.behind: dict[str, tuple[int, int]] = {}
         """By partition: where its replica stands, and for how many reads more."""
+        self.failing_since: dict[tuple[Consumer, Message], float] = {}
+        """The start of the first call in which a message failed for a reason other than a database outage."""
         self._time = time
         self._wait = wait
         self._told = told
@@ -220,15 +227,22 @@ class Process:
         copy, body = message
         tag, entity = copy.message.tag(copy.consumer.name), copy.consumer.entity(copy.message.id)
         try:
-            return await steps.obey(body, tag, entity, work)
+            return await steps.obey(body, tag, entity, work) | {"call": CALL.get().number}
         except (Refused, Superseded, ZeroDivisionError):
             _refused(CALL.get(), copy)
             raise
 
     def _listen(self, event: Event) -> None:
+        if not isinstance(event, DeliveryEnded | Retrying) or not (call := CALL.get()).copies:
+            return
+        position = _position(call, event.delivery)
         if isinstance(event, DeliveryEnded):
-            call = CALL.get()
-            call.ends[_position(call, event.delivery)] = event
+            call.ends[position] = event
+            failure = event.outcome if isinstance(event.outcome, Busy) else event.error
+        else:
+            failure = event.cause
+        if failure and not isinstance(failure, Outage):
+            self.failing_since.setdefault((call.consumer, call.copies[position].message), call.started)
 
     def now(self) -> datetime:
         return self._time.now(self.skew)

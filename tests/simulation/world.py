@@ -8,6 +8,7 @@ always what has waited longest, so that without any numbers everything goes on i
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import count
 from typing import Any, NamedTuple
 
 from shared.idempotency import Busy, CommitConflict, IdempotentConsumer, Refused, TransientFailure, reconcile
@@ -76,6 +77,7 @@ class World:
         self._resting: list[list[Copy]] = []
         """What was given back because another worker had claimed it."""
         self._ended: list[Call] = []
+        self._numbers = count()
         self._faults = plan.faults
         self._window_open = plan.window
         self._looks_for_claims = 2 if plan.provider else 0
@@ -89,7 +91,7 @@ class World:
             self._run()
         finally:
             for process in self.processes:
-                process.die()
+                self._kill(process)
             self._loop.run_until_idle()
             self.outbox.end()
 
@@ -102,7 +104,7 @@ class World:
             plain = self._plain_options()
             if not plain:
                 if stuck := [call for process in self.processes for call in process.calls]:
-                    raise RuntimeError(f"{stuck[0]} waits for nothing the simulation knows: {stuck[0].task}")
+                    raise Violation(f"{stuck[0]} waits for nothing the simulation knows: {stuck[0].task}")
                 if self.outbox.sweep():
                     continue
                 if not self._window_open:
@@ -172,7 +174,8 @@ class World:
     def _deliver(self, delivering: Delivering) -> None:
         process = delivering.process
         copies = self.broker.take(delivering.position)
-        call = Call(process, copies, [copy.message.delivery(copy.attempt) for copy in copies])
+        deliveries = [copy.message.delivery(copy.attempt) for copy in copies]
+        call = Call(process, copies, deliveries, next(self._numbers), self.time.seconds)
         process.calls.append(call)
         call.task = self._loop.create_task(self._serve(call))
 
@@ -199,7 +202,7 @@ class World:
 
     def _look_for_claims(self, process: Process) -> None:
         self._looks_for_claims -= 1
-        call = Call(process, [], [])
+        call = Call(process, [], [], next(self._numbers), self.time.seconds)
         process.calls.append(call)
         call.task = self._loop.create_task(self._see_to_claims(call))
 
@@ -307,13 +310,19 @@ class World:
 
     def crash(self, process: Process) -> None:
         """Nothing of a process runs on; its copies come again, and it starts anew."""
-        self._points = [point for point in self._points if point.call.process is not process]
         for call in process.calls:
             if not call.lock_lost:
                 self.broker.give_back(call.copies)
-        process.die()
+        self._kill(process)
         self.outbox.worker_died(process.number)
         self.processes[process.number] = self._process(process.number)
+
+    def _kill(self, process: Process) -> None:
+        """End the calls of a process, and also its background tasks, such as a shared commit."""
+        process.die()
+        for point in [each for each in self._points if each.call.process is process]:
+            self._points.remove(point)
+            point.future.cancel()
 
     def _close_window(self) -> None:
         """All is done and nothing on its way: time passes, and the producers send everything once more."""

@@ -7,7 +7,8 @@ from .planted import PLANTED
 from .search import explain, run_seed, summarize
 from .world import World
 
-SEEDS = (*range(400), 56887, 61355)  # the last two have commits that start and end at the same instants
+# Seed 591 exposes a takeover that ignores clock skew. The last two have commits that start and end simultaneously.
+SEEDS = (*range(400), 591, 56887, 61355)
 FAULTS = {
     "unavailable",
     "slow",
