@@ -133,7 +133,9 @@ class FunctionsHost:
         settlement = SettlementServer(registry, MAX_MESSAGE_LENGTH)
         settlement_port = await settlement.start()
         self._parts.push_async_callback(settlement.stop)
-        self._worker = WorkerProcess(self._app_dir, self._settings.values, settlement_port)
+        self._worker = WorkerProcess(
+            self._app_dir, self._settings.values, settlement_port, self._host_json.function_timeout
+        )
         web = WebServer(self._worker, self._clock, self.status)
         self.url = await web.start(port)
         self._parts.push_async_callback(web.stop)

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -24,6 +25,10 @@ _LEVELS = {
     "critical": logging.CRITICAL,
     "none": logging.CRITICAL + 1,
 }
+_DEFAULT_TIMEOUT = timedelta(minutes=30)
+_SHORTEST_TIMEOUT = timedelta(seconds=1)
+# The real host compares the parsed value with minus one day, so both spellings turn the timeout off.
+_UNLIMITED = ("-1", "-1.00:00:00")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +61,8 @@ class HostJson:
     route_prefix: str = "api"
     # `logging.logLevel.default` as a Python level.
     log_level: int = logging.INFO
+    # None means that an invocation may run for any length of time.
+    function_timeout: timedelta | None = _DEFAULT_TIMEOUT
 
     @staticmethod
     def read(app_dir: Path, settings: Mapping[str, str] = MappingProxyType({})) -> "HostJson":
@@ -79,6 +86,7 @@ class HostJson:
             event_hubs=EventHubsOptions.read(extensions.get("eventHubs", {})),
             route_prefix=str(extensions.get("http", {}).get("routePrefix", "api")).strip("/"),
             log_level=log_level(content.get("logging", {}).get("logLevel", {}).get("default", "Information")),
+            function_timeout=_function_timeout(content.get("functionTimeout")),
         )
 
 
@@ -91,6 +99,26 @@ def log_level(name: str) -> int:
         return _LEVELS[name.lower()]
     except KeyError as error:
         raise HostError(f"{name!r} is no log level: use one of {', '.join(_LEVELS)}") from error
+
+
+def _function_timeout(value: object) -> timedelta | None:
+    """Parse the value as the real host does (`ScriptJobHostOptionsSetup`), where a whole number counts days."""
+    text = "" if value is None else str(value).strip()
+    if not text:
+        return _DEFAULT_TIMEOUT
+    if text in _UNLIMITED:
+        return None
+    refusal = HostError(
+        f"functionTimeout is {text!r} in host.json or in the app setting AzureFunctionsJobHost__functionTimeout. "
+        'Use a time span of at least one second, such as "00:30:00" or "1.00:00:00", or "-1" for no limit.'
+    )
+    try:
+        timeout = timespan(f"{text}.00:00:00" if re.fullmatch(r"\d+", text) else text)
+    except HostError as error:
+        raise refusal from error
+    if timeout < _SHORTEST_TIMEOUT:
+        raise refusal
+    return timeout
 
 
 def _service_bus(section: Mapping[str, Any]) -> ServiceBusOptions:

@@ -11,6 +11,7 @@ import uuid
 from asyncio.subprocess import Process
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import timedelta
 from pathlib import Path
 
 from . import wire
@@ -35,10 +36,15 @@ _app_log = logging.getLogger(f"{__package__}.functions")
 class WorkerProcess:
     """The worker of one app: started, watched, and started again whenever it dies."""
 
-    def __init__(self, app_dir: Path, environment: Mapping[str, str], settlement_port: int) -> None:
+    def __init__(
+        self, app_dir: Path, environment: Mapping[str, str], settlement_port: int, timeout: timedelta | None = None
+    ) -> None:
         self._app_dir = app_dir
         self._environment = dict(environment)
         self._settlement_port = settlement_port
+        self._timeout = timeout
+        # While a worker is being killed for a timeout, this is the error with which its invocations will fail.
+        self._timeout_error: str | None = None
         self._process: Process | None = None
         self._writer: asyncio.StreamWriter | None = None
         self._indexed: asyncio.Future[wire.Indexed] = asyncio.get_running_loop().create_future()
@@ -97,7 +103,8 @@ class WorkerProcess:
     ) -> wire.Result:
         """Runs the function once; waits for a worker first when there is none.
 
-        Raises WorkerLost when the worker dies before it has answered.
+        Raises WorkerLost when the worker dies before it has answered. If the host kills the worker because this or
+        another invocation exceeded `functionTimeout`, the result is a failure instead.
         """
         await self.ready()
         if self._writer is None:
@@ -106,13 +113,33 @@ class WorkerProcess:
         trace_parent = f"00-{secrets.token_hex(16)}-{secrets.token_hex(8)}-01"
         answer: asyncio.Future[wire.Result] = asyncio.get_running_loop().create_future()
         self._waiting[invocation_id], self._names[invocation_id] = answer, function.name
+        # The timeout uses real time, so that advancing the host's clock to a timer or a retry kills no worker.
+        deadline = self._timeout and asyncio.get_running_loop().call_later(
+            self._timeout.total_seconds(), self._time_out, invocation_id
+        )
         try:
             known = with_body_members(value, metadata)
             request = wire.Invoke(invocation_id, function.function_id, parameter, value, known, trace_parent, retry)
             self._writer.write(wire.pack(request))
             return await answer
         finally:
+            if deadline:
+                deadline.cancel()
             del self._waiting[invocation_id], self._names[invocation_id]
+
+    def _time_out(self, invocation_id: str) -> None:
+        """Kill the whole worker, as the real host does, because Python cannot be told to cancel one invocation."""
+        if self._waiting[invocation_id].done() or self._timeout_error or (pid := self.pid) is None:
+            return
+        name = self._names[invocation_id]
+        self._timeout_error = f"Timeout value of {self._timeout} was exceeded by function: Functions.{name}"
+        _log.error(
+            "%s (invocation %s). Restarting worker %d because of functionTimeout; all of its invocations fail.",
+            *(self._timeout_error, invocation_id, pid),
+        )
+        self._ready.clear()  # New invocations must wait for the next worker.
+        with suppress(ProcessLookupError):
+            os.killpg(pid, signal.SIGKILL)
 
     async def _keep_running(self) -> None:
         pause = FIRST_RESTART_PAUSE
@@ -120,7 +147,7 @@ class WorkerProcess:
             try:
                 await self._run_one()
             finally:
-                was_ready = self._ready.is_set()
+                was_ready = self._ready.is_set() or self._timeout_error is not None
                 self._ready.clear()
                 self._lose_everything()
             pause = FIRST_RESTART_PAUSE if was_ready else min(pause * 2, LONGEST_RESTART_PAUSE)
@@ -177,8 +204,13 @@ class WorkerProcess:
             self._indexed.set_exception(IndexingError(self.error))
 
     def _lose_everything(self) -> None:
-        for answer in self._waiting.values():
-            if not answer.done():
+        timeout_error, self._timeout_error = self._timeout_error, None
+        for invocation_id, answer in self._waiting.items():
+            if answer.done():
+                continue
+            if timeout_error:
+                answer.set_result(wire.Result(invocation_id, timeout_error))
+            else:
                 answer.set_exception(WorkerLost("the worker died during the invocation"))
 
     async def _reap(self, process: Process) -> None:

@@ -29,7 +29,7 @@ from .waiting import eventually
 APP = Path(__file__).parent / "app"
 REPOSITORY = Path(__file__).parents[3]
 # Three for each stage.
-QUEUES = 24
+QUEUES = 27
 LOCK = timedelta(seconds=60)
 
 

@@ -1,0 +1,96 @@
+"""Tests that the local host enforces `functionTimeout`."""
+
+import asyncio
+import json
+from datetime import timedelta
+
+import aiohttp
+import pytest
+
+from local.host.errors import HostError
+from local.host.host import FunctionsHost
+from local.host.host_json import HostJson
+
+from .conftest import is_alive, staged
+from .waiting import eventually
+
+SETTING = "AzureFunctionsJobHost__functionTimeout"
+APP = """
+import asyncio, time
+@app.route("wait")
+async def wait(req: func.HttpRequest) -> str:
+    await asyncio.sleep(float(req.params["seconds"]))
+    return "done"
+@app.route("block")
+async def block(req: func.HttpRequest) -> str:
+    time.sleep(60)
+"""
+
+
+def timeout_of(folder, content, settings):
+    (folder / "host.json").write_text(json.dumps({"version": "2.0", **content}))
+    return HostJson.read(folder, settings).function_timeout
+
+
+async def status_of(host, path):
+    async with asyncio.timeout(20), aiohttp.ClientSession() as http, http.get(f"{host.url}/api/{path}") as response:
+        return response.status
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ("00:00:01", timedelta(seconds=1)),
+        ("1.02:00:00", timedelta(hours=26)),
+        (2, timedelta(days=2)),
+        ("-1", None),
+        (-1, None),
+        ("", timedelta(minutes=30)),
+    ],
+)
+def test_the_timeout_comes_from_the_file_or_from_an_app_setting(tmp_path, value, expected):
+    assert timeout_of(tmp_path, {"functionTimeout": value}, {}) == expected
+    assert timeout_of(tmp_path, {"functionTimeout": "00:05:00"}, {SETTING: str(value)}) == expected
+
+
+def test_the_default_is_thirty_minutes(tmp_path):
+    assert timeout_of(tmp_path, {}, {}) == timedelta(minutes=30)
+
+
+@pytest.mark.parametrize("value", ["soon", "00:00:00.5", "24:00:00", "-00:05:00", 0, -2, 1.5, True, [], {}])
+def test_an_invalid_timeout_is_refused(tmp_path, value):
+    with pytest.raises(HostError, match=r"functionTimeout is .* at least one second"):
+        timeout_of(tmp_path, {"functionTimeout": value}, {})
+
+
+async def test_a_timeout_fails_every_invocation_and_replaces_the_worker(make_app, caplog):
+    async with FunctionsHost.running(make_app(APP), {SETTING: "00:00:02"}) as host:
+        pid = host.worker_pid()
+        blocking = asyncio.create_task(status_of(host, "block"))
+        await eventually(lambda: host.in_flight == 1)
+        assert await asyncio.gather(blocking, status_of(host, "wait?seconds=0")) == [500, 500]
+        assert not is_alive(pid)
+        assert await status_of(host, "wait?seconds=0") == 200
+        assert host.status().worker.starts == 2
+    (line,) = [each for each in caplog.messages if "functionTimeout" in each]
+    assert "0:00:02 was exceeded by function: Functions.block" in line
+
+
+async def test_invocations_within_the_limit_keep_their_worker_even_if_the_clock_jumps(make_app):
+    async with FunctionsHost.running(make_app(APP), {SETTING: "00:00:02"}) as host:
+        for _ in range(5):
+            waiting = asyncio.create_task(status_of(host, "wait?seconds=0.5"))
+            await eventually(lambda: host.in_flight == 1)
+            host.advance_clock(timedelta(hours=1))
+            assert await waiting == 200
+        assert host.status().worker.starts == 1
+
+
+async def test_a_message_that_times_out_is_abandoned_and_goes_to_the_next_worker(broker, tmp_path, monkeypatch):
+    monkeypatch.setenv(SETTING, "00:00:02")
+    async with staged(broker, tmp_path) as stage:
+        await stage.send("work", do="hold-once")
+        first, second = await stage.sees(2)
+        assert (first["delivery_count"], second["delivery_count"]) == (1, 2)
+        assert first["pid"] != second["pid"]
+        await stage.counts("work", 1, "completed")
