@@ -69,7 +69,7 @@ class StoreCall:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SettlementFailed:
-    """Hook event: a message could not be settled, so the broker will redeliver it."""
+    """Hook event: a message could not be settled and will be redelivered, or its session's lock was not renewed."""
 
     consumer: str
     """The consumer's name."""
@@ -78,7 +78,7 @@ class SettlementFailed:
     message_id: str | None
     """The message id that the producer set."""
     settlement: str
-    """The operation that failed: `complete`, `dead_letter` or `abandon`."""
+    """The operation that failed: `complete`, `dead_letter`, `abandon` or `renew_session`."""
     error: Exception
     """The exception that the operation raised."""
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, timedelta
+from functools import partial
 from types import MappingProxyType
 from typing import Any, assert_never
 
@@ -162,7 +163,8 @@ async def consume[C: Consumes](
     addressed = [delivery for delivery in received if is_for(subscribed.consumer.name, delivery)]
     lock_renewal: AbstractAsyncContextManager[None] = nullcontext()
     if settlement and subscribed.session_lock and message.session_id:
-        lock_renewal = kept_locked(settlement, message.session_id, subscribed.session_lock)
+        report = partial(_report_failure, subscribed, message, "renew_session")
+        lock_renewal = kept_locked(settlement, message.session_id, subscribed.session_lock, report)
     options: dict[str, Any] = {"queue": limits} if limits and settlement else {}  # a custom consumer has no such option
     with suppress(Released), subscribed.observe(subscribed.consumer.name, subscribed.source, addressed):
         async with lock_renewal:
@@ -200,17 +202,23 @@ async def _settle[C: Consumes](
                 action = "dead_letter"
                 await settlement.dead_letter(lock_token, reason, description)
     except SettlementError as error:
-        subscribed.consumer.hook(
-            SettlementFailed(
-                consumer=subscribed.consumer.name,
-                source=subscribed.source,
-                message_id=message.message_id,
-                settlement=action,
-                error=error,
-            )
-        )
+        _report_failure(subscribed, message, action, error)
         if settled:  # Dead-lettering or abandoning failed. Raise so that the host does not auto-complete the message.
             raise
+
+
+def _report_failure[C: Consumes](
+    subscribed: Subscribed[C], message: func.ServiceBusMessage, action: str, error: SettlementError
+) -> None:
+    subscribed.consumer.hook(
+        SettlementFailed(
+            consumer=subscribed.consumer.name,
+            source=subscribed.source,
+            message_id=message.message_id,
+            settlement=action,
+            error=error,
+        )
+    )
 
 
 def settlement_of(outcomes: Sequence[Outcome]) -> Settled:

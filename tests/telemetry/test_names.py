@@ -148,7 +148,7 @@ def test_metric_attribute_values_match_the_reference() -> None:
     assert values["operation"] == {
         *("read", "read_many", "find", "bookmark", "commit", "unsent", "claimedUntil", "lowest", "highest", "having")
     }
-    assert values["settlement"] == {"complete", "dead_letter", "abandon"}
+    assert values["settlement"] == {"complete", "dead_letter", "abandon", "renew_session"}
     assert values["thoseBehind"] == {those_behind(line_broken(stopped=stopped)) for stopped in (True, False)}
     assert values["how"] == {"performed", "found"}
     assert values["waitsFor"] == {waits_for(claim_left(needs_a_person=needed)) for needed in (False, True)}

@@ -4,7 +4,7 @@ import asyncio
 from datetime import timedelta
 from typing import Any
 
-from shared.idempotency import IdempotentConsumer, InboxMarker, RetentionWindow, UnitOfWork
+from shared.idempotency import IdempotentConsumer, InboxMarker, RetentionWindow, SettlementFailed, UnitOfWork
 from shared.stores.memory import MemoryStore
 from shared.transports.service_bus import QueueConsumer, consume
 from shared.transports.sessions import kept_locked
@@ -47,3 +47,27 @@ async def test_renewal_continues_after_a_timeout() -> None:
         service.hangs_on_renewal = 1
         async with kept_locked(settlement, "1001", LOCK):
             await until_renewed(service, 2)
+
+
+async def test_failed_renewals_are_reported_once_and_the_message_is_still_completed() -> None:
+    events: list[object] = []
+    async with serving() as service, client_of(service, deadline=0.3) as settlement:
+        service.hangs_on_renewal = 2
+
+        async def slow(_: Any, __: UnitOfWork) -> None:
+            await until_renewed(service, 3)
+
+        consumer = IdempotentConsumer(
+            name="slow",
+            parse=lambda delivery: delivery,
+            partition=order_id_of,
+            handler=slow,
+            store=MemoryStore(partition_property="orderId"),
+            placement=InboxMarker(RetentionWindow(86_400)),
+            hook=events.append,
+        )
+        message = examples.service_bus_message(session_id="1001")
+        await consume(QueueConsumer("steps", consumer, session_lock=LOCK), message, settlement)
+        assert service.settled == [("complete",)]
+    [failed] = [event for event in events if isinstance(event, SettlementFailed)]
+    assert (failed.settlement, failed.source, failed.message_id) == ("renew_session", "steps", message.message_id)
