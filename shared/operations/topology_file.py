@@ -18,7 +18,11 @@ from .sample_deployment import SAMPLE_ENTRIES
 
 FILE_NAME = "topology.json"
 _NEW_MAX_DELIVERIES = 100
-"""Each release of a failing message uses a delivery, and the last ten deliveries are kept for outages."""
+"""Each release of a failing message uses a delivery, and the last ten deliveries are kept for outages.
+
+Messages of a session are never released, but a host whose worker is down abandons them without running them. Once
+their deliveries are used up, the session continues without them.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +69,7 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
         changes = [f"copy {key} from shared/{FILE_NAME}" for key in sections if previous.get(key) != content.get(key)]
         kept = {key: value for key, value in written.items() if key != "version" and SAMPLE_ENTRIES.get(key) != value}
     else:
-        changes = _complete_content(content, _with_room_for_releases(declarations))
+        changes = _complete_content(content, _with_more_deliveries(declarations))
     content["deployment"] = deployment_section(declarations, kept)
     changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
     if not encoding.startswith("utf-8"):
@@ -75,18 +79,15 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
     return TopologyUpdate(path, _formatted_like(before.decode(encoding), content), changes, undeclared)
 
 
-def _with_room_for_releases(declarations: Declarations) -> Topology:
-    """Return the app's topology, with more deliveries for the queues and subscriptions that the file does not list yet.
-
-    Entities with sessions keep the default, because their messages are never released.
-    """
+def _with_more_deliveries(declarations: Declarations) -> Topology:
+    """Return the app's topology, with more deliveries for the queues and subscriptions that the file lacks."""
     listed = set(_entities(declarations.configured or Topology()))
     content = declarations.topology.to_json()
     entries = {f"queues.{name}": queue for name, queue in content["queues"].items()}
     for name, topic in content["topics"].items():
         entries |= {f"topics.{name}.subscriptions.{key}": each for key, each in topic["subscriptions"].items()}
     for path, entry in entries.items():
-        if path not in listed and not entry["requiresSession"]:
+        if path not in listed:
             entry["maxDeliveryCount"] = _NEW_MAX_DELIVERIES
     return Topology.from_json(content)
 

@@ -62,7 +62,7 @@ def test_update_keeps_existing_values_entities_and_formatting(cli, encoding):
     assert after["deployment"]["appSettings"] == own["deployment"]["appSettings"]
 
 
-def test_only_new_entries_without_sessions_allow_100_deliveries(cli):
+def test_only_new_entries_allow_100_deliveries(cli):
     more = """
 for queue in ("new", "omitted", "chosen"):
     app.queue(queue)
@@ -77,7 +77,8 @@ async def ordered(message: dict, work): ...
     after = json.loads(FILE.read_text())
     entries = after["queues"] | after["topics"]["events"]["subscriptions"]
     deliveries = {name: entry["maxDeliveryCount"] for name, entry in entries.items()}
-    assert deliveries == {"new": 100, "mail": 100, "omitted": 10, "old": 10, "chosen": 5, "deposits": 10, "ordered": 10}
+    new = dict.fromkeys(("new", "mail", "deposits", "ordered"), 100)
+    assert deliveries == new | {"omitted": 10, "old": 10, "chosen": 5}
 
 
 def test_a_file_that_is_up_to_date_is_not_rewritten(cli):
