@@ -17,13 +17,13 @@ from azure.servicebus.aio import ServiceBusReceiver
 from azure.servicebus.amqp import AmqpMessageBodyType
 from azure.servicebus.exceptions import MessageLockLostError
 
-from ..app import Service
-from ..idempotency import Delivery, Property
+from ..app import Declared, Service
+from ..idempotency import Delivery, IdempotentConsumer, Property, Reason
 from ..transports.resubmission import as_first_sent, producer_properties
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from .errors import Gaps, InvalidRequest, ServiceUnavailable, gather
-from .failed_messages import FailedMessage, OpenMessage, Selection
-from .identification import aliases_of
+from .failed_messages import FailedMessage, OpenMessage, Selection, SessionGap
+from .identification import aliases_of, deliveries_of, partition_of
 from .services import Services
 
 _PAGE = 250
@@ -39,6 +39,8 @@ _SAMPLES = 20
 After listing messages, the CLI reads a few of them to recommend what the operator should do next. The cache avoids
 opening a second connection for that.
 """
+MAX_NAMED_SESSIONS = 100
+"""The number of sessions with a gap that `status` names per consumer. `find` caches the first message of each."""
 _ADDED_BY_BROKER = frozenset({"DeadLetterReason", "DeadLetterErrorDescription"})
 _BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
 _MAX_TIME_TO_LIVE = timedelta(milliseconds=2**32 - 1)
@@ -128,6 +130,7 @@ class DeadLetters:
     async def _find(self, consumer: str, selection: Selection) -> Sequence[FailedMessage]:
         numbers = {_sequence_number(name) for name in selection.names if name.rpartition(":")[0] == consumer}
         now, found, reasons = datetime.now(UTC), [], Counter[str]()
+        sessions = set[str]()
         async with self._links, aclosing(self._queue(consumer)) as queue:
             async for page in queue.peek(numbers if selection.names else None):
                 for message in map(queue.opened, page):
@@ -135,6 +138,9 @@ class DeadLetters:
                         found.append(failed)
                         reasons[failed.reason] += 1
                         if reasons[failed.reason] <= _SAMPLES:
+                            self._samples[failed.name] = message
+                        if failed.gap and failed.gap.session_id not in sessions and len(sessions) < MAX_NAMED_SESSIONS:
+                            sessions.add(failed.gap.session_id)
                             self._samples[failed.name] = message
         return found
 
@@ -208,6 +214,7 @@ class _Queue:
                 since=_utc(message.enqueued_time_utc),
                 body_bytes=len(delivery.body),
                 aliases=aliases_of(declared, delivery),
+                gap=_session_gap(declared, delivery, message.dead_letter_reason or ""),
             ),
             delivery=delivery,
             remove=remove,
@@ -243,6 +250,23 @@ class _Queue:
         if entity.subscription:
             return client.get_subscription_receiver(entity.name, entity.subscription, sub_queue=dead)
         return client.get_queue_receiver(entity.name, sub_queue=dead)
+
+
+def _session_gap(declared: Declared | None, message: Delivery, reason: str) -> SessionGap | None:
+    """Return the message's session, unless the app recorded the gap when it rejected the message.
+
+    The app records a gap in the message's partition before it dead-letters the message. It cannot do so if the broker
+    dead-letters the message, or if the message has no partition.
+    """
+    if declared is None or not message.session_id:
+        return None
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer) or not consumer.line:
+        return None
+    partitions = [partition_of(consumer, each) for each in deliveries_of(declared, message)]
+    if reason in Reason and all(partitions):
+        return None
+    return SessionGap(message.session_id, next(iter(partitions), None))
 
 
 def _delivery(source: str, message: ServiceBusReceivedMessage) -> Delivery:

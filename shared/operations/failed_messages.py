@@ -10,6 +10,15 @@ from ..idempotency import Delivery
 from .errors import Gaps, InvalidRequest
 
 
+@dataclass(frozen=True, slots=True)
+class SessionGap:
+    """The Service Bus session from which a dead-lettered message is missing."""
+
+    session_id: str
+    partition: str | None
+    """None if the consumer's `partition` function fails for the message."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailedMessage:
     """A summary of a failed message for listings, without its body and properties."""
@@ -37,6 +46,8 @@ class FailedMessage:
     """
     aliases: frozenset[str] = field(default=frozenset(), repr=False)
     """Other ids of this message: those of the CloudEvents in it, or the result of a custom `identity` function."""
+    gap: SessionGap | None = field(default=None, repr=False)
+    """Set if the message's session may have continued without it, because the app had no chance to record the gap."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

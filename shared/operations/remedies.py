@@ -37,6 +37,10 @@ REMEDIES: Mapping[str, Step] = {
 _OTHER = Step("Remove the cause that the description names.", ("resubmit",))
 _IN_BULK = frozenset({"Failed", "Blocked", "MaxDeliveryCountExceeded", "TTLExpiredException"})
 """Messages with one of these reasons usually have a common cause, so one command resubmits them all."""
+_OUT_OF_ORDER = (
+    "Later messages of its session may have been processed. Check with `explain` that it can still be applied, "
+    "and discard it if not."
+)
 
 
 async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
@@ -66,7 +70,9 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
     if declared.consumer.name != message.consumer:
         options += ["--to", declared.consumer.name]
     alike = ("--consumer", message.consumer, "--reason", message.reason)
-    selected: Sequence[str] = alike if message.reason in _IN_BULK else [message.name]
+    selected: Sequence[str] = alike if message.reason in _IN_BULK and not message.gap else [message.name]
+    if message.gap:
+        advice += f" {_OUT_OF_ORDER}"
     if (retention := retention_of(declared.consumer)) and message.since + retention <= datetime.now(UTC):
         advice += " Its marker may have expired: check that it was not processed."
         selected = [message.name, "--beyond-retention"]

@@ -1,6 +1,7 @@
 """Lists and unblocks Service Bus sessions that a failed message has blocked, and resubmits their messages in order."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import batched
 from typing import Any
 
@@ -11,6 +12,7 @@ from ..idempotency.ordering.sessions import AWAITED, line_id, position
 from ..idempotency.store import MOST_PLACES
 from ..idempotency.store_features import read_across
 from .audit import Audit
+from .failed_messages import FailedMessage
 from .identification import key_of, partition_of
 from .pending import WHY, Pending, Step, changing, named
 from .prediction import Advice, Prediction
@@ -46,6 +48,25 @@ async def find(services: Services) -> list[Pending]:
                 )
             )
     return found
+
+
+def without_recorded_gaps(messages: Iterable[FailedMessage], blocked: Iterable[Pending]) -> list[FailedMessage]:
+    """Clear the `gap` of each message that one of the `blocked` sessions waits for.
+
+    The broker can dead-letter a message whose gap is already recorded, for example when its resubmitted copy expires.
+    """
+    awaited = {
+        (session.owner, session.partition, entry["messageId"])
+        for session in blocked
+        for entry in session.stored.body[AWAITED]
+        if entry["messageId"]
+    }
+
+    def is_awaited(message: FailedMessage) -> bool:
+        gap, ids = message.gap, (message.message_id, *message.aliases)
+        return gap is not None and any((message.consumer, gap.partition, id) in awaited for id in ids)
+
+    return [replace(message, gap=None) if is_awaited(message) else message for message in messages]
 
 
 async def unblock(services: Services, name: str, audit: Audit | None) -> Pending:

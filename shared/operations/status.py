@@ -5,10 +5,11 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from itertools import chain
 
 from ..idempotency import Reason
 from . import effects, outbox, sessions
-from .dead_letters import DeadLetters
+from .dead_letters import MAX_NAMED_SESSIONS, DeadLetters
 from .errors import Gaps, gather
 from .failed_messages import FailedMessage, FailedMessages, Selection, peek
 from .parked import ParkedEvents
@@ -45,7 +46,7 @@ async def status(services: Services, gaps: Gaps) -> list[Group]:
     """Return everything that needs an operator's attention, grouped by consumer (or outbox destination) and reason.
 
     Unfinished external calls and blocked Service Bus sessions come first, because an operator must resolve them before
-    resubmitting the related messages.
+    resubmitting the related messages. A session with a gap that the app did not record gets a group of its own.
     """
     failed, pending = await asyncio.gather(
         _failed(services, gaps), gather(gaps.collect(find(services)) for find in PENDING.values())
@@ -56,14 +57,27 @@ async def status(services: Services, gaps: Gaps) -> list[Group]:
             step = await _step(services, command, oldest, failed, gaps)
             groups.append(Group(command, oldest.owner, oldest.state, count, oldest.since, oldest.description, step))
 
+    blocked = dict(zip(PENDING, pending, strict=True))["sessions"]
+    failed = {source: sessions.without_recorded_gaps(messages, blocked) for source, messages in failed.items()}
+    named = _named_sessions(chain(*failed.values()))
+
+    def session_of(message: FailedMessage) -> str | None:
+        return message.gap.session_id if message.gap and message.gap.session_id in named[message.consumer] else None
+
+    def cause_of(message: FailedMessage) -> Hashable:
+        return message.consumer, message.reason, bool(message.gap), session_of(message)
+
     async def group_of(source: FailedMessages, first: FailedMessage, count: int) -> Group:
-        step = await next_step(services, source, first)
-        return Group(source.command, first.consumer, first.reason, count, first.since, first.description, step)
+        step, description = await next_step(services, source, first), first.description
+        if session := session_of(first):
+            which = first.message_id or first.name
+            description = f"Session {session} has a gap: it does not wait for {which}. {description}".rstrip()
+        elif first.gap:
+            description = f"More sessions have gaps. Only the first {MAX_NAMED_SESSIONS} are named."
+        return Group(source.command, first.consumer, first.reason, count, first.since, description, step)
 
     of_messages = await gather(
-        group_of(source, *group)
-        for source, messages in failed.items()
-        for group in _grouped(messages, lambda message: (message.consumer, message.reason))
+        group_of(source, *group) for source, messages in failed.items() for group in _grouped(messages, cause_of)
     )
     return groups + sorted(of_messages, key=lambda group: group.since)
 
@@ -83,6 +97,15 @@ async def with_next_steps(services: Services, command: str, items: Sequence[Pend
 async def _failed(services: Services, gaps: Gaps) -> _Failed:
     sources = [source(services) for source in SOURCES.values()]
     return dict(zip(sources, await gather(source.find(Selection(), gaps) for source in sources), strict=True))
+
+
+def _named_sessions(messages: Iterable[FailedMessage]) -> Mapping[str, set[str]]:
+    """Return the ids of each consumer's first sessions with a gap. Advice for each may cost a database read."""
+    named: dict[str, set[str]] = defaultdict(set)
+    for message in messages:
+        if message.gap and len(named[message.consumer]) < MAX_NAMED_SESSIONS:
+            named[message.consumer].add(message.gap.session_id)
+    return named
 
 
 def _awaits_message(command: str, item: Pending) -> bool:
@@ -105,7 +128,7 @@ async def _step(services: Services, command: str, item: Pending, failed: _Failed
             if command == "sessions" and await _is_out_of_order(source, message):
                 advice = "It was refused again. If it arrived out of order, unblock, then resubmit in business order."
                 return replace(item.next_step, advice=advice)
-            return await next_step(services, source, message)
+            return await next_step(services, source, replace(message, gap=None) if command == "sessions" else message)
     if gaps.errors:
         return Step("Its message could not be looked up.", ("doctor",))
     if command == "sessions":

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from aiohttp import ClientResponse
 from aiohttp.test_utils import TestClient, TestServer
+from azure.servicebus import ServiceBusMessage
 
 from shared.console.auth import Auth
 from shared.console.server import site
@@ -167,3 +168,11 @@ async def test_resolving_a_call_requires_json_and_is_previewed_and_audited(hotel
     assert (await operator.posts(client, "/do", plan=plan, why="They say so.")).status == 200
     [action] = await find_actions(hotel.services)
     assert (action.action, action.subject, action.parameters["result"]) == ("resolve", name, {"chargeId": "7"})
+
+
+async def test_the_overview_names_a_session_with_a_gap_as_text(hotel, operator, client) -> None:
+    await operator.sign_in(client)
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m", session_id=HOSTILE), queue="stays")
+    text = await (await client.get("/")).text()
+    assert "<script" not in text
+    assert f"Session {HOSTILE} has a gap" in html.unescape(text)

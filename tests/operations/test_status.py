@@ -8,10 +8,11 @@ from azure.servicebus import ServiceBusMessage
 from shared.app import Service
 from shared.idempotency import Create, Processed
 from shared.operations.dead_letters import DeadLetters
-from shared.operations.errors import ServiceUnavailable
+from shared.operations.errors import Gaps, ServiceUnavailable
 from shared.operations.failed_messages import Selection
 from shared.operations.remedies import next_step
 from shared.operations.services import Services
+from shared.operations.status import status
 from shared.operations.target import Target
 from shared.stores.cosmos_errors import read_failure
 from tests.hotel import app, booking
@@ -83,6 +84,63 @@ async def test_a_session_whose_message_is_gone_is_unblocked(hotel):
     assert "not found in the dead-letter queue" in (await hotel.cli("status")).out
     await hotel.cli.json(*item["next_step"]["arguments"])
     assert isinstance(await hotel.deliver(booking("1"), "next", "stays"), Processed)
+
+
+def stay(session: str, id: str) -> ServiceBusMessage:
+    return ServiceBusMessage(booking(session), message_id=id, session_id=session)
+
+
+async def end_stays(hotel, *messages: ServiceBusMessage, reason: str = "MaxDeliveryCountExceeded") -> None:
+    """Dead-letter session messages without running the app."""
+    bus = hotel.services.service_bus()
+    async with bus.get_queue_sender("stays") as sender:
+        for message in messages:
+            await sender.send_messages(message)
+            async with bus.get_queue_receiver("stays", session_id=message.session_id) as receiver:
+                [received] = await receiver.receive_messages(1, 10)
+                await receiver.dead_letter_message(received, reason=reason)
+
+
+async def test_each_session_with_an_unrecorded_gap_is_named(hotel):
+    await end_stays(hotel, stay("a", "a1"), stay("b\x1b[2J", "b1"), stay("a", "a2"))
+    first, second = (await hotel.cli.json("status", code=1))["groups"]
+    assert (first["count"], first["description"]) == (2, "Session a has a gap: it does not wait for a1.")
+    assert "Later messages of its session may have been processed" in first["next_step"]["advice"]
+    assert second["next_step"]["arguments"][:3] == ["dead-letters", "resubmit", "stays:2"]
+    assert "Session b\\x1b[2J has a gap" in (await hotel.cli("status")).out
+    await hotel.cli.json(*second["next_step"]["arguments"])
+    assert hotel.counts("stays") == (1, 2)
+
+
+async def test_a_rejected_message_is_an_unrecorded_gap_only_if_it_has_no_partition(hotel):
+    await end_stays(
+        hotel, stay("a", "a1"), ServiceBusMessage(b"{", message_id="b1", session_id="b"), reason="Malformed"
+    )
+    groups = (await hotel.cli.json("status", code=1))["groups"]
+    assert [each["description"] for each in groups] == ["", "Session b has a gap: it does not wait for b1."]
+
+
+async def test_a_dead_letter_that_its_session_waits_for_is_not_an_unrecorded_gap(hotel):
+    await hotel.deliver(booking("a", fault="Refused"), "m", "stays")
+    await end_stays(hotel, stay("a", "m"))
+    output = (await hotel.cli("status")).out
+    assert "blocked session" in output
+    assert "has a gap" not in output
+    assert "Later messages" not in output
+
+
+async def test_expired_messages_of_many_sessions_cost_a_bounded_number_of_requests(hotel, monkeypatch):
+    async with hotel.services.service_bus().get_queue_sender("stays") as sender:
+        for number in range(130):
+            await sender.send_messages(stay(f"s{number}", f"m{number}"))
+    await hotel.dead_letter(queue="stays")
+    source, opened = DeadLetters._queue, []
+    monkeypatch.setattr(DeadLetters, "_queue", lambda self, name: opened.append(name) or source(self, name))
+    *named, rest = await status(hotel.services, Gaps())
+    assert [each.description.split()[1] for each in named] == [f"s{number}" for number in range(100)]
+    assert (rest.count, rest.reason) == (30, "TTLExpiredException")
+    assert "Only the first 100" in rest.description
+    assert opened.count("stays") <= 2
 
 
 async def test_a_step_that_needs_a_body_says_how_to_get_it(hotel):
