@@ -1,0 +1,79 @@
+"""The retry policy as a table, and the bounds on what a process remembers for it."""
+
+from collections.abc import Sized
+from dataclasses import replace
+
+import pytest
+
+from shared.idempotency import Holding
+from shared.idempotency.delivery_state import DeliveryState
+from shared.idempotency.retries.history import History
+from shared.idempotency.retries.policy import Action, Situation, decide
+from tests.clock import ManualClock
+from tests.counter import delivery
+
+from .broker import limits
+
+WAIT, RELEASE, ABANDON, REJECT = Action.WAIT, Action.RELEASE, Action.ABANDON, Action.REJECT
+BUG = Situation(unexpected=True, budget_spent=False)
+TRANSIENT = Situation(unexpected=False, budget_spent=False)
+SPENT = {"budget_spent": True}
+BUSY = {"busy_queue": limits(100)}
+HEALTHY = BUSY | {"others_succeed": True}
+OLD = {"age": 3600, "deliveries": 61}
+
+TABLE = [
+    # What is known, the action for an unexpected exception, and the action for a transient failure.
+    ({}, WAIT, WAIT),
+    ({"blamed": True, "invocations": 3, "waited": 3600}, WAIT, WAIT),
+    (SPENT, ABANDON, ABANDON),
+    (SPENT | {"blamed": True, "invocations": 3}, REJECT, ABANDON),
+    (SPENT | {"blamed": True, "invocations": 2}, ABANDON, ABANDON),
+    (SPENT | {"invocations": 99, "waited": 3599}, ABANDON, ABANDON),
+    (SPENT | {"waited": 3600}, REJECT, REJECT),
+    (SPENT | {"waited": 3600, "provider_down": True}, ABANDON, ABANDON),
+    ({"known_fault": True}, WAIT, WAIT),
+    ({"known_fault": True, "blamed": True}, REJECT, WAIT),
+    ({"rejected_before": True}, REJECT, WAIT),
+    (BUSY, RELEASE, RELEASE),
+    (BUSY | {"deliveries": 90}, RELEASE, RELEASE),
+    (BUSY | {"deliveries": 91}, WAIT, WAIT),
+    (BUSY | SPENT | {"deliveries": 91}, ABANDON, ABANDON),
+    (BUSY | OLD | {"blamed": True}, RELEASE, RELEASE),
+    (HEALTHY | {"deliveries": 99}, RELEASE, WAIT),
+    (HEALTHY | {"deliveries": 100}, WAIT, WAIT),
+    (HEALTHY | {"deliveries": 9, "blamed": True}, RELEASE, RELEASE),
+    (HEALTHY | {"deliveries": 10, "blamed": True}, REJECT, RELEASE),
+    (HEALTHY | {"deliveries": 10}, RELEASE, RELEASE),
+    (HEALTHY | OLD, REJECT, REJECT),
+    (HEALTHY | OLD | {"age": 3599}, RELEASE, RELEASE),
+    (HEALTHY | OLD | {"deliveries": 60}, RELEASE, RELEASE),
+    (HEALTHY | OLD | {"provider_down": True}, RELEASE, RELEASE),
+    (OLD | {"others_succeed": True, "blamed": True}, WAIT, WAIT),
+]
+
+
+@pytest.mark.parametrize(("known", "for_bug", "for_transient"), TABLE)
+def test_the_first_rule_that_matches_decides(known, for_bug, for_transient):
+    assert decide(replace(BUG, **known), Holding()) is for_bug
+    assert decide(replace(TRANSIENT, **known), Holding()) is for_transient
+
+
+async def test_the_history_stops_growing():
+    clock = ManualClock()
+    history = History(clock)
+
+    async def fail(states):
+        for state in states:
+            state.fail(KeyError())
+
+    async def size_after(numbers):
+        for n in numbers:
+            message = delivery(message_id=str(n))
+            await history.track(states := [DeliveryState(message, message)], fail)
+            history.count_first_deliveries(states, 60)
+            history.remember_fault(KeyError(n))
+            clock.advance(1)
+        return sum(len(each) for each in vars(history).values() if isinstance(each, Sized))
+
+    assert await size_after(range(10_000)) == await size_after(range(10_000, 11_000))
