@@ -26,6 +26,7 @@ from ..idempotency import (
     Place,
     Replace,
     SystemClock,
+    TransientFailure,
     Upsert,
     silent,
 )
@@ -33,7 +34,7 @@ from ..idempotency.documents.filters import matches
 from ..idempotency.partition_key import PartitionKey
 from ..idempotency.store import Where
 from . import cosmos_sql
-from .cosmos_errors import commit_failure, is_absence, partition_failure, read_failure, status_of
+from .cosmos_errors import commit_failure, is_absence, is_behind_session, partition_failure, read_failure, status_of
 from .cosmos_paging import READ_SECONDS, Query
 from .cosmos_round_trips import RoundTrips
 from .cosmos_session import Session
@@ -101,7 +102,7 @@ class CosmosStore:
         check_id(id)
         if id in (".", ".."):  # a point read has the id in its URL, where these would be taken for path segments
             return (await self.read_many(partition, [id], bookmark=bookmark)).get(id)
-        trips = RoundTrips("read", self.container.id, self.clock, self._session)
+        trips = RoundTrips("read", self.container.id, self.clock, self._session, bookmark)
         key, token = self._key.value(partition), self._session.token(bookmark)
         try:
             async with asyncio.timeout(self.read_seconds):
@@ -109,6 +110,8 @@ class CosmosStore:
         except (AzureError, OSError) as error:
             if is_absence(error):
                 return None
+            if is_behind_session(error):
+                await self._check_session(partition)
             if failure := read_failure(error):
                 raise failure from error
             raise
@@ -151,6 +154,19 @@ class CosmosStore:
         with suppress(CommitConflict):
             await self._execute("bookmark", partition, [_BARRIER])
         return self._session.token()
+
+    async def _check_session(self, partition: str | None) -> None:
+        """Ask the primary replica whether the session's tokens are still valid, after a read could not satisfy them.
+
+        They are not if a container was restored under its old resource id. If a replica only lags, they are kept.
+        """
+        before = self._session.token()
+        try:
+            await self._execute("bookmark", partition or self._key.placeholder("session"), [_BARRIER])
+        except CommitConflict as conflict:
+            self._session.compare_with_primary(before, conflict.bookmark)
+        except TransientFailure:
+            pass  # The next read that fails asks again.
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         """Read documents from several partitions: with point reads if they are few, and otherwise with one query."""
@@ -264,10 +280,15 @@ class CosmosStore:
             hook=self.hook,
             **options,
         )
-        async with aclosing(query.items()) as items:
-            async for item in items:
-                if not has_expired(item, item["_ts"], self.clock.now().timestamp()):
-                    yield document_of(item, item["_etag"])
+        try:
+            async with aclosing(query.items()) as items:
+                async for item in items:
+                    if not has_expired(item, item["_ts"], self.clock.now().timestamp()):
+                        yield document_of(item, item["_etag"])
+        except TransientFailure as failure:
+            if is_behind_session(failure.__cause__):
+                await self._check_session(partition)
+            raise
 
 
 async def _first(member: str, documents: AsyncIterator[Document]) -> str | None:

@@ -21,6 +21,7 @@ _RETRY_AFTER_OF_OPERATION = "retryAfterMilliseconds"
 _MILLISECONDS = 1000.0
 
 _UNAUTHORISED, _TOO_LARGE = 401, 413
+_READ_SESSION_NOT_AVAILABLE = 1002
 _NOT_EXECUTED = frozenset({401, 403, 404, 429, 449})
 """Status codes for a request that was not executed and may succeed later.
 
@@ -40,6 +41,11 @@ def is_absence(error: Exception) -> bool:
     session token (1002) and a missing identity endpoint also return 404.
     """
     return isinstance(error, CosmosResourceNotFoundError) and not error.sub_status
+
+
+def is_behind_session(error: BaseException | None) -> bool:
+    """Whether a read failed because no replica had reached its session token (404/1002)."""
+    return isinstance(error, CosmosResourceNotFoundError) and error.sub_status == _READ_SESSION_NOT_AVAILABLE
 
 
 def read_failure(error: Exception) -> TransientFailure | None:

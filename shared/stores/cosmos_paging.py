@@ -7,6 +7,7 @@ requested again.
 
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
@@ -15,7 +16,7 @@ from azure.core.exceptions import AzureError
 from azure.cosmos.aio import ContainerProxy
 
 from ..idempotency import Clock, Hook, SystemClock, TransientFailure, silent
-from .cosmos_errors import read_failure, status_of
+from .cosmos_errors import is_behind_session, read_failure, status_of
 from .cosmos_round_trips import RoundTrips
 from .cosmos_session import Session
 
@@ -63,7 +64,7 @@ class Query:
     async def _page_with_retries(self, continuation: str | None) -> tuple[list[Item], str | None]:
         deadline = self.clock.monotonic() + _RETRY_SECONDS
         for retries in range(_MAX_RETRIES + 1):
-            trips = RoundTrips(self.operation, self.container.id, self.clock, self.session)
+            trips = RoundTrips(self.operation, self.container.id, self.clock, self.session, self.bookmark)
             try:
                 page = await self._page(continuation, trips)
                 if not trips.met(HTTPStatus.GONE):
@@ -72,6 +73,8 @@ class Query:
                 failure = read_failure(error)
                 if failure is None:
                     raise
+                if is_behind_session(error):
+                    self._drop_sdk_tokens()
                 throttled = status_of(error) == HTTPStatus.TOO_MANY_REQUESTS
                 delay = failure.retry_after or _FIRST_DELAY * 2.0**retries
                 exhausted = retries == _MAX_RETRIES or self.clock.monotonic() + delay > deadline
@@ -81,6 +84,16 @@ class Query:
             finally:
                 trips.report(self.hook)
         raise TransientFailure("A Cosmos DB query failed: the partition is still splitting (status 410). Retry later.")
+
+    def _drop_sdk_tokens(self) -> None:
+        """Make the SDK forget its own session tokens, which may belong to a deleted container.
+
+        It uses them if `session` has none. `Session.prepare` cannot remove them from the requests of a sorted query,
+        because the SDK does not call the request hook for those.
+        """
+        if sdk_session := self.container.client_connection.session:
+            with suppress(KeyError):  # The SDK raises this if it has no tokens for the container.
+                sdk_session.clear_session_token({"x-ms-alt-content-path": self.container.container_link})
 
     async def _page(self, continuation: str | None, trips: RoundTrips) -> list[Item]:
         """Read one page of results.

@@ -24,8 +24,11 @@ class RoundTrips:
     Headers are taken from each response, because the client's `last_response_headers` may belong to a concurrent call.
     """
 
-    def __init__(self, operation: str, container: str, clock: Clock, session: Session | None = None) -> None:
+    def __init__(
+        self, operation: str, container: str, clock: Clock, session: Session | None = None, bookmark: str | None = None
+    ) -> None:
         self._session = session
+        self._bookmark = bookmark
         self.continuation: str | None = None
         """The continuation token of the last response."""
         self._operation = operation
@@ -71,7 +74,9 @@ class RoundTrips:
         for call in self._ended:
             hook(call)
 
-    def _on_request(self, request: Any) -> None:  # noqa: ARG002 - the SDK always passes `request` to this hook
+    def _on_request(self, request: Any) -> None:
+        if self._session:
+            self._session.prepare(request.http_request.headers, self._bookmark)
         if self._open:
             self._end()
         self._open = True

@@ -190,5 +190,3 @@ async def test_the_session_keeps_the_newest_token_of_a_bounded_number_of_ranges(
     assert session.token("1:-1#5") == "0:1#10#3=9,1:-1#5"
     session.observe(200, {"x-ms-session-token": ",".join(f"{n}:1#1" for n in range(500))})
     assert session.token().count(":") == 200
-    session.observe(404, {"x-ms-substatus": "1002"})
-    assert session.token() is None
