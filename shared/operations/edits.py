@@ -72,7 +72,7 @@ class Edit:
         if trusts_original_id(declared):
             kept = {name: value for name, value in message.properties.items() if name not in LEGACY.values()}
             message = replace(message, properties=kept)
-        return replace(message, message_id=self.new_id)
+        return replace(message, message_id=self.new_id, position_enqueued_at=None)
 
 
 def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:

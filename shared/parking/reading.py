@@ -44,7 +44,11 @@ class ParkedRows:
         entity = await self._clients.table.get_entity(*kept.place)
         message = entity["Message"] if "Message" in entity else await self._blob(entity["MessageBlob"])
         body = entity["Body"] if "Body" in entity else await self._blob(entity["BodyBlob"])
-        return _delivery(json.loads(message), body)
+        fields, position = json.loads(message), kept.position
+        is_at_position = fields["source"] == f"{position.hub}/{position.partition}"
+        if is_at_position and fields["messageId"] == str(position.sequence_number):
+            fields.setdefault("positionEnqueuedAt", fields["enqueuedAt"])  # Rows before version 3 lack the field.
+        return _delivery(fields, body)
 
     async def mark(self, kept: Kept, state: str) -> bool:
         """Set the row's `State`. Return False, without writing, if the row has changed since it was read."""
@@ -92,7 +96,7 @@ def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
     Property values of type `bytes` are restored from base64. Values of other types that JSON cannot represent, such as
     UUIDs, are left out, because only their string form was stored.
     """
-    enqueued_at = message["enqueuedAt"]
+    enqueued_at, position_enqueued_at = message["enqueuedAt"], message.get("positionEnqueuedAt")
     return Delivery(
         source=message["source"],
         message_id=message["messageId"],
@@ -108,6 +112,7 @@ def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
         partition_key=message["partitionKey"],
         correlation_id=message["correlationId"],
         enqueued_at=datetime.fromisoformat(enqueued_at) if enqueued_at else None,
+        position_enqueued_at=datetime.fromisoformat(position_enqueued_at) if position_enqueued_at else None,
     )
 
 

@@ -11,17 +11,17 @@ import base64
 import hashlib
 import json
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ..idempotency import Delivery
 from ..transports.parking import ParkedEvent
 
-VERSION = 2
+VERSION = 3
 """The format version of the row and its `Message` JSON.
 
-Older rows have no `Version` column, and their JSON lacks the fields `systemProperties`, `headers` and `query`. The
-oldest rows also lack the field named `meaning`.
+Version 2 lacks the field `positionEnqueuedAt`. Older rows have no `Version` column, and their JSON lacks the fields
+`systemProperties`, `headers` and `query`. The oldest rows also lack the field named `meaning`.
 """
 MAX_BODY_BYTES = 64 * 1024
 """The size limit of a binary property. A larger body is stored in a blob."""
@@ -63,7 +63,8 @@ def row_of(event: ParkedEvent) -> Row:
     """Build the table row that stores a rejected event. A redelivery of the same event gets the same keys.
 
     The keys are derived from the consumer, the position in the hub, and the event's id and body. So each consumer gets
-    its own row. If a hub is recreated, a different event at the same position also gets its own row.
+    its own row. If a hub is recreated, an event with another id or body at the same position also gets its own row.
+    `row_with_time` is for one that differs only in its enqueued time.
     """
     from azure.data.tables import EdmType  # Imported here to speed up startup, as most instances never need it.
 
@@ -93,7 +94,9 @@ def row_of(event: ParkedEvent) -> Row:
     if len(message) <= MAX_MESSAGE_CHARACTERS:
         entity["Message"] = message
     else:
-        entity["MessageBlob"] = f"{partition_key}/{row_key}/message.json"
+        # Blobs are written before the row, so the name must differ from that of another event with the same keys.
+        suffix = f"-{delivery.enqueued_at.timestamp():.0f}" if delivery.enqueued_at else ""
+        entity["MessageBlob"] = f"{partition_key}/{row_key}/message{suffix}.json"
         blobs[entity["MessageBlob"]] = message.encode()
     if len(delivery.body) <= MAX_BODY_BYTES:
         entity["Body"] = delivery.body
@@ -101,6 +104,11 @@ def row_of(event: ParkedEvent) -> Row:
         entity["BodyBlob"] = f"{partition_key}/{row_key}/body"
         blobs[entity["BodyBlob"]] = delivery.body
     return Row(entity, blobs)
+
+
+def row_with_time(event: ParkedEvent) -> Row:
+    """Build the row for an event whose usual keys are taken by an event of an earlier hub with the same name."""
+    return row_of(replace(event, discriminator=f"{event.discriminator}@{event.delivery.enqueued_at}"))
 
 
 def _keys(event: ParkedEvent) -> tuple[str, str]:
@@ -128,6 +136,7 @@ def _message(delivery: Delivery) -> str:
             "meaning": delivery.meaning,
             "correlationId": delivery.correlation_id,
             "enqueuedAt": delivery.enqueued_at.isoformat() if delivery.enqueued_at else None,
+            "positionEnqueuedAt": delivery.position_enqueued_at.isoformat() if delivery.position_enqueued_at else None,
             "properties": {_name(name): value for name, value in delivery.properties.items()},
             "systemProperties": dict(delivery.system_properties),
             "headers": dict(delivery.headers),

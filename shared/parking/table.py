@@ -7,8 +7,9 @@ their text.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
+from typing import Any
 
 from azure.core.exceptions import (
     AzureError,
@@ -20,7 +21,7 @@ from azure.core.exceptions import (
 
 from ..idempotency import TransientFailure
 from ..transports.parking import ParkedEvent
-from .rows import Row, row_of
+from .rows import Row, row_of, row_with_time
 from .storage_account import Clients
 
 _SECONDS = 10.0
@@ -56,9 +57,10 @@ class TableParkingLot:
         if self._clients is None:
             self._clients = self._connected()
         row = row_of(event)
-        for name, content in row.blobs.items():
-            await self._write_blob(self._clients, name, content)
-        return await self._write_row(self._clients, row)
+        existing = await self._write(self._clients, row)
+        if existing is not None and _is_other_event(existing, row):
+            existing = await self._write(self._clients, row_with_time(event))
+        return existing is None
 
     async def close(self) -> None:
         """Close the connections. Tests need this; a worker keeps them open until it exits."""
@@ -75,6 +77,11 @@ class TableParkingLot:
                 f"Storage for parked events could not be opened: {type(error).__name__}. Check its connection."
             ) from error
 
+    async def _write(self, clients: Clients, row: Row) -> Mapping[str, Any] | None:
+        for name, content in row.blobs.items():
+            await self._write_blob(clients, name, content)
+        return await self._write_row(clients, row)
+
     async def _write_blob(self, clients: Clients, name: str, content: bytes) -> None:
         async with self._deadline("blob"):
             # Overwriting is safe because a blob's name is derived from the event that it holds.
@@ -85,7 +92,7 @@ class TableParkingLot:
                     await clients.container.create_container()
                 await clients.container.upload_blob(name, content, overwrite=True)
 
-    async def _write_row(self, clients: Clients, row: Row) -> bool:
+    async def _write_row(self, clients: Clients, row: Row) -> Mapping[str, Any] | None:
         async with self._deadline("row"):
             try:
                 return await _insert(clients, row)
@@ -107,8 +114,14 @@ class TableParkingLot:
             raise TransientFailure(f"The {what} of a parked event was not written: {cause}.") from error
 
 
-async def _insert(clients: Clients, row: Row) -> bool:
-    """Insert the row and return whether it was new. An existing row is kept, with any notes from operators.
+def _is_other_event(existing: Mapping[str, Any], row: Row) -> bool:
+    """Whether the two were enqueued at different times, which at one position means that the hub was recreated."""
+    before, now = existing.get("EnqueuedAt"), row.entity.get("EnqueuedAt")
+    return bool(before and now and before != now)
+
+
+async def _insert(clients: Clients, row: Row) -> Mapping[str, Any] | None:
+    """Insert the row and return None, or return the existing row, which is kept with any notes from operators.
 
     A 409 does not prove that the row exists, because a table that is being deleted also returns 409. So the row is read
     to confirm it.
@@ -116,6 +129,6 @@ async def _insert(clients: Clients, row: Row) -> bool:
     try:
         await clients.table.create_entity(row.entity)
     except ResourceExistsError:
-        await clients.table.get_entity(row.entity["PartitionKey"], row.entity["RowKey"], select=["RowKey"])
-        return False
-    return True
+        keys = row.entity["PartitionKey"], row.entity["RowKey"]
+        return await clients.table.get_entity(*keys, select=["RowKey", "EnqueuedAt"])
+    return None

@@ -75,7 +75,7 @@ def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_bod
     """
     if keyless and not carrier.message_id:
         place, number = f"{position.hub}/{position.partition}", str(position.sequence_number)
-        carrier = replace(carrier, source=place, message_id=number)
+        carrier = replace(carrier, source=place, message_id=number, position_enqueued_at=carrier.enqueued_at)
     return [
         Arrival(replace(position, part=part), delivery)
         for part, delivery in enumerate(deliveries_in(carrier, max_body_bytes))

@@ -9,6 +9,7 @@ import json
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from datetime import datetime
 
 from ..idempotency import Delivery, Property
 
@@ -26,6 +27,8 @@ SYSTEM_PROPERTIES = "idempotency.systemProperties"
 
 It is needed because a sender cannot set system properties itself.
 """
+POSITION_ENQUEUED_AT = "idempotency.positionEnqueuedAt"
+"""The property with the original enqueued time of a keyless event, whose original id is its sequence number."""
 
 LEGACY = {MESSAGE_ID: "originalMessageId", SOURCE: "originalSource", CONSUMER: "resubmittedTo"}
 """Maps each property name to the unprefixed name that an earlier release (commit 69464a0) reads and writes.
@@ -56,7 +59,8 @@ def identified_by(carrier: Delivery, id_property: str, source_property: str) -> 
     if not isinstance(message_id, str):
         return carrier
     source = source if isinstance(source, str) else carrier.source
-    return replace(carrier, source=source, message_id=message_id, resend_of=None)
+    enqueued_at = _time(carrier.properties.get(POSITION_ENQUEUED_AT))
+    return replace(carrier, source=source, message_id=message_id, position_enqueued_at=enqueued_at, resend_of=None)
 
 
 def with_resend_of(delivery: Delivery) -> Delivery:
@@ -94,12 +98,14 @@ def sent_again(delivery: Delivery, entity: str, consumer: str) -> Mapping[str, s
     added |= {LEGACY[name]: value for name, value in added.items() if LEGACY[name] not in own}
     if system := {name: value for name, value in delivery.system_properties.items() if name.startswith(_IOT_HUB)}:
         added[SYSTEM_PROPERTIES] = json.dumps(system, default=str)
+    if delivery.position_enqueued_at:
+        added[POSITION_ENQUEUED_AT] = delivery.position_enqueued_at.isoformat()
     return added
 
 
 def producer_properties(properties: Mapping[str, Property]) -> dict[str, Property]:
     """Return the producer's own properties, without those that a resubmission added."""
-    added = {*LEGACY, SYSTEM_PROPERTIES}
+    added = {*LEGACY, SYSTEM_PROPERTIES, POSITION_ENQUEUED_AT}
     if CONSUMER in properties:
         added |= {old for new, old in LEGACY.items() if properties.get(old) == properties.get(new)}
         # If the producer set `originalSource`, the resubmission did not add `originalMessageId` (see `sent_again`).
@@ -109,6 +115,13 @@ def producer_properties(properties: Mapping[str, Property]) -> dict[str, Propert
     elif LEGACY[CONSUMER] in properties:
         added |= set(LEGACY.values())
     return {name: value for name, value in properties.items() if name not in added}
+
+
+def _time(text: Property) -> datetime | None:
+    with suppress(ValueError):
+        if isinstance(text, str) and (time := datetime.fromisoformat(text)).tzinfo:
+            return time
+    return None
 
 
 def _carried(text: Property) -> dict[str, Property]:

@@ -9,6 +9,7 @@ import random
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from datetime import UTC, datetime
 from typing import Any
 from uuid import uuid4
 
@@ -288,3 +289,24 @@ async def test_headers_query_and_system_properties_are_read_back(bench: ParkingB
     rows = ParkedRows(bench.clients)
     (opened,) = [await rows.opened(each) async for each in rows.all() if each.consumer == bench.consumer]
     assert opened == parked.event(attempt=2, **parts).delivery
+
+
+@pytest.mark.parametrize("properties", [{}, {"large": "x" * 40_000}], ids=["in the row", "in a blob"])
+async def test_equal_events_of_a_recreated_hub_each_get_a_row(bench: ParkingBench, properties: dict[str, str]) -> None:
+    times = [datetime(2026, 1, day, tzinfo=UTC) for day in (1, 2)]
+    was_new = [await bench.park(enqueued_at=at, position_enqueued_at=at, properties=properties) for at in times * 2]
+    assert was_new == [True, True, False, False]
+    rows = ParkedRows(bench.clients)
+    events = [await rows.opened(kept) async for kept in rows.all() if kept.consumer == bench.consumer]
+    assert {(each.enqueued_at, each.position_enqueued_at) for each in events} == {(at, at) for at in times}
+
+
+async def test_a_keyless_event_in_a_row_of_version_2_gets_its_time(bench: ParkingBench) -> None:
+    at = datetime(2026, 1, 1, tzinfo=UTC)
+    await bench.park(source="stock-movements/2", message_id="41", enqueued_at=at)
+    [row] = await bench.rows()
+    message = {name: value for name, value in json.loads(row["Message"]).items() if name != "positionEnqueuedAt"}
+    await bench.clients.table.update_entity(row | {"Version": 2, "Message": json.dumps(message)})
+    rows = ParkedRows(bench.clients)
+    [event] = [await rows.opened(kept) async for kept in rows.all() if kept.consumer == bench.consumer]
+    assert event.position_enqueued_at == at

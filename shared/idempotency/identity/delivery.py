@@ -41,7 +41,12 @@ class Delivery:
     correlation_id: str | None = None
     """The id that links the messages of one conversation. It is used for logging, never for deduplication."""
     enqueued_at: datetime | None = None
-    """The time at which the broker accepted this copy. It is used to measure lag, never for deduplication."""
+    """The time at which the broker accepted this copy. It is not part of the key or the fingerprint."""
+    position_enqueued_at: datetime | None = field(default=None, repr=False, compare=False)
+    """If `message_id` is a sequence number (`keyless=True`), the time at which the hub gave the event that number.
+
+    A recreated hub uses the same numbers again, and this time tells its events from those of the earlier hub.
+    """
     system_properties: Mapping[str, Property] = field(default_factory=_no_properties, repr=False)
     """The properties that the broker or IoT Hub set, by AMQP name, such as `iothub-connection-device-id`."""
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)

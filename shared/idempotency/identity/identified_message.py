@@ -48,6 +48,7 @@ class IdentifiedMessage:
             delivery_attempt=self.delivery.attempt,
             processed_at=now,
             result=result,
+            position_enqueued_at=self.delivery.position_enqueued_at,
         )
 
     def judge(self, reason: ReadReason, marker: Marker | None, passed: datetime) -> Outcome | None:

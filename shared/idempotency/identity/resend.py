@@ -25,4 +25,6 @@ def identified(delivery: Delivery, consumer: str, trusted: bool | None) -> Deliv
         return delivery
     source, message_id = delivery.resend_of
     # The message may have been processed under its own id before the option was set.
-    return replace(delivery, source=source, message_id=message_id, resend_of=None, legacy=((delivery,),))
+    return replace(
+        delivery, source=source, message_id=message_id, position_enqueued_at=None, resend_of=None, legacy=((delivery,),)
+    )

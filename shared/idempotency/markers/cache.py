@@ -39,7 +39,7 @@ class CompletedMarkers:
             return None
         marker, _ = found
         if marker.processed_at + self._retention <= now:
-            self._forget(partition, key)
+            self.forget(partition, key)
             return None
         self._markers.move_to_end((partition, key))
         return marker
@@ -51,7 +51,7 @@ class CompletedMarkers:
             partition = ""
         if marker is None:
             raise TypeError("remember() needs a marker.")
-        self._forget(partition, marker.key)
+        self.forget(partition, marker.key)
         size = _MARKER_BYTES + len(repr(marker.result))
         self._markers[partition, marker.key] = marker, size
         self._bytes += size
@@ -59,6 +59,6 @@ class CompletedMarkers:
             _, (_, freed) = self._markers.popitem(last=False)
             self._bytes -= freed
 
-    def _forget(self, partition: str, key: str) -> None:
+    def forget(self, partition: str, key: str) -> None:
         _, size = self._markers.pop((partition, key), (None, 0))
         self._bytes -= size

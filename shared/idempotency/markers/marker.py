@@ -57,6 +57,8 @@ class Marker:
     """The state of the message's external calls, by step id."""
     claim: Claim | None = None
     """The claim, or None once the message has committed."""
+    position_enqueued_at: datetime | None = None
+    """When the event was enqueued, if its id is its sequence number. Earlier releases did not record this."""
 
     def to_json(self) -> dict[str, Any]:
         """Return the stored form. A release that does not support claims retries a claimed message."""
@@ -80,6 +82,7 @@ class Marker:
             "identityVersion": self.identity_version,
             "attemptId": self.attempt_id,
             "deliveryAttempt": self.delivery_attempt,
+            **({"positionEnqueuedAt": self.position_enqueued_at.isoformat()} if self.position_enqueued_at else {}),
             **end,
             **({"effects": effects} if effects else {}),
         }
@@ -91,7 +94,7 @@ class Marker:
         Raises `KeyError`, `TypeError` or `ValueError` if it is invalid.
         """
         claim = Claim.from_json(stored["claim"]) if "claim" in stored else None
-        selected = stored.get("selectedFingerprint")
+        selected, enqueued_at = stored.get("selectedFingerprint"), stored.get("positionEnqueuedAt")
         return cls(
             key=stored["key"],
             consumer=stored["consumer"],
@@ -106,6 +109,7 @@ class Marker:
             result=None if claim else stored["result"],
             effects={name: EffectRecord.from_json(record) for name, record in stored.get("effects", {}).items()},
             claim=claim,
+            position_enqueued_at=datetime.fromisoformat(enqueued_at) if enqueued_at else None,
         )
 
 
