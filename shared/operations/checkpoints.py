@@ -27,6 +27,15 @@ class Reading:
     """The sequence number in the checkpoint, or None before the first checkpoint."""
     read_at: datetime | None = None
     """When the checkpoint was written."""
+    blob: str | None = None
+    """The checkpoint's path in the storage account, including its container."""
+
+    def is_beyond(self, last: int) -> bool:
+        """Whether the checkpoint is after the partition's last event, as it can be when the hub was recreated.
+
+        Request `last` after the checkpoint was read. Otherwise a running app can have moved past it in between.
+        """
+        return self.read is not None and self.read > last
 
 
 async def readings(services: Services, hub: str, group: str) -> Mapping[str, Reading]:
@@ -46,7 +55,11 @@ async def readings(services: Services, hub: str, group: str) -> Mapping[str, Rea
                 if kind == "ownership" and values.get("ownerid"):
                     reading.owned_at = blob.last_modified
                 elif kind == "checkpoint" and (number := values.get("sequencenumber")):
+                    # The account can also hold the checkpoints of a namespace that the app used earlier.
+                    if reading.read_at and reading.read_at > blob.last_modified:
+                        continue
                     reading.read, reading.read_at = int(number), blob.last_modified
+                    reading.blob = f"{_CONTAINER}/{blob.name}"
     finally:
         await storage.close()
     return found

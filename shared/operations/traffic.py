@@ -116,13 +116,15 @@ async def _backlog(services: Services, declared: Declared, now: datetime) -> tup
 
 async def _unread_events(services: Services, hub: str) -> str:
     """Describe the number of events after the last checkpoint, for each consumer group of a hub."""
-    spans, groups = (
-        await services.runtime.clients.brokers.event_hubs().spans(hub),
-        services.topology.event_hub(hub).consumer_groups,
-    )
+    groups = services.topology.event_hub(hub).consumer_groups
+    by_group = {group: await readings(services, hub, group) for group in groups}
+    spans = await services.runtime.clients.brokers.event_hubs().spans(hub)
     texts = []
-    for group in groups:
-        read = {id: each.read for id, each in (await readings(services, hub, group)).items() if each.read is not None}
+    for group, states in by_group.items():
+        read = {id: each.read for id, each in states.items() if each.read is not None}
         events = sum(last - max(before, read.get(id, before)) for id, (before, last) in spans.items())
-        texts.append((f"{events:,} events" if events else _NOTHING) + (f" in {group}" if len(groups) > 1 else ""))
+        text = f"{events:,} events" if events else _NOTHING
+        if any(id in states and states[id].is_beyond(last) for id, (_, last) in spans.items()):
+            text = "unknown: a checkpoint is beyond the end of the hub (run doctor)"
+        texts.append(text + (f" in {group}" if len(groups) > 1 else ""))
     return ", ".join(texts)

@@ -143,8 +143,9 @@ JUST_NOW, LONG_AGO = timedelta(), timedelta(hours=2)
 class Hub:
     """A fake Event Hubs client. It takes each partition's last sequence number, or -1 for an empty partition."""
 
-    def __init__(self, *last: int) -> None:
+    def __init__(self, *last: int, age: timedelta = timedelta(days=1)) -> None:
         self._last = last
+        self._age = age
 
     async def __aenter__(self) -> "Hub":
         return self
@@ -154,6 +155,9 @@ class Hub:
 
     async def get_partition_ids(self) -> list[str]:
         return [str(number) for number, _ in enumerate(self._last)]
+
+    async def get_eventhub_properties(self) -> dict[str, Any]:
+        return {"created_at": datetime.now(UTC) - self._age, "partition_ids": await self.get_partition_ids()}
 
     async def get_partition_properties(self, id: str) -> dict[str, Any]:
         last = self._last[int(id)]
@@ -210,6 +214,24 @@ async def test_unread_events_in_unowned_or_stalled_partitions_are_reported() -> 
     owned = blob("ownership", 0, JUST_NOW, ownerid="a")
     assert "partition 0 is stalled, and 2 events wait" in await check_hub(Hub(7, -1), owned, behind)
     assert "partition 0 is stalled, and 8 events wait" in await check_hub(Hub(7, -1), owned), "it was never read"
+
+
+@pytest.mark.parametrize(
+    ("hub", "cause"),
+    [(Hub(2), "beyond the end"), (Hub(-1), "beyond the end"), (Hub(5_000, age=JUST_NOW), "older than the hub")],
+)
+async def test_a_checkpoint_of_an_earlier_hub_is_named(hub: Hub, cause: str) -> None:
+    owner, old = blob("ownership", 0, JUST_NOW, ownerid="a"), blob("checkpoint", 0, LONG_AGO, sequencenumber="5000")
+    output = await check_hub(hub, owner, old)
+    assert output.startswith("BAD")
+    assert f"azure-webjobs-eventhub/{old.name}" in output
+    assert cause in output
+
+
+async def test_the_checkpoint_of_an_earlier_namespace_is_ignored_once_there_is_a_newer_one() -> None:
+    old = blob("checkpoint", 0, LONG_AGO, sequencenumber="5000")
+    old.name = f"old-{old.name}"
+    assert (await check_hub(Hub(7), blob("checkpoint", 0, JUST_NOW, sequencenumber="7"), old)).startswith("ok")
 
 
 @pytest.mark.parametrize(

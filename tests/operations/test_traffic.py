@@ -108,3 +108,11 @@ async def test_the_backlog_is_the_oldest_active_message_or_the_events_after_the_
     assert (rates["bookings"][1], rates["news/billing"][1]) == ("waiting for 3 h", "none")
     assert (rates["doors/$Default"][1], rates["rates/$Default"][1]) == ("25 events", "30 events")
     assert "session" in rates["stays"][1]
+
+
+@pytest.mark.parametrize("checkpoint", [10, 29, 5_000])
+async def test_a_checkpoint_beyond_the_hub_gives_no_backlog_figure(checkpoint: int) -> None:
+    """With the 20 events of another partition, these checkpoints would add up to a positive, zero and negative sum."""
+    app = FakeServices()
+    app.checkpoints["host/doors/$default/checkpoint/0"] = checkpoint
+    assert "run doctor" in (await rates_and_backlogs(app))["doors/$Default"][1]

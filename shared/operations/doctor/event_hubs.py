@@ -5,9 +5,10 @@ reader.
 """
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from typing import Any
 
 from ...app import Service
 from ...parking.reading import ParkedRows
@@ -28,6 +29,8 @@ _STALLED_AFTER = timedelta(minutes=10)
 
 It is longer than the time needed to process a batch of events, so a slow batch is not reported.
 """
+_CLOCK_TOLERANCE = timedelta(seconds=5)
+"""Allows for the different clocks of the hub and the storage account, and for blob times in whole seconds."""
 
 
 def checks(services: Services) -> Iterator[Check]:
@@ -52,13 +55,16 @@ async def _check_partition_count(services: Services, hub: str, number: int) -> N
 
 
 async def _check_progress(services: Services, hub: str, group: str) -> str:
-    """Check that every partition with unread events has an owner and is not stalled.
+    """Check that the checkpoints belong to this hub, and that partitions with unread events are owned and not stalled.
 
     A partition without unread events needs no owner, because an idle app scales to zero.
     """
+    states = await readings(services, hub, group)
     async with services.runtime.clients.brokers.event_hubs().client(hub) as client:
-        partitions = await asyncio.gather(*map(client.get_partition_properties, await client.get_partition_ids()))
-    now, states = datetime.now(UTC), await readings(services, hub, group)
+        properties = await client.get_eventhub_properties()
+        partitions = await asyncio.gather(*map(client.get_partition_properties, properties["partition_ids"]))
+    _check_checkpoints(states, partitions, properties["created_at"])
+    now = datetime.now(UTC)
     owned = [id for id, state in states.items() if state.owned_at and state.owned_at > now - _OWNERSHIP_EXPIRY]
     faults = []
     for each in partitions:
@@ -74,6 +80,24 @@ async def _check_progress(services: Services, hub: str, group: str) -> str:
     latest = max((state.read_at for state in states.values() if state.read_at), default=None)
     checkpoint = f"the last checkpoint is {age(latest, now)} old" if latest else "there is no checkpoint yet"
     return f"{len(owned)} of {len(partitions)} partitions have an owner now, and {checkpoint}"
+
+
+def _check_checkpoints(
+    states: Mapping[str, Reading], partitions: Sequence[Mapping[str, Any]], created_at: datetime
+) -> None:
+    """Fail if a checkpoint is left from an earlier hub, also when the new hub has already grown past it."""
+    stale = []
+    for each in partitions:
+        state = states.get(each["id"], Reading())
+        if state.is_beyond(each["last_enqueued_sequence_number"]):
+            stale.append(f"{state.blob} (at event {state.read:,}, beyond the end of the partition)")
+        elif state.read_at and state.read_at < created_at - _CLOCK_TOLERANCE:
+            stale.append(f"{state.blob} (older than the hub)")
+    if stale:
+        raise CheckFailed(
+            "The hub was recreated, and its old checkpoints make the app skip new events. Stop the app, delete these"
+            f" blobs from its storage account, and start it again: {'; '.join(stale)}"
+        )
 
 
 async def _check_parked_table(services: Services) -> None:
