@@ -1,10 +1,12 @@
 """The work that the app has left, across all scenarios."""
 
+import asyncio
 from dataclasses import dataclass
 
+from .bus import CLOCK_MARGIN_SECONDS
 from .database import count_documents
 from .stage import Stage
-from .standstill import until
+from .standstill import LONGEST_POLL_SECONDS, until
 
 OUTBOX_CONTAINERS = ("orders", "customers")
 _UNSENT = "SELECT VALUE COUNT(1) FROM c WHERE c.type = 'outbox' AND IS_DEFINED(c.unsent)"
@@ -34,6 +36,21 @@ async def until_drained(stage: Stage) -> None:
         return Backlog(waiting, sum(each.completed for each in entities), None if waiting else await unsent(stage))
 
     await until(look, lambda now: now.unsent == 0)
+
+
+async def return_released(stage: Stage) -> None:
+    """Until cancelled, expire the locks of released messages, which would otherwise stay away for a whole minute.
+
+    The clock moves only while the app is idle, so that no running invocation loses its lock.
+    """
+    await stage.bus.recovered.wait()
+    before = None
+    while True:
+        await asyncio.sleep(LONGEST_POLL_SECONDS)
+        now = None if (await stage.stack.host.status()).in_flight else await stage.stack.service_bus.statistics()
+        if now and now == before and any(each.locked for each in now.values()):
+            await stage.stack.service_bus.advance_clock(stage.topology.lock_seconds + CLOCK_MARGIN_SECONDS)
+        before = now
 
 
 async def handled(stage: Stage) -> int:

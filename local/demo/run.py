@@ -16,7 +16,7 @@ from local.stack import ControlFailed, Metric, PartFailed, Stack
 from local.stack.supervisor import TOPOLOGY
 
 from . import days, telemetry
-from .backlog import handled, until_drained
+from .backlog import handled, return_released, until_drained
 from .bus import Bus
 from .crash import Kills
 from .database import open_database
@@ -83,7 +83,7 @@ async def run(parameters: Parameters, directory: Path, *, verbose: bool = False)
             told=lambda part: progress.go_on(f" {part}"),
         ) as stack:
             progress.go_on(f" ({monotonic() - began:.0f} s)\n")
-            await while_whole(stack, _told_and_read(stories, stack, progress, found))
+            await while_whole(stack, _told_and_read(stories, stack, progress, found, directory))
             if verbose:
                 found.left = await left_for_people(stack, directory)
     except FAILURES as failure:
@@ -99,7 +99,7 @@ def ledger_of(balances: Sequence[Balance]) -> dict[str, Any]:
     return {name: value for balance in balances for name, value in balance.ledger.items()}
 
 
-async def _told_and_read(stories: Sequence[Story], stack: Stack, progress: Progress, found: Found) -> None:
+async def _told_and_read(stories: Sequence[Story], stack: Stack, progress: Progress, found: Found, logs: Path) -> None:
     """Tell the stories to their end, or as far as they go: the ledger then shows what is missing."""
     topology = read_topology(TOPOLOGY)
     async with (
@@ -107,7 +107,7 @@ async def _told_and_read(stories: Sequence[Story], stack: Stack, progress: Progr
         ServiceBusClient.from_connection_string(stack.service_bus.connection_string) as client,
     ):
         kills = Kills(stack, progress, [story.kills for story in stories])
-        stage = Stage(stack, topology, progress, database, Bus(stack.service_bus, client, topology), kills)
+        stage = Stage(stack, topology, progress, database, Bus(stack.service_bus, client, topology), kills, logs)
         try:
             await _tell([story for story in stories if story.outlook], stage)
         except Standstill as standstill:
@@ -131,10 +131,15 @@ async def _tell(stories: Sequence[Story], stage: Stage) -> None:
     async def state() -> str:
         return f"{await handled(stage):>7} of {total} messages ({counted(stage.kills.count, 'kill')})"
 
-    async with stage.progress.showing(state):
-        await together(stage.kills.run(), *(story.tell(stage) for story in stories))
-        await until_drained(stage)
-        await until(stage.stack.host.status, lambda host: not host.in_flight)
+    returning = asyncio.create_task(return_released(stage))
+    try:
+        async with stage.progress.showing(state):
+            await together(stage.kills.run(), *(story.tell(stage) for story in stories))
+            await until_drained(stage)
+            await until(stage.stack.host.status, lambda host: not host.in_flight)
+    finally:
+        returning.cancel()
+        await asyncio.gather(returning, return_exceptions=True)
 
 
 def why(failure: Exception, standstills: Sequence[str]) -> str:
@@ -156,6 +161,8 @@ def _report(stories: Sequence[Story], found: Found, directory: Path, progress: P
     (directory / TELEMETRY).write_text(telemetry.details(found.told), encoding="utf-8")
     ran = {story.name: balance for story, balance in zip(stories, found.balances, strict=True)}
     progress.say(f"\n{summary({story.name: ran[story.name].counts for story in stories if story.outlook})}\n")
+    for note in (note for each in found.balances for note in each.notes):
+        progress.say(note)
     wrong = [f"{name}: {fault}" for name, each in ran.items() for fault in (*differences(each.rows), *each.faults)]
     if found.standstills:
         progress.say("The run stalled. Planned messages that were not sent or processed count as lost.")

@@ -7,6 +7,7 @@ reads the evidence, and the rows of its ledger. `stories.py` lists them all.
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Protocol
 
 from azure.cosmos.aio import DatabaseProxy
@@ -36,6 +37,8 @@ class Stage:
     database: DatabaseProxy
     bus: Bus
     kills: Kills
+    logs: Path
+    """The folder for the logs of any process that a scenario starts."""
     charge_held: asyncio.Event = field(default_factory=asyncio.Event)
     """Set once the provider withholds its response. The outage follows, so that the two waits overlap."""
     orders_placed: asyncio.Event = field(default_factory=asyncio.Event)
@@ -65,6 +68,8 @@ class Balance:
     """The scenario's row in the summary."""
     faults: Sequence[str] = ()
     """What no row can say, one sentence each."""
+    notes: Sequence[str] = ()
+    """Measurements that are printed below the summary, one sentence each."""
 
 
 class Story(Protocol):

@@ -6,7 +6,7 @@ the waits that these cause: claim leases, timeouts and retry delays.
 
 from collections.abc import Callable, Sequence
 
-from . import days, orders, outbox, payments, prices, sessions, stream, web
+from . import days, deposits, orders, outbox, payments, prices, sessions, stream, web
 from .parameters import Parameters
 from .stage import Story
 
@@ -19,5 +19,6 @@ STORIES: Sequence[Callable[[Parameters], Story]] = (
     stream.StreamStory.drawn,
     days.DaysStory.drawn,
     prices.PriceStory.drawn,
+    deposits.DepositStory.drawn,
 )
 """Makes each from what a person asked for."""

@@ -46,13 +46,17 @@ async def test_a_small_run_loses_and_doubles_nothing(tmp_path: Path, capsys: pyt
     assert streamed["delivered"] > streamed["sent"]
     assert 0 < streamed["store_requests_per_event"] < 1
 
+    deposits = ledger["deposits"]
+    assert (deposits["applied_during_failures"], deposits["failing"]) == (100, 24)
+    assert 0 < deposits["store_requests_per_message_on_busy_key"] < 2
+
     lines = capsys.readouterr().out.replace(str(tmp_path), "local/.run").splitlines()
     screen = lines[next(n for n, line in enumerate(lines) if line.startswith("Scenario")) :]
     assert len(screen) < 24
     assert max(map(len, lines)) <= 80
     assert sum(line.startswith("Killed worker") for line in lines) == 2
     rows = [line.split()[-5:] for line in screen[1 : screen.index("")]]
-    assert [row[-2:] for row in rows] == [["0", "0"]] * 8
+    assert [row[-2:] for row in rows] == [["0", "0"]] * 9
     assert all(int(row[1]) > 0 for row in rows)
     assert rows[5][:3] == ["150", str(events.fates()[Fate.ABSORBED]), str(sum(streamed["parked"].values()))]
 
