@@ -4,15 +4,21 @@
 
 The consumer has the same marker cache as in `shared/app/consumers.py`. Its store keeps nothing, so all growth comes
 from the library. Each result size runs in its own process, and the table shows peak resident memory in MiB.
+
+The last row has troubled traffic: 16 messages at a time, half of them for one key, and 2% fail and are released.
 """
 
 import argparse
 import asyncio
+import itertools
 import json
 import resource
 import sys
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import suppress
+from dataclasses import replace
+from datetime import timedelta
 from multiprocessing import get_context
 from typing import Any
 
@@ -24,9 +30,13 @@ from shared.idempotency import (
     InboxMarker,
     Operation,
     Place,
+    PreconditionFailed,
+    Replace,
     RetentionWindow,
     UnitOfWork,
 )
+from shared.idempotency.errors import Released
+from shared.idempotency.retries.policy import QueueLimits
 
 DAY = RetentionWindow(86_400)
 RESULTS = (0, 1_000, 10_000)
@@ -37,6 +47,9 @@ _CACHE_SIZE = 10_000
 """The capacity of the marker cache. It is the same as in a real app (`shared/app/consumers.py`)."""
 _MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
 """One MiB in the unit of `ru_maxrss`, which is bytes on macOS and KiB on Linux."""
+_QUEUE = QueueLimits(max_deliveries=100, lock=timedelta(minutes=1))
+_FAILING_EVERY = 50
+_BUSY = "busy"
 
 
 class NullStore:
@@ -61,6 +74,26 @@ class NullStore:
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:  # noqa: ARG002
         return ["etag"] * len(operations)
+
+
+class OneBalanceStore(NullStore):
+    """Keeps only the balance of the busy key, so that concurrent messages for that key conflict."""
+
+    def __init__(self) -> None:
+        self._balance = Document("balance", {"id": "balance", "deposits": 0}, etag="0")
+
+    async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:  # noqa: ARG002
+        found = self._balance if (partition, id) == (_BUSY, "balance") else None
+        await asyncio.sleep(0)
+        return found
+
+    async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:  # noqa: ARG002
+        for index, operation in enumerate(operations):
+            if isinstance(operation, Replace):
+                if operation.etag != self._balance.etag:
+                    raise PreconditionFailed("The balance has changed.", index=index)
+                self._balance = Document("balance", operation.body, etag=str(operation.body["deposits"]))
+        return [self._balance.etag] * len(operations)
 
 
 def consumer(result_bytes: int) -> IdempotentConsumer[dict[str, Any]]:
@@ -97,17 +130,54 @@ async def _memory_after(subject: IdempotentConsumer[dict[str, Any]], stops: Sequ
     return samples
 
 
+def memory_in_trouble(stops: Sequence[int]) -> list[float]:
+    """Like `memory_after`, but with failing messages and a busy key."""
+    return asyncio.run(_memory_in_trouble(stops))
+
+
+async def _memory_in_trouble(stops: Sequence[int]) -> list[float]:
+    async def deposit(message: dict[str, Any], work: UnitOfWork) -> None:
+        balance = await work.get("balance") or {"id": "balance", "deposits": 0}
+        if message["fails"]:
+            raise KeyError("currency")
+        work.upsert(balance | {"deposits": balance["deposits"] + 1})
+
+    store = OneBalanceStore()
+    subject = replace(consumer(0), handler=deposit, store=store, partition=lambda each: each.partition_key)
+    numbers = itertools.count()
+    samples = []
+
+    async def fill_one_slot() -> None:
+        for n in numbers:
+            if n in stops:
+                samples.append(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / _MEBIBYTE)
+            if len(samples) == len(stops):
+                return
+            # The last messages are healthy, because a failing one is released only while the queue is busy.
+            fails = n % _FAILING_EVERY == 0 and n < stops[-1] - _FAILING_EVERY
+            body, key = json.dumps({"fails": fails}).encode(), _BUSY if n % 2 else str(n)
+            delivery = Delivery(source="notes", message_id=str(n), partition_key=key, body=body)
+            with suppress(Released):
+                await subject.consume_all([delivery], queue=_QUEUE)
+
+    await asyncio.gather(*(fill_one_slot() for _ in range(_QUEUE.slots)))
+    return samples
+
+
 def run(messages: int) -> None:
     stops = [*(stop for stop in STOPS if stop < messages), messages]
     rows = []
     for result_bytes in RESULTS:
         with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as alone:
             rows.append(alone.submit(memory_after, result_bytes, stops).result())
+    with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as alone:
+        troubled = alone.submit(memory_in_trouble, stops).result()
     print(file=sys.stderr)
     print("| bytes of a result |", " | ".join(f"{stop:,}" for stop in stops), "|")
     print("|---|" + "---|" * len(stops))
     for result_bytes, samples in zip(RESULTS, rows, strict=True):
         print(f"| {result_bytes:,} |", " | ".join(f"{mebibytes:.0f}" for mebibytes in samples), "|")
+    print("| 0, with failures and a busy key |", " | ".join(f"{mebibytes:.0f}" for mebibytes in troubled), "|")
 
 
 def main() -> None:

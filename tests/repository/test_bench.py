@@ -1,8 +1,10 @@
-"""Checks that the README tables match the recorded benchmark results, and that `make bench` runs every benchmark."""
+"""Checks the README's benchmark tables, the list of benchmarks, and the totals that the traffic benchmark verifies."""
 
 from pathlib import Path
 
-from bench import cost
+import pytest
+
+from bench import cost, traffic
 from bench.__main__ import MEASUREMENTS
 
 
@@ -15,3 +17,10 @@ def test_the_readme_tables_match_cost_json() -> None:
 def test_make_bench_runs_every_benchmark_module() -> None:
     files = Path(cost.ROOT, "bench").glob("[!_]*.py")
     assert {file.stem for file in files if "ArgumentParser(" in file.read_text()} == set(MEASUREMENTS)
+
+
+def test_the_traffic_benchmark_notices_a_deposit_on_the_wrong_account() -> None:
+    first, second = messages = traffic.deposits("clean", 2)
+    traffic.check_totals([{"account": each["account"], "deposits": 1} for each in (first, second)], messages)
+    with pytest.raises(ValueError, match="1 deposits are lost, and 1 doubled"):
+        traffic.check_totals([{"account": first["account"], "deposits": 2}], messages)
