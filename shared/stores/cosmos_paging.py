@@ -91,7 +91,8 @@ class Query:
         It uses them if `session` has none. `Session.prepare` cannot remove them from the requests of a sorted query,
         because the SDK does not call the request hook for those.
         """
-        if sdk_session := self.container.client_connection.session:
+        sdk_session: Any = self.container.client_connection.session
+        if sdk_session:
             with suppress(KeyError):  # The SDK raises this if it has no tokens for the container.
                 sdk_session.clear_session_token({"x-ms-alt-content-path": self.container.container_link})
 
