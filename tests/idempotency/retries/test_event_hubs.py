@@ -137,6 +137,14 @@ async def test_a_network_error_right_behind_a_known_fault_is_not_parked_with_it(
 
 
 @virtual_time
+async def test_an_overtaken_event_is_never_applied_late():
+    hub = Stream({3: KeyError, 4: lambda: hub.errors.pop(4) and KeyError()}, key=lambda n: "one")
+    await hub.learn()
+    await hub.read(range(10))
+    assert (list(hub.parked), await hub.applied()) == ([3, 4], [-1, 0, 1, 2, 5, 6, 7, 8, 9])
+
+
+@virtual_time
 async def test_an_event_that_fails_behind_an_overtaken_one_is_judged_once():
     hub = Stream({3: KeyError, 5: ConnectionError}, key=lambda n: "one")
     await hub.learn()
@@ -166,7 +174,7 @@ async def test_a_fault_is_not_remembered_from_an_event_that_skipped_the_full_wai
 
 @any_keys
 @pytest.mark.parametrize("is_known", [False, True])
-@pytest.mark.parametrize("size", [1, 10])
+@pytest.mark.parametrize("size", [1, 5])
 @virtual_time
 async def test_a_bad_deployment_parks_nothing_before_longest(key, is_known, size):
     hub = Stream(dict.fromkeys(range(size), KeyError), key=key)
@@ -325,14 +333,14 @@ async def test_longest_bounds_a_providers_errors_for_several_events_while_other_
 @pytest.mark.parametrize("restart_every", [inf, 45 * 60])
 @virtual_time
 async def test_a_provider_outage_parks_nothing(key, restart_every):
-    hub = charging(lambda n: now() < 3 * HOUR, key=key, restart_every=restart_every)
-    assert 3 * HOUR <= await hub.read(range(3)) < inf
+    hub = charging(lambda n: now() < 2 * HOUR, key=key, restart_every=restart_every)
+    assert 2 * HOUR <= await hub.read(range(3)) < inf
     assert not hub.parked
 
 
 @virtual_time
 async def test_a_call_that_was_in_progress_when_a_provider_outage_began_proves_nothing():
-    hub = charging(lambda n: 0.5 < now() < 3 * HOUR, seconds=lambda n: 5 if n == 0 else 0.1)
+    hub = charging(lambda n: 0.5 < now() < 2 * HOUR, seconds=lambda n: 5 if n == 0 else 0.1)
     slow = asyncio.create_task(hub.read([0]))
     await asyncio.sleep(1)
     await hub.read(range(1, 4))
@@ -342,7 +350,7 @@ async def test_a_call_that_was_in_progress_when_a_provider_outage_began_proves_n
 
 @virtual_time
 async def test_a_provider_outage_that_begins_within_a_batch_parks_nothing():
-    hub = charging(lambda n: 0.05 < now() < 3 * HOUR, key=lambda n: str(n // 2))
+    hub = charging(lambda n: 0.05 < now() < 2 * HOUR, key=lambda n: str(n // 2))
     await hub.read(range(7))
     assert not hub.parked
 

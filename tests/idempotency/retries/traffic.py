@@ -29,7 +29,6 @@ class Cost:
     """The longest delay of a message that would have succeeded when it arrived, in seconds."""
     lost: int
     """Dead-lettered messages that would have succeeded later."""
-    releases: int
 
 
 def transient() -> TransientFailure:
@@ -64,6 +63,7 @@ TRAFFIC = {
     "all transient for 25 min": Traffic(steady(0.1, 30), transient, outage(1500)),
     "quiet, all transient for 25 min": Traffic(steady(0.01, 30), transient, outage(1500)),
     "all transient for 3 h": Traffic(steady(0.02, 185), transient, outage(10800)),
+    "5 % transient for 2 h": Traffic(steady(0.25, 125), transient, outage(7200, every(20))),
     "all raise for 5 s": Traffic(steady(10, 1.5), KeyError, outage(5)),
     "all raise for 5 s, 7 deliveries used": Traffic(steady(10, 1.5), KeyError, outage(5), used=7),
     "all raise for 25 min": Traffic(steady(0.2, 30), KeyError, outage(1500)),
@@ -94,4 +94,4 @@ def cost(name: str, max_deliveries: int, instances: int = 1, *, release: bool = 
     run_virtually(run())
     unaffected = [n for n in queue.completed if not traffic.fails(n, traffic.arrivals[n] + WORK)]
     delay = max((queue.completed[n] - traffic.arrivals[n] for n in unaffected), default=0)
-    return Cost(delay, sum(not traffic.fails(n, inf) for n in queue.dead), len(queue.released))
+    return Cost(delay, sum(not traffic.fails(n, inf) for n in queue.dead))
