@@ -6,6 +6,7 @@ from xdist.scheduler import LoadFileScheduling
 
 GROUPS = (
     "acceptance/test_(crashes|http|orders|outbox.py|payments|prices|replay|sessions|stock|stream)",
+    "acceptance/test_fatal_messages",
     "distribution/",
     "acceptance/test_runbook",
     "simulation/test_schedules_together",

@@ -77,6 +77,7 @@ class ConsumerFactory:
     hook: Hook
     clock: Clock
     random: Callable[[], float]
+    invocation_limit: float | None = None
 
     def consumer(self, declaration: ConsumerDeclaration) -> Consumer:
         """Build the consumer. Raises `ValueError` for options that cannot be combined."""
@@ -117,6 +118,7 @@ class ConsumerFactory:
             line=self._line(declaration),
             cache=CompletedMarkers(cache_size, retention.duration) if cache_size else None,
             traceparent=self.telemetry.traceparent,
+            invocation_limit=self.invocation_limit,
         )
 
     def transport(self, declaration: ConsumerDeclaration, consumer: Consumer) -> Declared:

@@ -5,11 +5,17 @@ as `extensions:servicebus:prefetchcount`.
 """
 
 import json
+import math
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 _MAX_BYTES = 256 * 1024
+_DEFAULT_TIMEOUT = 1800.0
+"""The host's default on every plan except the classic Consumption plan, where it is five minutes."""
+_MARGIN = 60.0
+_TIME_SPAN = re.compile(r"(?:([0-9]{1,5})[.:])??([0-9]{1,2}):([0-9]{1,2})(?::([0-9]{1,2}(?:\.[0-9]{1,7})?))?")
+"""A .NET `TimeSpan`: optional days, hours, minutes and optional seconds. A number alone counts days."""
 _OVERRIDE = "azurefunctionsjobhost:"
 # Both patterns capture strings in order to keep them. A string or comment may lack its end, so that no text is scanned
 # twice.
@@ -29,6 +35,21 @@ def read_host_settings(environment: Mapping[str, str], folder: Path | None = Non
         return _read_file(Path(folder or app_folder or ".", "host.json")) | _overrides(environment)
     except (OSError, ValueError, RecursionError):
         return None
+
+
+def invocation_limit(environment: Mapping[str, str]) -> float:
+    """Return the seconds after which an invocation's handlers must end, shortly before the host's `functionTimeout`.
+
+    The remaining time is for a commit, for an external call that is in progress, and for reporting the failure.
+    """
+    text = (read_host_settings(environment) or {}).get("functiontimeout", "").strip()
+    if text in ("-1", "-1.00:00:00"):
+        return math.inf
+    seconds = _DEFAULT_TIMEOUT
+    if parts := _TIME_SPAN.fullmatch(f"{text}.0:0" if text.isdecimal() else text):
+        days, hours, minutes, rest = (float(part or 0) for part in parts.groups())
+        seconds = ((days * 24 + hours) * 60 + minutes) * 60 + rest or _DEFAULT_TIMEOUT
+    return seconds - min(_MARGIN, seconds / 5)
 
 
 def _read_file(path: Path) -> dict[str, str]:

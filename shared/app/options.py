@@ -73,6 +73,9 @@ class ConsumerOptions(TypedDict, total=False):
     holding: Holding
     """Pass `Holding(longest=...)` to set how long a failing message is retried. With `release=False`, `seconds=` or
     `tries=`, a failing message always waits inside its invocation, even if that keeps other messages waiting."""
+    timeout: timedelta | float
+    """The longest time for one run of the handler, as a `timedelta` or in seconds. It is then cancelled, which counts
+    as an unexpected exception. By default, handlers are cancelled shortly before the host's `functionTimeout`."""
     check_first: bool
     """Pass True to read the marker before the handler runs, so that a copy of a finished message does not run it. This
     costs one more request for each new message. By default, a copy may run the handler without any result."""

@@ -27,6 +27,7 @@ from .declarations import ConsumerDeclaration, ResourceDeclaration
 from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
 from .handles import Container, Dependency, Table
+from .host_settings import invocation_limit
 
 if TYPE_CHECKING:
     from ..stores.table import TableStore
@@ -97,6 +98,7 @@ class Runtime:
             hook=self._hook,
             clock=adapters.clock,
             random=adapters.random,
+            invocation_limit=invocation_limit(environment),
         )
         self.relays = {name: self._relay(declarations.containers[name]) for name in declarations.relay_functions}
         self.consumers: dict[str, Declared] = (

@@ -7,6 +7,7 @@ of its bindings: no `functools.wraps`, no defaults, and `typing.List` instead of
 import json
 import typing
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from functools import cache
 from typing import Any
 
@@ -78,9 +79,11 @@ class _Functions:
         match self._runtime.consumers[declaration.name]:
             case service_bus.QueueConsumer() | service_bus.SubscriptionConsumer() as subscribed:
                 limits = queue_limits(declaration, self._runtime.topology, self._runtime.environment)
-                self._service_bus(name, subscribed, None if self._runtime.declarations.hand_wired else limits)
+                self._service_bus(
+                    name, self._counting_crashes(subscribed), None if self._runtime.declarations.hand_wired else limits
+                )
             case event_hubs.StreamConsumer() as stream:
-                self._event_hub(name, stream, declaration.group)
+                self._event_hub(name, self._counting_crashes(stream), declaration.group)
             case http.HttpConsumer() as exposed:
                 self._route(*route, lambda request: http.consume(exposed, request))
             case webhooks.WebhookConsumer() as webhook:
@@ -135,6 +138,12 @@ class _Functions:
             return func.HttpResponse(text(), mimetype="application/json")
 
         self._route("openapi", endpoint.route, ["GET"], endpoint.auth_level, respond)
+
+    def _counting_crashes[T: service_bus.Subscribed[Any] | event_hubs.StreamConsumer[Any]](self, declared: T) -> T:
+        """Only a function counts crashes. Commands and tests use the same consumer, and must write no records."""
+        if self._runtime.declarations.hand_wired or not hasattr(declared.consumer, "counts_crashes"):
+            return declared
+        return replace(declared, consumer=replace(declared.consumer, counts_crashes=True))
 
     def _service_bus(self, name: str, subscribed: service_bus.Subscribed[Any], limits: QueueLimits | None) -> None:
         async def function(message: func.ServiceBusMessage, settlement: Settlement) -> None:

@@ -51,6 +51,7 @@ from .hooks import (
     RelayRetrying,
     Retrying,
     SettlementFailed,
+    StillRunning,
     StoreCall,
     silent,
 )
@@ -178,6 +179,7 @@ __all__ = [
     "State",
     "Step",
     "StepState",
+    "StillRunning",
     "Store",
     "StoreCall",
     "StoredClaim",

@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from datetime import timedelta
 
 from .clock import Clock, SystemClock
 from .delivery_state import DeliveryState, reporting
@@ -26,6 +27,8 @@ from .retries.classification import ExceptionTypes, check_transient
 from .retries.loop import Retries
 from .retries.policy import Holding, QueueLimits
 from .store import Store
+from .supervision.crashes import Crashes
+from .supervision.time_limit import check_timeout, deadlines_of
 from .turns import Turns
 
 _MAX_BODY_BYTES = 1024 * 1024
@@ -98,6 +101,12 @@ class IdempotentConsumer[M]:
     """The limits for retrying a failing message."""
     stream: bool = False
     """Whether deliveries come from an event hub, where one failing event stops its whole hub partition."""
+    timeout: timedelta | float | None = None
+    """The longest time for one run of the handler, as a `timedelta` or in seconds."""
+    invocation_limit: float | None = None
+    """Seconds from the start of an invocation until its handlers are cancelled."""
+    counts_crashes: bool = False
+    """Whether redelivered messages are recorded in the store while they run, to find one that kills the worker."""
     transient: ExceptionTypes = ()
     """Exception types of the handler that mean "retry later", like `TransientFailure`."""
     dispatch: Callable[[Sequence[Unsent]], None] | None = None
@@ -114,6 +123,7 @@ class IdempotentConsumer[M]:
     """Receives telemetry events."""
     random: Callable[[], float] = random.random
     """Uniform in [0, 1): jitter."""
+    crashes: Crashes | None = field(init=False, repr=False, compare=False)
     _retries: Retries = field(init=False, repr=False, compare=False)
     _turns: Turns = field(init=False, repr=False, compare=False, default_factory=Turns)
     _sessions: Sessions[M] | None = field(init=False, repr=False, compare=False)
@@ -126,17 +136,26 @@ class IdempotentConsumer[M]:
         if len({effect.name for effect in self.effects}) < len(self.effects):
             raise ValueError(f"{self.name} declares two effects with the same name. Rename one.")
         check_transient(self.transient)
+        check_timeout(self.timeout)
+        object.__setattr__(self, "crashes", Crashes(self.name, self.store, self.clock) if self.counts_crashes else None)
         object.__setattr__(self, "_sessions", Sessions(self, self.line) if self.line else None)
         object.__setattr__(self, "_retries", Retries(self, may_overtake=not self.effects))
 
-    async def consume(self, delivery: Delivery, *, patience: float = _PATIENCE) -> Outcome:
+    @property
+    def is_timed(self) -> bool:
+        return self.timeout is not None or self.invocation_limit is not None
+
+    async def consume(
+        self, delivery: Delivery, *, patience: float = _PATIENCE, started: float | None = None
+    ) -> Outcome:
         """Process a delivery with an effectively-once result.
 
         `patience` is the retry budget in seconds; keep the message locked for that long. When it runs out, the
         `TransientFailure` or unexpected exception is raised, and the message must be redelivered. `Rejected` and `Busy`
-        are returned, not raised: do not acknowledge them as processed.
+        are returned, not raised: do not acknowledge them as processed. `started` is when the invocation began on the
+        clock's monotonic scale, if that was before this call.
         """
-        (outcome,) = await self._process([delivery], patience, None)
+        (outcome,) = await self._process([delivery], patience, None, started)
         return outcome
 
     async def consume_all(
@@ -148,21 +167,21 @@ class IdempotentConsumer[M]:
         `consume`, after all partitions have finished; committed deliveries are duplicates on the retry. A caller that
         passes `queue` must also handle `Released`.
         """
-        return await self._process(deliveries, patience, queue)
+        return await self._process(deliveries, patience, queue, None)
 
     async def _process(
-        self, deliveries: Sequence[Delivery], patience: float, queue: QueueLimits | None
+        self, deliveries: Sequence[Delivery], patience: float, queue: QueueLimits | None, started: float | None
     ) -> list[Outcome]:
-        trusted, deadline = self.trust_original_message_id, self.clock.monotonic() + patience
+        trusted, deadlines = self.trust_original_message_id, deadlines_of(self, patience, started)
         states = [DeliveryState(identified(each, self.name, trusted), each) for each in deliveries]
         if self.line or (self.versions and self.versions.strict):
             queue = None  # a message that waits for an earlier one would use up its deliveries
 
         async def run(some: Sequence[DeliveryState]) -> None:
-            invocation = Invocation(self, self._turns, deadline)
-            await self._retries.run(some, invocation.try_once, deadline, queue)
+            invocation = Invocation(self, self._turns, self.crashes, deadlines)
+            await self._retries.run(some, invocation.try_once, deadlines.retries, queue)
             await invocation.release_claims()
 
         with reporting(states, self.name, self.clock, self.hook):
-            await (self._sessions.run(states, run, deadline) if self._sessions else run(states))
+            await (self._sessions.run(states, run, deadlines.retries) if self._sessions else run(states))
         return [state.result() for state in states]

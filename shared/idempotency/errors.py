@@ -125,6 +125,23 @@ class Blocked(Rejection):
     reason = Reason.BLOCKED
 
 
+class HandlerTimeout(TimeoutError):
+    """The handler was cancelled because it ran for too long. This counts as an unexpected exception."""
+
+    def __init__(self, seconds: float, place: str) -> None:
+        super().__init__(f"The handler was cancelled after {round(seconds, 1):g} s. It was waiting in {place}.")
+        self.seconds = seconds
+
+
+def ordinary(error: Exception | SystemExit) -> Exception:
+    """Convert `SystemExit` to an unexpected exception. The host does not restart a worker that exits with code 0."""
+    if isinstance(error, Exception):
+        return error
+    bug = RuntimeError("The app's code raised SystemExit, for example by calling sys.exit().")
+    bug.__cause__ = error
+    return bug.with_traceback(error.__traceback__)
+
+
 def rejection_of(reason: Reason, description: str) -> Rejection:
     """Rebuild a rejection from its stored reason and description."""
     return next(kind for kind in Rejection.__subclasses__() if kind.reason is reason)(description)

@@ -96,6 +96,19 @@ class Parked:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class StillRunning:
+    """Hook event: a handler has run for a minute, or for twice as long as when it was last reported."""
+
+    consumer: str
+    delivery: Delivery
+    key: str | None
+    """The digest of the message's deduplication key."""
+    seconds: float
+    waiting_at: str
+    """The function and line of the app's code at which the handler is waiting."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Held:
     """Hook event: an invocation ends with an unexpected exception, so its message will be redelivered."""
 
@@ -254,6 +267,7 @@ type Event = (
     | StoreCall
     | SettlementFailed
     | Parked
+    | StillRunning
     | Held
     | LineBroken
     | EffectDone

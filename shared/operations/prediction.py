@@ -28,7 +28,7 @@ from ..idempotency import (
     UnitOfWork,
     silent,
 )
-from ..idempotency.retries.history import place_of
+from ..idempotency.places import place_of
 from ..idempotency.store import MOST_PLACES
 from ..idempotency.store_features import read_across, read_many
 from ..transports.consuming import Consumes

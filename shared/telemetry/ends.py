@@ -17,6 +17,7 @@ from ..idempotency import (
     Stale,
     TransientFailure,
 )
+from ..idempotency.errors import HandlerTimeout
 
 
 class End(StrEnum):
@@ -87,9 +88,9 @@ def those_behind(event: LineBroken) -> str:
 
 
 def text_of(error: Exception) -> str:
-    """Return the exception's class name, plus its text if it is a `TransientFailure`.
+    """Return the exception's class name, plus its text if it is a `TransientFailure` or a handler's timeout.
 
     The text of any other exception is left out, because it may quote the message body.
     """
     kind = type(error).__name__
-    return f"{kind}: {error}" if isinstance(error, TransientFailure) else kind
+    return f"{kind}: {error}" if isinstance(error, TransientFailure | HandlerTimeout) else kind

@@ -20,6 +20,7 @@ from ..idempotency import (
     Rejected,
     Retrying,
     SettlementFailed,
+    StillRunning,
     StoreCall,
 )
 from . import effect_lines, outbox_lines
@@ -58,6 +59,8 @@ def _level(event: Event) -> int:
             return logging.ERROR
         case DeliveryEnded(outcome=Rejected()) | Retrying() | SettlementFailed() | Parked() | LineBroken():
             return logging.WARNING
+        case StillRunning():
+            return logging.WARNING
         case DeliveryEnded():
             return logging.INFO
         case EffectDone() | ClaimLeft():
@@ -89,6 +92,8 @@ def _message(event: Event, fields: Fields) -> str:
             return f"{event.consumer}: {event.reason} blocks the session of {which}. {behind}"
         case LineBroken():
             return f"{event.consumer}: the session continues without {which}: {event.reason}"
+        case StillRunning():
+            return f"{event.consumer}: {which} has been running for {event.seconds:.0f} s, in {fields['waitingAt']}"
         case Held():
             cause = f"probably because of the {fault_in(event)}"
             return f"{event.consumer}: {which} has been failing for {event.seconds:.0f} s, {cause}: {why}"
@@ -120,6 +125,13 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
                 "delay": round(event.delay, 4),
                 "released": True if event.released else None,
                 "error": bounded_text(text_of(event.cause)),
+            }
+        case StillRunning():
+            return {
+                "consumer": event.consumer,
+                **_delivery_fields(event.delivery, event.key),
+                "seconds": round(event.seconds, 4),
+                "waitingAt": bounded_text(event.waiting_at),
             }
         case Held():
             return {

@@ -169,7 +169,13 @@ class Sandbox:
             return await faked.handler(message, work)
 
         return replace(
-            faked, handler=handler, holding=_FAIL_FAST, cache=None, dispatch=None, traceparent=producers_trace
+            faked,
+            handler=handler,
+            holding=_FAIL_FAST,
+            invocation_limit=None,
+            cache=None,
+            dispatch=None,
+            traceparent=producers_trace,
         )
 
     async def _pass_gate(self, call: Call) -> Any:

@@ -7,6 +7,7 @@ it raises, and the trigger's unlimited retry policy runs the same batch again wh
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import assert_never
 
 import azure.functions as func
@@ -21,6 +22,7 @@ from ..idempotency import (
     Stale,
     TransientFailure,
 )
+from ..idempotency.supervision.crashes import Crashes
 from .consuming import Consumes
 from .event_batch import Arrival, arrivals_in
 from .observation import Observe, unobserved
@@ -91,16 +93,27 @@ async def _consume[C: Consumes](
     subscribed: StreamConsumer[C], events: Sequence[func.EventHubEvent], context: func.Context
 ) -> None:
     # A retried batch was probably processed in part. With `attempt` above 1, the consumer looks for each event's
-    # deduplication marker before it runs the handler.
+    # deduplication marker before it runs the handler, and records the run in case it kills the worker.
     attempt = context.retry_context.retry_count + 1
-    consumer = subscribed.consumer
-    received = arrivals_in(
+    read = partial(
+        arrivals_in,
         events,
         hub=subscribed.hub,
-        attempt=attempt,
         keyless=subscribed.keyless,
-        max_body_bytes=consumer.max_body_bytes,
+        max_body_bytes=subscribed.consumer.max_body_bytes,
     )
+    received = read(attempt=attempt)
+    crashes = getattr(subscribed.consumer, "crashes", None)
+    if not (received and isinstance(crashes, Crashes)):
+        await _process(subscribed, received)
+        return
+    async with crashes.first_batch(received[0].position.partition) as batch:
+        outcomes = await _process(subscribed, read(attempt=2) if batch.follows_a_crash and attempt == 1 else received)
+        batch.had_new_events = any(isinstance(outcome, Processed) for outcome in outcomes)
+
+
+async def _process[C: Consumes](subscribed: StreamConsumer[C], received: Sequence[Arrival]) -> Sequence[Outcome]:
+    consumer = subscribed.consumer
     arrivals = [arrival for arrival in received if is_for(consumer.name, arrival.delivery)]
     deliveries = [arrival.delivery for arrival in arrivals]
     with subscribed.observe(consumer.name, subscribed.hub, deliveries):
@@ -110,6 +123,7 @@ async def _consume[C: Consumes](
             # Report a rejected event only when it is first saved, so that re-reading a stream does not repeat alerts.
             if parked and await subscribed.parking.park(parked):
                 consumer.hook(Parked(consumer=consumer.name, delivery=parked.delivery, reason=parked.reason))
+    return outcomes
 
 
 def parked_event(consumer: str, arrival: Arrival, outcome: Outcome) -> ParkedEvent | None:

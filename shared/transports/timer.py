@@ -108,9 +108,10 @@ async def catch_up[M](subscribed: CatchUpConsumer[M]) -> int:
     time that failed.
     """
     consumer, done = subscribed.consumer, 0
+    started = consumer.clock.monotonic()
     async with aclosing(subscribed.due(consumer.clock.now())) as occurrences:
         async for occurrence in occurrences:
-            _raise_unless_finished(await consumer.consume(occurrence.delivery(), patience=PATIENCE))
+            _raise_unless_finished(await consumer.consume(occurrence.delivery(), patience=PATIENCE, started=started))
             done += 1
             if done == _MAX_OCCURRENCES:
                 break

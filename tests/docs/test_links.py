@@ -15,6 +15,7 @@ def test_failure_modes_names_every_crash_test_and_no_other():
     crashes = ("test_crashes", "test_death_before_settlement", "test_stream_crashes", "test_outages")
     published = ("test_outbox", "test_outbox_outages", "test_payments")
     files = (*crashes, *published, "test_sessions", "test_prices", "test_http_failures", "test_timers")
+    files += ("test_fatal_messages",)
     assert named == names_of_tests_in(*(f"tests/acceptance/{file}.py" for file in files))
 
 

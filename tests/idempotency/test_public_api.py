@@ -129,6 +129,7 @@ API = {
     "State",
     "Step",
     "StepState",
+    "StillRunning",
     "Store",
     "StoreCall",
     "StoredClaim",

@@ -14,7 +14,7 @@ from typing import Any
 from ..clock import until_done
 from ..config import ConsumerConfig
 from ..conflicts import MarkerConflict
-from ..errors import CommitConflict, Doubtful, Rejection, TransientFailure
+from ..errors import CommitConflict, Doubtful, Rejection, TransientFailure, ordinary
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import Claim, EffectRecord
 from ..markers.placement import marker_in
@@ -26,6 +26,14 @@ _RENEWALS_PER_LEASE = 3
 
 class CallTimeout(TransientFailure):
     """A call was cancelled without a response. Its request may still reach the provider."""
+
+
+async def _without_exit[R](call: Awaitable[R]) -> R:
+    """Await a call in a task of its own, where `SystemExit` would stop the event loop."""
+    try:
+        return await call
+    except SystemExit as error:
+        raise ordinary(error) from error
 
 
 def provider_failure(description: str) -> TransientFailure:
@@ -119,7 +127,7 @@ class Lease[M]:
         with a worker that takes over the claim. Both cases raise `CallTimeout`. Raises `MarkerConflict` if another
         worker has already taken over the claim.
         """
-        clock, task = self._config.clock, asyncio.ensure_future(call)
+        clock, task = self._config.clock, asyncio.ensure_future(_without_exit(call))
         timeout = deadline.total_seconds()
         timeout_at = clock.monotonic() + timeout
         pause = self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE

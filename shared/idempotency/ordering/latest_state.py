@@ -15,7 +15,7 @@ from functools import partial
 from ..clock import Clock, SystemClock
 from ..delivery_state import DeliveryState, reporting
 from ..documents.ids import document_id
-from ..errors import CommitConflict, Doubtful, IdentityMismatch, Malformed, TooLarge, TransientFailure
+from ..errors import CommitConflict, Doubtful, IdentityMismatch, Malformed, TooLarge, TransientFailure, ordinary
 from ..hooks import Hook, silent
 from ..identity.delivery import Delivery
 from ..identity.named import named_partition
@@ -27,6 +27,7 @@ from ..retries.policy import Holding, QueueLimits
 from ..serialization import to_json
 from ..store import Body, Create, Replace, Store
 from ..store_features import latest_bookmark
+from ..supervision.crashes import Crashed, Crashes
 from .version_numbers import VERSION, version_fields, version_number
 
 _MAX_CONCURRENT_WRITES = 8
@@ -102,18 +103,22 @@ class LatestStateConsumer[M]:
     """The limits for retrying a failing event."""
     stream: bool = False
     """Whether deliveries come from an event hub, where one failing event stops its whole hub partition."""
+    counts_crashes: bool = False
+    """Whether redelivered messages are recorded in the store while they run, to find one that kills the worker."""
     clock: Clock = field(default_factory=SystemClock)
     """The source of time."""
     hook: Hook = silent
     """Receives telemetry events."""
     random: Callable[[], float] = random.random
     """Returns a uniform random number in [0, 1), which adds jitter to retries."""
+    crashes: Crashes | None = field(init=False, repr=False, compare=False)
     _retries: Retries = field(init=False, repr=False, compare=False)
     _known: OrderedDict[_Place, _StoredVersion] = field(
         init=False, repr=False, compare=False, default_factory=OrderedDict
     )
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "crashes", Crashes(self.name, self.store, self.clock) if self.counts_crashes else None)
         object.__setattr__(self, "_retries", Retries(self))
 
     async def consume_all(
@@ -131,8 +136,14 @@ class LatestStateConsumer[M]:
 
     async def _try_once(self, delivery_states: Sequence[DeliveryState], deadline: float) -> None:
         by_place: dict[_Place, list[_Candidate]] = {}
-        for candidate in filter(None, map(self._parse_candidate, delivery_states)):
-            by_place.setdefault(candidate.place, []).append(candidate)
+        backoff = Backoff(deadline, self.clock, self.random)
+        for delivery_state in delivery_states:
+            if self.crashes and self.crashes.must_record(delivery_state.delivery):
+                candidate = await self._parse_recorded(self.crashes, delivery_state, backoff)
+            else:
+                candidate = self._parse_candidate(delivery_state)
+            if candidate:
+                by_place.setdefault(candidate.place, []).append(candidate)
         write_slots = asyncio.Semaphore(_MAX_CONCURRENT_WRITES)
 
         async def write(candidates: Sequence[_Candidate]) -> None:
@@ -158,6 +169,18 @@ class LatestStateConsumer[M]:
                     older.delivery_state.outcome = _not_newer(older.state, candidate.state.order)
                 return
 
+    async def _parse_recorded(self, crashes: Crashes, state: DeliveryState, backoff: Backoff) -> _Candidate | None:
+        """Parse a redelivered event with a record in the store. If the database stays unavailable, this raises."""
+        while True:
+            try:
+                async with crashes.attempt(state.delivery):
+                    return self._parse_candidate(state)
+            except Crashed as rejection:
+                state.fail(rejection)
+                return None
+            except TransientFailure as failure:
+                await self.clock.sleep(backoff.delay_after(failure))
+
     def _parse_candidate(self, delivery_state: DeliveryState) -> _Candidate | None:
         """Parse an event. If that fails, record the failure and return None."""
         delivery = delivery_state.delivery
@@ -172,8 +195,8 @@ class LatestStateConsumer[M]:
             state = self.state(self.parse(delivery))
             state = State(to_json(state.document), state.order)
             return _Candidate(delivery_state, (partition, document_id(state.document["id"])), state)
-        except Exception as error:  # noqa: BLE001 - the error fails only this event
-            delivery_state.fail(error)
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - the error fails only this event
+            delivery_state.fail(ordinary(error))
         return None
 
     async def _write_if_newer(self, candidate: _Candidate, backoff: Backoff) -> Outcome:

@@ -11,8 +11,8 @@ from ..errors import CommitConflict, Contended, Failed, Reason, Rejection, Trans
 from ..hooks import LineBroken
 from ..identity.named import named_partition
 from ..outcome import Duplicate, Rejected, Stale
+from ..places import place_of
 from ..retries.backoff import Backoff
-from ..retries.history import place_of
 from ..store import Create, Document, Replace, Store
 from ..store_features import read_latest
 from .sessions import AWAITED, AfterRejection, Line, LineFull, line_id, with_missing, without_done

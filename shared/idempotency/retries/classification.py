@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from ..errors import Rejection, Superseded, TransientFailure
+from ..errors import Rejection, Superseded, TransientFailure, ordinary
 
 type ExceptionTypes = Sequence[type[Exception]]
 
@@ -18,7 +18,7 @@ def check_transient(types: object) -> None:
         )
 
 
-def classify(error: Exception | asyncio.CancelledError, transient: ExceptionTypes) -> Exception:
+def classify(error: Exception | SystemExit | asyncio.CancelledError, transient: ExceptionTypes) -> Exception:
     """Return the exception that decides the outcome. Groups are unwrapped, and declared types become transient.
 
     A cancellation is raised again if the invocation itself is being cancelled.
@@ -29,6 +29,8 @@ def classify(error: Exception | asyncio.CancelledError, transient: ExceptionType
         bug = RuntimeError("The handler awaited a task or future that was cancelled.")
         bug.__cause__ = error
         return bug.with_traceback(error.__traceback__)
+    if isinstance(error, SystemExit):
+        return ordinary(error)
     if isinstance(error, ExceptionGroup):
         return min((classify(each, transient) for each in error.exceptions), key=_finality)
     if isinstance(error, tuple(transient)) and not isinstance(error, TransientFailure | Rejection | Superseded):

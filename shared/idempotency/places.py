@@ -1,0 +1,26 @@
+"""Names the line of the app's own code at which a handler failed or is waiting."""
+
+import sys
+import traceback
+from collections.abc import Sequence
+from types import FrameType
+
+
+def place_of(error: Exception) -> str:
+    """Name the exception's class and line. Its text is left out, because it may quote the message."""
+    kind = f"{type(error).__module__}.{type(error).__qualname__}".removeprefix("builtins.")
+    line = innermost_own_line(list(traceback.walk_tb(error.__traceback__)))
+    return f"{kind} in {line}" if line else kind
+
+
+def innermost_own_line(stack: Sequence[tuple[FrameType, int]]) -> str | None:
+    """Name the innermost function outside a library. `stack` holds frames and line numbers, outermost first."""
+    if not stack:
+        return None
+    frame, line = ([each for each in stack if not _is_library(each[0])] or stack)[-1]
+    return f"{frame.f_globals.get('__name__', '?')}.{frame.f_code.co_qualname}, line {line}"
+
+
+def _is_library(frame: FrameType) -> bool:
+    package = frame.f_globals.get("__name__", "").partition(".")[0]
+    return package in sys.stdlib_module_names or "site-packages" in frame.f_code.co_filename
