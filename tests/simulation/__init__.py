@@ -2,6 +2,8 @@
 
 Read `world.py` first. `python -m tests.simulation --help` says how to search further and how to replay.
 
+The families in `plan.CONTENDED` cover calls that take turns and share commits, and messages that are released.
+
 * `plan`: what one run consists of: workers, consumers, messages. `steps`: what handlers do, and how to check it.
 * `process`, `database`, `broker`: the parts of a world; `faults`: what may go wrong in it.
 * `outbox`: the relay beside the workers, with faults and invariants of its own.

@@ -1,8 +1,10 @@
 """Deliberate breaks of the core, each with the family of plans in which the simulation has to notice it.
 
-They replace what will stay where it is: methods of the front door's classes, and the store between core and database.
+Most replace a method of a public class, or the store between the core and the database. Those for groups and releases
+replace internal functions, because no public name has that behaviour.
 """
 
+import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -28,14 +30,27 @@ from shared.idempotency import (
     Operation,
     Origin,
     Outgoing,
+    Processed,
     Refused,
+    Rejection,
     Replace,
     TransientFailure,
     UnitOfWork,
     Unsent,
     Upsert,
+    batch,
+    committer,
+    turns,
 )
+from shared.idempotency.committer import Committer
+from shared.idempotency.delivery_state import DeliveryState
+from shared.idempotency.documents.merging import merge
+from shared.idempotency.documents.reads import Reads
+from shared.idempotency.outbox.stored_messages import ready_to_commit
+from shared.idempotency.retries import loop, policy
+from shared.idempotency.retries.policy import Action, decide
 from shared.relay.relay import OutboxRelay
+from shared.testing.loop import Loop
 
 from .database import MARKER
 from .outbox import Relay
@@ -49,7 +64,7 @@ class Break:
     """One way to break the core."""
 
     family: str
-    of: type
+    of: object
     """What is broken,"""
     method: str
     """where,"""
@@ -305,6 +320,83 @@ def _recall_for_ever(self: CompletedMarkers, partition: str, key: str, now: date
     return _recall(self, partition, key, datetime(2000, 1, 1, tzinfo=UTC))
 
 
+_add, _commit_group, _commit_in_order = Committer.add, Committer.commit, Committer._commit_in_order
+_use_turn, _result = turns._Queue.use_turn, DeliveryState.result
+
+
+async def _later_units_committed(self: Committer[Any], units: list[Any]) -> None:
+    await _commit_in_order(self, units)
+    failed = next((unit for unit in units if not unit.is_committed), None)
+    await _commit_in_order(
+        self, [unit for unit in units if failed and unit.reads is not failed.reads and not unit.is_committed]
+    )
+
+
+async def _later_failures_kept(self: Committer[Any]) -> None:
+    failures = [(unit, unit.failure) for unit in self._units if unit.failure]
+    await _commit_group(self)
+    for unit, failure in failures:
+        unit.failure = failure
+
+
+async def _failed_group_forgotten(self: Committer[Any]) -> None:
+    self._is_broken = False
+    await _commit_group(self)
+
+
+def _merged_without_etag(earlier: Sequence[Operation], later: Sequence[Operation]) -> list[Operation] | None:
+    merged = merge(earlier, later)
+    return merged and [_replace_unchecked(each) for each in merged]
+
+
+def _merged_with_last_etag(earlier: Sequence[Operation], later: Sequence[Operation]) -> list[Operation] | None:
+    return list(later) if isinstance(later[-1], Replace) else merge(earlier, later)
+
+
+def _merged_with_last_condition(earlier: Sequence[Operation], later: Sequence[Operation]) -> list[Operation] | None:
+    return list(later) if isinstance(later[-1], Upsert) else merge(earlier, later)
+
+
+def _rejected_at_once(self: Committer[Any], unit: Any) -> None:
+    if self.is_shared and isinstance(unit.failure, Rejection):
+        unit.message.state.fail(unit.failure)
+    _add(self, unit)
+
+
+async def _cancels_the_commit(self: Any, *arguments: Any) -> Any:
+    try:
+        return await _use_turn(self, *arguments)
+    except asyncio.CancelledError:
+        if self._committing:
+            self._committing.cancel()
+        raise
+
+
+def _timer_that_never_fires(self: Loop, *_: Any) -> Any:
+    return self.call_soon(lambda: None)
+
+
+def _numbered_within_units(operations: Sequence[Operation], *arguments: Any) -> list[Operation]:
+    return [
+        replace(new, body={**new.body, "sequence": old.body["sequence"]}) if new is not old else new
+        for old, new in zip(operations, ready_to_commit(operations, *arguments), strict=True)
+    ]
+
+
+async def _never_confirmed(self: Reads) -> None:
+    """Accept whatever a lagging replica has returned."""
+
+
+def _release_acknowledged(self: DeliveryState) -> Any:
+    return Processed(None) if self.is_released else _result(self)
+
+
+def _released_on_last_delivery(failing: policy.Situation, holding: policy.Holding) -> Action:
+    queue = failing.busy_queue
+    is_last = queue and failing.deliveries == queue.max_deliveries
+    return decide(replace(failing, deliveries=failing.deliveries - 1) if is_last else failing, holding)
+
+
 BREAKS = {
     "a commit without its marker": Break("inbox", InboxMarker, "with_marker", _unmarked),
     "an entity without its marker": Break("entity", EntityAsMarker, "with_marker", _unmarked_entity),
@@ -351,4 +443,22 @@ BREAKS = {
     "a version left out of the commit": Break("order", Process, "commit", _version_left_out),
     "a state that does not check what it replaces": Break("order", Process, "commit", _committing(_state_unchecked)),
     "a create that does not check": Break("inbox", Process, "commit", _committing(_create_unchecked)),
+    "later units committed after an earlier one fails": Break(
+        "turns", Committer, "_commit_in_order", _later_units_committed
+    ),
+    "later failures kept after an earlier unit fails": Break(
+        "turns", Committer, "commit", _later_failures_kept, seed=4
+    ),
+    "a lost turn committed after its group fails": Break("turns", Committer, "commit", _failed_group_forgotten, seed=3),
+    "writes merged without an ETag": Break("turns", batch, "merge", _merged_without_etag),
+    "writes merged under the last ETag": Break("turns", batch, "merge", _merged_with_last_etag),
+    "a condition lost in a merge with an upsert": Break("turns", batch, "merge", _merged_with_last_condition, seed=9),
+    "a rejection final before earlier writes commit": Break("turns", Committer, "add", _rejected_at_once, seed=5),
+    "a member that cancels the shared commit": Break("turns", turns._Queue, "use_turn", _cancels_the_commit, seed=2),
+    "a handler that never loses its turn": Break("turns", Loop, "call_later", _timer_that_never_fires),
+    "messages numbered within each unit": Break("turns", committer, "ready_to_commit", _numbered_within_units),
+    "a rejection that rests on a lagging replica": Break("turns", Reads, "confirm", _never_confirmed),
+    "a released message acknowledged": Break("releases", DeliveryState, "result", _release_acknowledged),
+    "a release on the last delivery": Break("releases", loop, "decide", _released_on_last_delivery, seed=8),
+    "a release during an outage": Break("releases", TransientFailure, "is_outage", False),
 }

@@ -12,7 +12,7 @@ from shared.stores.memory import MemoryStore
 
 MARKER = "marker"
 """The member of a document that carries a marker."""
-_START = datetime(2026, 1, 31, 12, tzinfo=UTC)
+START = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
 class Outage(TransientFailure):
@@ -39,7 +39,7 @@ class Time:
         self.seconds = 0.0
 
     def now(self, ahead: float = 0.0) -> datetime:
-        return _START + timedelta(seconds=self.seconds + ahead)
+        return START + timedelta(seconds=self.seconds + ahead)
 
     def monotonic(self) -> float:
         return self.seconds

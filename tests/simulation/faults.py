@@ -95,8 +95,41 @@ def _may_land_late(world: "World", point: Point) -> bool:
     return world.payments.takes_late_ones
 
 
+def _after(seconds: float) -> Callable[["World", Point], None]:
+    """The event loop's time passes, and the response arrives in the same iteration as the timers that are due."""
+
+    def happen(world: "World", point: Point) -> None:
+        world.advance_loop(seconds)
+        world.go(point)
+
+    return happen
+
+
+def _cancelled(world: "World", point: Point) -> None:
+    world.cancel_a_call(point.call.process, iterations=0)
+
+
+def _cancelled_after(world: "World", point: Point) -> None:
+    """The cancellation arrives while the response is being handled, for example while a turn is passed on."""
+    world.go(point)
+    world.cancel_a_call(point.call.process, iterations=world.choices.pick(6))
+
+
+def _outage(world: "World", point: Point) -> None:
+    world.begin_outage()
+    world.go(point)
+
+
+def _is_contended(world: "World", point: Point) -> bool:
+    return world.plan.is_contended
+
+
+def _has_a_queue(world: "World", point: Point) -> bool:
+    return world.plan.queue is not None
+
+
 FAULTS = (
-    Fault("throttled", ("read", "commit", "claimed", "charge", "ask"), _throttled),
+    Fault("throttled", ("read", "bookmark", "commit", "claimed", "charge", "ask"), _throttled),
     Fault("answer lost", ("commit", "charge"), _answer_lost),
     Fault("request lost", ("commit", "charge"), _request_lost),
     Fault("commit lands late", ("commit",), _lands_late),
@@ -111,6 +144,11 @@ FAULTS = (
     Fault("charge lands late", ("charge",), _lands_late, _may_land_late),
     Fault("crash in the charge, which lands late", ("charge",), _crash_on_the_way, _may_land_late),
     Fault("crash after the charge", ("charge",), _crash_after),
+    Fault("slow response", ("read", "hang"), _after(0.15), _is_contended),
+    Fault("very slow response", ("read", "commit", "hang"), _after(1.0), _is_contended),
+    Fault("a call is cancelled", ("read", "commit", "hang"), _cancelled, _is_contended),
+    Fault("a call is cancelled after a response", ("read", "commit"), _cancelled_after, _is_contended),
+    Fault("outage", ("read", "commit"), _outage, _has_a_queue),
 )
-_KINDS = ("read", "claimed", "commit", "sleep", "charge", "ask", "settle")
+_KINDS = ("read", "bookmark", "claimed", "commit", "sleep", "hang", "charge", "ask", "settle")
 AT = {kind: [fault for fault in FAULTS if kind in fault.at] for kind in _KINDS}

@@ -1,5 +1,6 @@
 """What must hold in every schedule: one effect a message, no outcome that the store contradicts, an end for all."""
 
+from asyncio import CancelledError
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence, Set
 from dataclasses import dataclass
@@ -13,16 +14,18 @@ from shared.idempotency import (
     Duplicate,
     Holding,
     Marker,
+    Operation,
     Processed,
     Reason,
     Rejected,
     Stale,
     TransientFailure,
 )
+from shared.idempotency.errors import Released
 
 from .broker import Copy
 from .database import MARKER, Commit, Database, Outage, Snapshot
-from .plan import Consumer, Plan, Provider
+from .plan import LOCK, Consumer, Plan, Provider
 from .process import Call
 from .steps import FAILING, REFUSING, redo
 
@@ -70,6 +73,10 @@ class Oracle:
         self._proofs: defaultdict[Identity, list[Proof]] = defaultdict(list)
         self._writers: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
         """By partition and document: the tags of those who ever wrote it."""
+        self._states: defaultdict[str, list[dict[str, list[str]]]] = defaultdict(lambda: [{}])
+        """The tags of each partition's documents after each message, also in the middle of a commit."""
+        self._first_states: dict[Call, dict[str, int]] = {}
+        """The position of each partition's current state when a call started."""
         self._known = {
             (message.partition, message.digest(consumer.name), message.fingerprint): message.tag(consumer.name)
             for consumer in plan.consumers
@@ -79,6 +86,19 @@ class Oracle:
     def window_closed(self) -> None:
         """Every marker has expired by now."""
         self._window += 1
+
+    def started(self, call: Call) -> None:
+        self._first_states[call] = {partition: len(states) - 1 for partition, states in self._states.items()}
+
+    def runs(self, call: Call, copy: Copy) -> None:
+        """Count the runs that are repeated because they read writes that were never committed."""
+        self._told["unit: discarded"] += not self._has_read_committed(call, copy)
+
+    def _has_read_committed(self, call: Call, copy: Copy, *, recent: bool = False) -> bool:
+        """Return whether all that the last run read was committed. If `recent`, it was current during the call."""
+        partition = copy.message.partition
+        states = self._states[partition][self._first_states[call].get(partition, 0) if recent else 0 :]
+        return all(any(state.get(id) == tags for state in states) for id, tags in call.read.get(copy, {}).items())
 
     # After every commit
 
@@ -93,11 +113,15 @@ class Oracle:
         for marker in new_markers(commit):
             self._marked(call, commit.partition, marker)
             result: Any = marker.result
-            for verb, id, _ in result["did"]:
+            for verb, id, seen in result["did"]:
                 self._told[f"did: {verb}"] += 1
-                self._writers[commit.partition, id].add(result["tag"])
+                if verb not in ("look", "guard"):
+                    self._writers[commit.partition, id].add(result["tag"])
+                if verb == "look" and not any(state.get(id) == seen for state in self._states[commit.partition]):
+                    raise Violation(f"{result['tag']} saw {seen} in {id}, which was never committed")
             if wrong := redo(tags, result["tag"], result["did"]):
                 raise Violation(f"an update is lost: {wrong}")
+            self._states[commit.partition].append(dict(tags))
         if _tags(commit.after) != tags:
             raise Violation(f"a commit left {_tags(commit.after)}, and its markers account for {tags}")
         self._markers_stay(commit)
@@ -130,11 +154,30 @@ class Oracle:
         """Every end of a call agrees with the store."""
         if len(call.ends) != len(call.copies):
             raise Violation(f"{len(call.ends)} of {len(call.copies)} ends were told")
-        if call.error and not any(end.error is call.error for end in call.ends.values()):
+        if not call.error and list(call.outcomes) != [end.outcome for _, end in sorted(call.ends.items())]:
+            raise Violation(f"{call} returned {call.outcomes}, which is not what the hook was told")
+        if isinstance(call.error, Released):
+            self._may_be_released(call)
+        elif isinstance(call.error, CancelledError):
+            if not call.is_cancelled:
+                raise Violation(f"{call} was ended by another call's cancellation")
+        elif call.error and not any(end.error is call.error for end in call.ends.values()):
             raise Violation(f"a call ended in {call.error!r}, and none of its deliveries did") from call.error
         for position, copy in enumerate(call.copies):
             if not _waits_behind_another(call, position):
                 self._agrees(call, copy, call.ends[position])
+
+    def _may_be_released(self, call: Call) -> None:
+        queue, attempt = self._plan.queue, call.deliveries[0].attempt
+        if not (queue and call.was_busy and call.released):
+            raise Violation(f"{call} was released without a failure on a busy queue")
+        if any(isinstance(end.error, Outage) for end in call.ends.values()):
+            raise Violation(f"{call} was released because of a database outage")
+        is_bug = all(type(failure) is ZeroDivisionError for failure in call.released.values())
+        if queue.max_deliveries - attempt < (1 if is_bug else 10):
+            raise Violation(f"{call} was released on delivery {attempt} of {queue.max_deliveries}")
+        self._told["released: bug" if is_bug else "released: transient failure"] += 1
+        self._told["released: within the last ten deliveries"] += queue.max_deliveries - attempt < 10
 
     def _agrees(self, call: Call, copy: Copy, end: DeliveryEnded) -> None:
         name = _name(end)
@@ -142,7 +185,13 @@ class Oracle:
         proofs = self._proofs[self._identity(copy)]
         current = [proof for proof in proofs if copy.consumer.entities or proof.window == self._window]
         same = [proof for proof in current if str(proof.marker.fingerprint) == copy.message.fingerprint]
+        if name in (Reason.REFUSED, "Stale", Reason.FAILED, "ZeroDivisionError"):
+            is_confirmed = self._plan.bookmarks and name in (Reason.REFUSED, "Stale")
+            if not self._has_read_committed(call, copy, recent=is_confirmed):
+                raise Violation(f"{copy} ended as {name} after reading {call.read[copy]}, which is not what was stored")
         match end.outcome:
+            case None if isinstance(end.error, CancelledError):
+                fits = call.is_cancelled
             case Processed() | Stale() if copy.consumer.latest:
                 # Behind a newer one of its own call, which has failed: all of them come again.
                 gives_way = isinstance(end.outcome, Stale) and call.error is not None
@@ -177,14 +226,17 @@ class Oracle:
             ) from end.error
 
     def _has_failed_for_long(self, call: Call, copy: Copy) -> bool:
-        """Return whether the message has been failing for `Holding.longest`."""
-        now = call.process.monotonic()
+        """Return whether the message has been failing for `Holding.longest`, here or by its age and deliveries."""
+        now, lock = call.process.monotonic(), LOCK.total_seconds()
+        age = now + call.process.skew + copy.message.earlier_deliveries * lock
+        if self._plan.queue and call.was_busy and min(age, (call.deliveries[0].attempt - 1) * lock) >= _LONGEST:
+            return True
         return now - call.process.failing_since.get((copy.consumer, copy.message), now) >= _LONGEST
 
     def _is_anothers(self, call: Call, copy: Copy) -> bool:
         """Whether another delivery of the message in this call may have done the work: it says so, or does not know."""
         return any(
-            isinstance(end.outcome, Processed) or isinstance(end.error, TransientFailure)
+            isinstance(end.outcome, Processed) or isinstance(end.error, TransientFailure | CancelledError)
             for position, end in call.ends.items()
             if self._identity(call.copies[position]) == self._identity(copy)
         )
@@ -247,7 +299,7 @@ class Oracle:
     def finished(self, copies: Sequence[Copy]) -> None:
         """Nothing waits and nothing is on its way: all copies have ended, and none of them without effect or reason."""
         for copy in copies:
-            if copy.outcome is None:
+            if copy.outcome is None and not copy.is_exhausted:
                 raise Violation(f"{copy} has no end")
             has_proof = copy.consumer.latest or self._proofs[self._identity(copy)]
             if isinstance(copy.outcome, (Processed, Duplicate)) and not has_proof:
@@ -294,6 +346,12 @@ def _is_same(one: Any, other: Any) -> bool:
 def is_proof(stored: Any) -> bool:
     """Whether a document's marker says that a message is done, and not only claimed."""
     return bool(stored) and "claim" not in stored
+
+
+def calls_in(operations: Sequence[Operation]) -> set[int]:
+    """Return the numbers of the calls whose new markers are among the operations."""
+    markers = (each.body.get(MARKER) for each in operations if isinstance(each, Create))
+    return {stored["result"]["call"] for stored in markers if is_proof(stored)}
 
 
 def new_markers(commit: Commit) -> Iterator[Marker]:

@@ -2,17 +2,22 @@
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from datetime import timedelta
 from functools import cache, cached_property
 
 from shared.idempotency import DeduplicationKey, Delivery, Fingerprint
+from shared.idempotency.retries.policy import QueueLimits
 from shared.testing.choices import Choices
 
-from .steps import STEPS
+from .database import START
 
 WINDOW = 10 * 86_400
 """Seconds that a marker lives: longer than any run, unless the plan closes the window."""
 SOURCE = "simulation"
+LOCK = timedelta(minutes=5)
+CONTENDED = ("turns", "batch turns", "releases")
+"""The families in which one process runs three or more calls on one partition."""
 FAMILIES = (
     "inbox",
     "entity",
@@ -24,6 +29,7 @@ FAMILIES = (
     "immediate",
     "effects",
     "order",
+    *CONTENDED,
 )
 """Kinds of plans; each lets other things vary."""
 
@@ -71,6 +77,8 @@ class Message:
     """0 and 1 say different things; 2 is not JSON."""
     steps: tuple[tuple[str, str], ...]
     """What it makes handlers do: verb and document."""
+    earlier_deliveries: int = 0
+    """How often it was delivered before the run, once in each lock period."""
 
     @cached_property
     def body(self) -> bytes:
@@ -95,7 +103,12 @@ class Message:
 
     def delivery(self, attempt: int) -> Delivery:
         return Delivery(
-            source=SOURCE, message_id=self.id, body=self.body, attempt=attempt, partition_key=self.partition
+            source=SOURCE,
+            message_id=self.id,
+            body=self.body,
+            attempt=attempt,
+            partition_key=self.partition,
+            enqueued_at=START - self.earlier_deliveries * LOCK,
         )
 
     def verbs(self) -> frozenset[str]:
@@ -139,6 +152,14 @@ class Plan:
     """Who charges for messages, if anybody does."""
     immediate: bool = False
     """Whether workers send what they publish right after the commit."""
+    is_contended: bool = False
+    """Whether the time of the event loop can pass, and single calls can be cancelled."""
+    starts_in_turns: bool = False
+    """Whether each process starts as if it had just had a conflict on partition p."""
+    bookmarks: bool = False
+    """Whether the store offers `latest_bookmark`, so that a rejection must not rest on a lagging replica."""
+    queue: QueueLimits | None = None
+    """If set, calls may release messages, and the broker dead-letters a message after its last delivery."""
 
     def __str__(self) -> str:
         lines = [
@@ -146,6 +167,9 @@ class Plan:
             f"patience {self.patience:g} s" + (", all sent again after the window" if self.window else "")
         ]
         lines += [f"charged by {self.provider}"] if self.provider else []
+        lines += ["the store offers its latest bookmark"] if self.bookmarks else []
+        lines += ["calls take turns from the start"] if self.starts_in_turns else []
+        lines += [str(self.queue)] if self.queue else []
         for each in self.consumers:
             placement = "EntityAsMarker" if each.entities else "LatestStateConsumer" if each.latest else "InboxMarker"
             shared = "shared " if each.shared_cache else ""
@@ -158,6 +182,8 @@ class Plan:
 
 def draw(family: str, choices: Choices) -> Plan:
     """A plan of a family."""
+    if family in CONTENDED:
+        return _draw_contended(family, choices)
     several = family in ("consumers", "windows")
     publishes, charges = family in ("outbox", "immediate"), family == "effects"
     placements = {"inbox": (False,), "batches": (False,), "entity": (True,), "entity batches": (True,)}
@@ -217,7 +243,52 @@ def draw(family: str, choices: Choices) -> Plan:
     )
 
 
-_COMMON = tuple(verb for verb in STEPS if verb not in ("refuse", "fail", "publish", "charge"))
+def _draw_contended(family: str, choices: Choices) -> Plan:
+    """Draw a plan in which most messages update document x, and do something else before or after that."""
+
+    def among[T](options: Sequence[T]) -> T:
+        return options[choices.pick(len(options))]
+
+    releases, batch = family == "releases", among({"turns": (1,), "batch turns": (2, 3)}.get(family, (1, 1, 2)))
+    consumer = Consumer("a", among((False, True)), batch, cache=among((0, 8)), shared_cache=False)
+    slots, most = among((3, 4, 6)), among((12, 10, 24)) if releases else 0
+    others = (*_OTHER_VERBS, *("stall", "fail", "later") * 4) if releases else _OTHER_VERBS
+    publishes, fills = among((False, False, True)), among((False,) * 15 + (True,))
+    sends = []
+    for number in range(1, among((4, 5, 6)) + batch):
+        steps, id = [(among(_CONTENDED_VERBS), "x")], f"m{number}"
+        if verb := among(others):
+            is_entity = consumer.entities and verb != "overwrite" and number > 2
+            steps.insert(among((1, 0)), (verb, among(("y", "y", "a-m2")) if is_entity else "y"))
+        steps += [("publish", "")] * (publishes and among((1, 2))) + [("fill", "")] * (fills and among((1, 0)))
+        message = Message(among(("p",) * 7 + ("q",)) if batch > 1 else "p", id, 0, tuple(steps))
+        if releases and verb in ("stall", "fail", "later"):
+            message = replace(message, earlier_deliveries=among((most - 2, most - 1, most - 10, max(most - 12, 0))))
+        sends.append(message)
+    for _ in range(choices.pick(3)):
+        again = replace(among(sends), content=among((0, 0, 0, 0, 1, 2)))
+        sends.insert(len(sends) - choices.pick(len(sends)), again)
+    return Plan(
+        consumers=(consumer,),
+        sends=tuple(sends),
+        skews=among(((0,), (0,), (30, -30))),
+        slots=slots,
+        patience=among((0.0, 2.0) if releases else (5.0, 0.0)),
+        faults=among((2, 1, 3, 5)),
+        window=False,
+        immediate=publishes and among((False, True)),
+        is_contended=True,
+        starts_in_turns=among((False, True, True)),
+        bookmarks=among((False, True)),
+        queue=QueueLimits(max_deliveries=most, lock=LOCK, slots=slots) if releases else None,
+    )
+
+
+_COMMON = (
+    "add", "touch", "create", "put", "remove", "pass_by", "twice", "claim", "stumble", "refuse_if", "give_way", "later"
+)  # fmt: skip
+_CONTENDED_VERBS = (*("add",) * 8, "twice", "remove", "touch", "guard", "overwrite", "refuse_if", "look")
+_OTHER_VERBS = (*("",) * 6, *_COMMON, "add", "claim", "claim", "hang", "hang", "guard", "overwrite", "refuse", "fail")
 _VERBS = (*_COMMON, *_COMMON, *("add", "remove", "twice", "claim") * 2, "refuse", "fail")
 
 

@@ -24,6 +24,7 @@ from shared.idempotency import (
     Malformed,
     Marker,
     Operation,
+    Outcome,
     Place,
     Refused,
     RetentionWindow,
@@ -56,8 +57,19 @@ class Call:
     started: float
     ends: dict[int, DeliveryEnded] = field(default_factory=dict)
     """What the hook was told, by the delivery's position."""
-    error: Exception | None = None
+    outcomes: Sequence[Outcome] = ()
+    """What was returned."""
+    error: BaseException | None = None
     """What was raised."""
+    is_cancelled: bool = False
+    is_running: bool = True
+    """Whether the consumer has yet to return or raise."""
+    read: dict[Copy, dict[str, list[str] | None]] = field(default_factory=dict)
+    """The tags that the last run of each copy's handler read, by document."""
+    released: dict[Copy, Exception] = field(default_factory=dict)
+    """The copies that the hook reported as released, with their failures."""
+    was_busy: bool = False
+    """Whether the process had half of its slots in use at some time during the call."""
     lock_lost: bool = False
     """Whether its copies are on their way again: what becomes of the call settles nothing."""
     seen: dict[str, int] = field(default_factory=dict)
@@ -80,7 +92,7 @@ class Point:
     """Where a call waits for the schedule."""
 
     kind: str
-    """`read`, `claimed`, `commit`, `sleep`, `charge`, `ask` or `settle`."""
+    """`read`, `bookmark`, `claimed`, `commit`, `sleep`, `hang`, `charge`, `ask` or `settle`."""
     call: Call
     future: asyncio.Future[Any]
     partition: str = ""
@@ -150,6 +162,9 @@ class Process:
         self._consumers: dict[str, IdempotentConsumer[Any] | LatestStateConsumer[Any]] = {}
         self._cache: CompletedMarkers | None = None
         self.dead = False
+        self.on_run: Callable[[Call, Copy], None] = lambda call, copy: None
+        """Is called before each run of a handler."""
+        self.latest_bookmark: Callable[[str], Awaitable[str]] | None = None
         self.dispatch: Callable[[Sequence[Unsent]], None] | None = None
 
     def die(self) -> None:
@@ -217,6 +232,8 @@ class Process:
     def _parse(self, delivery: Delivery) -> tuple[Copy, dict[str, Any]]:
         call = CALL.get()
         copy = call.copies[_position(call, delivery)]
+        self.on_run(call, copy)
+        call.read[copy] = {}
         try:
             return copy, steps.parse(delivery)
         except Malformed:
@@ -226,6 +243,7 @@ class Process:
     async def _handle(self, message: tuple[Copy, dict[str, Any]], work: UnitOfWork) -> Any:
         copy, body = message
         tag, entity = copy.message.tag(copy.consumer.name), copy.consumer.entity(copy.message.id)
+        steps.READ.set(CALL.get().read[copy])
         try:
             return await steps.obey(body, tag, entity, work) | {"call": CALL.get().number}
         except (Refused, Superseded, ZeroDivisionError):
@@ -241,6 +259,8 @@ class Process:
             failure = event.outcome if isinstance(event.outcome, Busy) else event.error
         else:
             failure = event.cause
+            if event.released:
+                call.released[call.copies[position]] = failure
         if failure and not isinstance(failure, Outage):
             self.failing_since.setdefault((call.consumer, call.copies[position].message), call.started)
 
@@ -252,6 +272,9 @@ class Process:
 
     async def sleep(self, seconds: float) -> None:
         await self._at("sleep", until=self._time.seconds + seconds)
+
+    async def hang(self) -> None:
+        await self._at("hang")
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
         found: Mapping[str, Document] = await self._at("read", partition=partition, ids=(id,), bookmark=bookmark)
@@ -266,6 +289,10 @@ class Process:
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         """Each partition shows itself at a moment of its own."""
         return {place: found for place in places if (found := await self.read(*place))}
+
+    async def ask_for_bookmark(self, partition: str) -> str:
+        bookmark: str = await self._at("bookmark", partition=partition)
+        return bookmark
 
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
         found: Sequence[tuple[str, Document]] = await self._at("claimed", between=(since, until))

@@ -32,9 +32,14 @@ type Step = Callable[[str, str, UnitOfWork], Awaitable[Did | None]]
 """From a document's id, the message's tag and the unit of work to what was done; None when that is nothing."""
 
 
-async def _tags(id: str, work: UnitOfWork) -> list[str] | None:
-    found = await work.get(id)
-    return None if found is None else found["tags"]
+READ: ContextVar[dict[str, list[str] | None]] = ContextVar("read")
+"""The tags that this run of the handler has read, by document."""
+
+
+async def _tags(id: str, work: UnitOfWork, *, for_update: bool = False) -> list[str] | None:
+    found = await work.get(id, for_update=for_update)
+    tags = READ.get()[id] = None if found is None else found["tags"]
+    return tags
 
 
 async def add(id: str, tag: str, work: UnitOfWork) -> Did:
@@ -72,14 +77,14 @@ async def create(id: str, tag: str, work: UnitOfWork) -> Did:
 
 async def claim(id: str, tag: str, work: UnitOfWork) -> Did:
     """Create, and refuse when the document is there."""
-    if await work.get(id):
+    if await _tags(id, work):
         raise Refused("taken")
     return await create(id, tag, work)
 
 
 async def stumble(id: str, tag: str, work: UnitOfWork) -> Did:
     """Create, and fail with a programming error when the document is there."""
-    if await work.get(id):
+    if await _tags(id, work):
         raise ZeroDivisionError
     return await create(id, tag, work)
 
@@ -101,7 +106,7 @@ async def remove(id: str, tag: str, work: UnitOfWork) -> Did | None:
 
 async def pass_by(id: str, tag: str, work: UnitOfWork) -> Did | None:
     """Create a document and delete it again, unless it is there."""
-    if await work.get(id):
+    if await _tags(id, work):
         return None
     work.create({"id": id, "tags": [tag]})
     work.delete(id)
@@ -138,13 +143,13 @@ async def refuse(id: str, tag: str, work: UnitOfWork) -> None:
 
 async def refuse_if(id: str, tag: str, work: UnitOfWork) -> None:
     """Refuse when the document is there, and write nothing because of it."""
-    if await work.get(id):
+    if await _tags(id, work):
         raise Refused("not while it is there")
 
 
 async def give_way(id: str, tag: str, work: UnitOfWork) -> None:
     """Be superseded when the document is there."""
-    if await work.get(id):
+    if await _tags(id, work):
         raise Superseded("a later one was here")
 
 
@@ -165,11 +170,46 @@ async def later(id: str, tag: str, work: UnitOfWork) -> None:
         raise TransientFailure("not yet")
 
 
+async def stall(id: str, tag: str, work: UnitOfWork) -> None:
+    """Raise a transient failure on every run."""
+    raise TransientFailure("still not")
+
+
+HANG: ContextVar[Callable[[], Awaitable[None]]] = ContextVar("hang")
+
+
+async def hang(id: str, tag: str, work: UnitOfWork) -> None:
+    """Wait until the schedule lets the handler continue."""
+    await HANG.get()()
+
+
+async def look(id: str, tag: str, work: UnitOfWork) -> Did:
+    """Read a document, so that the result depends on it although no ETag protects it."""
+    return ["look", id, await _tags(id, work)]
+
+
+async def guard(id: str, tag: str, work: UnitOfWork) -> Did:
+    """Make the commit conditional on a document without changing it."""
+    return ["guard", id, await _tags(id, work, for_update=True)]
+
+
+async def overwrite(id: str, tag: str, work: UnitOfWork) -> Did:
+    """Write a document that other messages also write, without reading it."""
+    work.upsert({"id": id, "tags": [tag]})
+    return ["put", id, None]
+
+
+async def fill(id: str, tag: str, work: UnitOfWork) -> None:
+    """Write so many documents that two such messages do not fit into one batch."""
+    for number in range(50):
+        work.upsert({"id": f"{number}-of-{tag}"})
+
+
 STEPS: Mapping[str, Step] = {
     step.__name__: step
     for step in (
         add, touch, create, put, remove, pass_by, twice, claim, stumble, refuse_if, give_way, later, refuse, fail,
-        publish, charge
+        publish, charge, stall, hang, look, guard, overwrite, fill
     )
 }  # fmt: skip
 REFUSING = frozenset({"claim", "refuse_if", "refuse"})
@@ -195,7 +235,7 @@ async def obey(message: Mapping[str, Any], tag: str, entity: str | None, work: U
 def redo(documents: dict[str, list[str]], tag: str, did: list[Did]) -> str | None:
     """Do again, on the tags of documents by id, what a handler says that it did. What does not fit, or None."""
     for verb, id, seen in did:
-        if verb not in ("put", "publish", "charge") and documents.get(id) != seen:
+        if verb not in ("put", "publish", "charge", "look") and documents.get(id) != seen:
             return f"{tag} saw {seen} in {id} and changed {documents.get(id)}"
         match verb:
             case "write" | "put":

@@ -5,26 +5,38 @@ one of these goes on, a copy is delivered, a commit that was on its way lands, o
 always what has waited longest, so that without any numbers everything goes on in turn and comes to an end.
 """
 
+import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import count
 from typing import Any, NamedTuple
 
-from shared.idempotency import Busy, CommitConflict, IdempotentConsumer, Refused, TransientFailure, reconcile
+from shared.idempotency import (
+    Busy,
+    CommitConflict,
+    IdempotentConsumer,
+    Reason,
+    Refused,
+    Rejected,
+    TransientFailure,
+    reconcile,
+)
+from shared.idempotency.documents.merging import UNCOMMITTED
+from shared.idempotency.errors import Released
 from shared.testing.choices import Choices
 from shared.testing.loop import Loop
 
 from . import faults
 from .broker import Broker, Copy
-from .database import Database, Time
-from .oracle import Oracle, Violation
+from .database import Database, Outage, Time
+from .oracle import Oracle, Violation, calls_in
 from .order import Order
 from .outbox import Outbox
 from .payments import Payments
-from .plan import WINDOW, Plan, Provider
+from .plan import LOCK, WINDOW, Plan, Provider
 from .process import CALL, Call, Point, Process
-from .steps import BEEN_HERE, IDS, PAY
+from .steps import BEEN_HERE, HANG, IDS, PAY
 
 MOST_STEPS = 3_000
 """More than the longest run there is that comes to an end."""
@@ -34,6 +46,8 @@ _BEFORE_BUGS_COME_AGAIN = 900.0
 """Seconds until what a programming error has ended is delivered again: a message is held for an hour in all."""
 _BEFORE_THE_BUSY_COME_AGAIN = 15.0
 """Seconds until a message is delivered again that another worker had claimed."""
+_OUTAGE_REQUESTS = 10
+"""An outage lasts until this many requests to the database have failed."""
 
 type Option = tuple[str, Callable[..., None], Any]
 """What may happen next: its name, what does it, and to what."""
@@ -62,20 +76,24 @@ class World:
         """What happened, in order."""
         self.time = Time()
         self.database = Database(self.time)
-        self.broker = Broker()
+        self.broker = Broker(plan.queue.max_deliveries if plan.queue else None)
         self.late: list[Point] = []
         """Commits on their way whose callers have been told otherwise, or are dead."""
-        self.processes = [self._process(number) for number in range(len(plan.skews))]
         self.payments = Payments(plan.provider or Provider(honours_keys=True, can_be_asked=True), self.database)
         self.order = Order(plan, self.told)
         self.oracle = Oracle(plan, self.database, self.told, self.payments.declined, self.order.overtaken)
-        self._choices = choices
+        self.processes = [self._process(number) for number in range(len(plan.skews))]
+        self.choices = choices
         self._tell = tell
         self._loop = Loop()
         self.outbox = Outbox(self.database, self.time, self._loop, self.told, immediate=plan.immediate)
         self._points: list[Point] = []
         self._resting: list[list[Copy]] = []
         """What was given back because another worker had claimed it."""
+        self._released: list[Call] = []
+        """The calls whose copies come back when their locks expire."""
+        self._outage_requests = 0
+        self._started_in_outage: list[Call] = []
         self._ended: list[Call] = []
         self._numbers = count()
         self._faults = plan.faults
@@ -100,7 +118,9 @@ class World:
             self._loop.run_until_idle()
             self._forget_cancelled()
             while self._ended:
-                self.oracle.ended(self._ended.pop(0))
+                self._check_end(self._ended.pop(0))
+            if self.plan.is_contended:
+                self._check_waits()
             plain = self._plain_options()
             if not plain:
                 if stuck := [call for process in self.processes for call in process.calls]:
@@ -113,8 +133,8 @@ class World:
                     return self.oracle.finished(self.broker.sent)
                 self._close_window()
                 continue
-            wrong = self._fault_options() if self._faults else []
-            choice = self._choices.pick(len(plain) + len(wrong), len(wrong))
+            wrong = self._fault_options() if self._faults and not self._outage_requests else []
+            choice = self.choices.pick(len(plain) + len(wrong), len(wrong))
             if choice < len(plain):
                 name, act, subject = plain[choice]
             else:
@@ -125,6 +145,23 @@ class World:
                 self.script.append(f"{name} {subject}")
             act(subject)
         raise Violation(f"there is no end after {MOST_STEPS} steps")
+
+    def _check_end(self, call: Call) -> None:
+        self.oracle.ended(call)
+        if call in self._started_in_outage:
+            self.told["outage: lasts for a whole call"] += 1
+            has_failed = any(isinstance(each, Rejected) and each.reason is Reason.FAILED for each in call.outcomes)
+            if has_failed or isinstance(call.error, Released):
+                raise Violation(f"{call} was released or rejected during an outage")
+
+    def _check_waits(self) -> None:
+        """A call may wait for a commit or a timer, but never without a limit for another call's handler."""
+        if self._loop.next_timer() is None:
+            waiting = {point.call for point in self._points}
+            committing = {point.call.process for point in self._points if point.kind == "commit"}
+            for process in self.processes:
+                if process not in committing and (held := [call for call in process.calls if call not in waiting]):
+                    raise Violation(f"{held[0]} waits for another call without a time limit")
 
     def _plain_options(self) -> list[Option]:
         options: list[Option] = []
@@ -138,6 +175,9 @@ class World:
         options += [("go on:", self.go, point) for point in self._points]
         options += [("lands:", self._land, point) for point in self.late]
         options += [("come again:", self._come_again, copies) for copies in self._resting[:1]]
+        options += [("the lock expires:", self._lock_expires, call) for call in self._released[:1]]
+        if any(point.kind == "hang" for point in self._points) and (due := self._loop.next_timer()) is not None:
+            options.append(("seconds pass until a timer is due:", self.advance_loop, due - self._loop.time()))
         if self._looks_for_claims:
             options.append(("look for claims:", self._look_for_claims, self.processes[0]))
         return options + self.outbox.options()
@@ -152,20 +192,29 @@ class World:
 
     def _process(self, number: int) -> Process:
         process = Process(number, self.plan.skews[number], self.time, self._wait, self.told, self.plan.provider)
+        process.on_run = self.oracle.runs
+        if self.plan.bookmarks:
+            process.latest_bookmark = process.ask_for_bookmark
         if self.plan.immediate:
             process.dispatch = lambda entries: self.outbox.dispatch(number, entries)
         return process
 
     def _wait(self, point: Point) -> None:
         if point.kind == "settle":
+            point.call.is_running = False
             self._ended.append(point.call)
         self._points.append(point)
 
     def _forget_cancelled(self) -> None:
-        """Nobody waits at these any more; a charge may be on its way all the same."""
+        """Nobody waits at these any more; a charge or a commit may be on its way all the same."""
         if cancelled := [point for point in self._points if point.future.cancelled()]:
             self._points = [point for point in self._points if point not in cancelled]
             self.late += [each for each in cancelled if each.kind == "charge" and self.payments.takes_late_ones]
+            for point in cancelled:
+                if point.kind == "commit" and self.plan.is_contended:
+                    if not point.call.is_cancelled or calls_in(point.operations) - {point.call.number}:
+                        raise Violation(f"a cancellation has ended another call's commit: {point}")
+                    self.late += [point] * self.choices.pick(2)
 
     def _send_all(self) -> None:
         for message in self.plan.sends:
@@ -177,6 +226,12 @@ class World:
         deliveries = [copy.message.delivery(copy.attempt) for copy in copies]
         call = Call(process, copies, deliveries, next(self._numbers), self.time.seconds)
         process.calls.append(call)
+        self.oracle.started(call)
+        if self._outage_requests:
+            self._started_in_outage.append(call)
+        running = [each for each in process.calls if each.is_running]
+        for each in running:
+            each.was_busy |= 2 * len(running) >= self.plan.slots
         call.task = self._loop.create_task(self._serve(call))
 
     async def _serve(self, call: Call) -> None:
@@ -184,15 +239,46 @@ class World:
         BEEN_HERE.set(self._been_here)
         IDS.set(self._ids)
         PAY.set(call.process.charge)
-        consumer = call.process.consumer(call.consumer)
+        HANG.set(call.process.hang)
+        consumer, patience = call.process.consumer(call.consumer), self.plan.patience
+        if self.plan.starts_in_turns and not consumer._turns._queues:
+            consumer._turns.start("p")
         try:
-            if isinstance(consumer, IdempotentConsumer) and call.consumer.batch == 1:
-                await consumer.consume(call.deliveries[0], patience=self.plan.patience)
+            if self.plan.queue:
+                call.outcomes = await consumer.consume_all(call.deliveries, patience=patience, queue=self.plan.queue)
+            elif isinstance(consumer, IdempotentConsumer) and call.consumer.batch == 1:
+                call.outcomes = [await consumer.consume(call.deliveries[0], patience=patience)]
             else:
-                await consumer.consume_all(call.deliveries, patience=self.plan.patience)
-        except Exception as error:  # noqa: BLE001 - what it may be is for the oracle to say
+                call.outcomes = await consumer.consume_all(call.deliveries, patience=patience)
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - what it may be is for the oracle to say
             call.error = error
         await call.process.settled()
+
+    def advance_loop(self, seconds: float) -> None:
+        """Let time pass for the event loop. Its only timers are those that end a turn."""
+        until, due = self._loop.time() + seconds, self._loop.next_timer()
+        self.told["turn: lost"] += due is not None and due <= until
+        self._loop.advance_to(until)
+
+    def cancel_a_call(self, process: Process, iterations: int) -> None:
+        """Cancel one running call of the process after some iterations of the event loop, as a timeout would."""
+        if iterations:
+            self._loop.call_soon(self.cancel_a_call, process, iterations - 1)
+        elif calls := [call for call in process.calls if call.is_running]:
+            call = calls[self.choices.pick(len(calls))]
+            commits = (calls_in(point.operations) for point in self._points if point.kind == "commit")
+            self.told["commit: member cancelled"] += any(each > {call.number} for each in commits)
+            if self._tell:
+                self.script[-1] += f"; cancelled is {call}"
+            call.is_cancelled = call.task.cancel()
+
+    def begin_outage(self) -> None:
+        self._outage_requests = _OUTAGE_REQUESTS
+
+    def _lock_expires(self, call: Call) -> None:
+        self._released.remove(call)
+        self.time.seconds = max(self.time.seconds, call.started + LOCK.total_seconds())
+        self.broker.give_back(call.copies)
 
     def _come_again(self, copies: list[Copy]) -> None:
         """Time has passed since another worker was found at them."""
@@ -215,8 +301,15 @@ class World:
     def go(self, point: Point) -> None:
         """What waits at a point happens, and nothing goes wrong."""
         match point.kind:
+            case "read" | "bookmark" | "commit" if self._outage_requests:
+                self.go_on(point, error=Outage("the database is down"))
+                self._outage_requests -= 1
+                if not self._outage_requests:
+                    self._started_in_outage.clear()
             case "read":
                 self.answer(point)
+            case "bookmark":
+                self.go_on(point, str(self.database.latest(point.partition)))
             case "commit":
                 try:
                     etags = self._commit(point)
@@ -236,6 +329,8 @@ class World:
                 self.go_on(point, self.payments.look_up(*point.ids))
             case "sleep":
                 self.time.seconds = max(self.time.seconds, point.until)
+                self.go_on(point)
+            case "hang":
                 self.go_on(point)
             case "settle":
                 self._settle(point)
@@ -258,11 +353,17 @@ class World:
                 self._commit(point)
 
     def _commit(self, point: Point) -> Sequence[str]:
+        if any(getattr(each, "etag", None) == UNCOMMITTED for each in point.operations):
+            raise Violation(f"the placeholder for an ETag has reached the store: {point}")
+        members = len(calls_in(point.operations))
         try:
             commit = self.database.commit(point.partition, point.operations)
         except CommitConflict:
             self.told["commit: conflict"] += 1
+            self.told["commit: shared, with a conflict"] += members > 1
             raise
+        self.told["commit: shared"] += members > 1
+        self.told["commit: shared by three or more"] += members > 2
         self.oracle.committed(point.call, commit)
         self.outbox.committed(commit)
         if self.plan.provider:
@@ -292,9 +393,11 @@ class World:
     def _settle(self, point: Point) -> None:
         call = point.call
         if not call.lock_lost:
-            if call.error:
+            if isinstance(call.error, Released):
+                self._released.append(call)
+            elif call.error:
                 self.broker.give_back(call.copies)
-                if not isinstance(call.error, TransientFailure):
+                if not isinstance(call.error, TransientFailure | asyncio.CancelledError):
                     self.time.seconds += _BEFORE_BUGS_COME_AGAIN
             elif any(isinstance(end.outcome, Busy) for end in call.ends.values()):
                 self._resting.append(call.copies)
@@ -306,6 +409,7 @@ class World:
     def leave(self, point: Point) -> None:
         """A call is over."""
         point.call.process.calls.remove(point.call)
+        point.call.lock_lost = True  # A shared commit that it started may outlive it.
         self.go_on(point)
 
     def crash(self, process: Process) -> None:
