@@ -21,7 +21,7 @@ UNIT_TESTS := $(addprefix tests/,idempotency app transports relay stores parking
 # `make test-slow` runs the tests listed in SLOW_TESTS, and `make test` runs all other tests.
 SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/acceptance/test_*.py)) \
 	$(wildcard tests/simulation/test_*.py tests/retail/test_function_app.py tests/retail/deployment/test_package.py) \
-	$(wildcard tests/compat/test_forks.py) tests/distribution tests/local
+	$(wildcard tests/compat/test_forks.py tests/idempotency/retries/test_scenarios_slow.py) tests/distribution tests/local
 SETTINGS := local/.run/settings.json
 
 # Run two jobs at a time, so that the Python packages and Azurite install in parallel.
@@ -73,7 +73,7 @@ types: $(PYTHON_READY)
 	$(call check,mypy,$(BIN)/mypy)
 
 check: types lint
-	$(call check,unit tests,$(PYTEST) -n 2 $(UNIT_TESTS))
+	$(call check,unit tests,$(PYTEST) -n 2 $(UNIT_TESTS) --ignore-glob='*_slow.py')
 
 # JOBS is the number of pytest processes. It exceeds the two cores of a CI runner because many tests wait for I/O.
 # tests/scheduling.py distributes the test files among the processes.

@@ -137,7 +137,8 @@ def decide(failing: Situation, holding: Holding) -> Action:
             return Action.REJECT
         if failing.others_succeed and failing_for >= longest and not failing.provider_down:
             return Action.REJECT
-        if deliveries_left >= RESERVED_DELIVERIES:
+        # If nothing succeeds without the provider, a release would only use up deliveries sooner than waiting does.
+        if deliveries_left >= RESERVED_DELIVERIES and (failing.others_succeed or not failing.provider_down):
             return Action.RELEASE
         if failing.others_succeed and failing.unexpected and deliveries_left > 0:
             return Action.RELEASE

@@ -38,6 +38,7 @@ TABLE = [
     (BUSY, RELEASE, RELEASE),
     (BUSY | {"deliveries": 90}, RELEASE, RELEASE),
     (BUSY | {"deliveries": 91}, WAIT, WAIT),
+    (BUSY | {"provider_down": True}, WAIT, WAIT),
     (BUSY | SPENT | {"deliveries": 91}, ABANDON, ABANDON),
     (BUSY | OLD | {"blamed": True}, RELEASE, RELEASE),
     (HEALTHY | {"deliveries": 99}, RELEASE, WAIT),

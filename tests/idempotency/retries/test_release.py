@@ -353,7 +353,6 @@ async def test_a_message_that_another_worker_has_claimed_is_released():
     assert (copy.released, copy.messages[0].settlements, len(calls)) == ([(0, 1)], ["complete"], 1)
 
 
-@pytest.mark.xfail(reason="DeliveryState.reported_outcome is Busy for a released message too.")
 @virtual_time
 async def test_a_message_that_is_released_for_a_busy_claim_has_no_outcome():
     await meet_a_busy_claim(events := [])

@@ -16,17 +16,29 @@ SOME_RAISE = {
 }
 """These look like bad messages, so release may lose more of them than waiting, which stalls the queue instead."""
 NEVER_RECOVER = [name for name, traffic in TRAFFIC.items() if any(traffic.fails(n, inf) for n in range(200))]
-OUTAGES = [name for name in TRAFFIC if name not in (*SOME_RAISE, *NEVER_RECOVER)]
+BEYOND_LONGEST = "5 % transient for 2 h"
+OUTAGES = [name for name in TRAFFIC if name not in (*SOME_RAISE, *NEVER_RECOVER, BEYOND_LONGEST)]
 
 pytestmark = [pytest.mark.parametrize("instances", [1, 3]), pytest.mark.parametrize("max_deliveries", [10, 100])]
 
 
 @pytest.mark.parametrize("traffic", OUTAGES)
 def test_release_loses_no_more_messages_in_an_outage_than_waiting(traffic, max_deliveries, instances):
-    if (traffic, max_deliveries) == ("5 % transient for 2 h", 100):
-        pytest.xfail("While others succeed, every released message is rejected after `longest`, not one for each slot.")
     lost = cost(traffic, max_deliveries, instances).lost
     assert lost == 0 or lost <= cost(traffic, max_deliveries, instances, release=False).lost
+
+
+def test_only_messages_that_fail_for_longer_than_longest_are_lost_while_others_succeed(max_deliveries, instances):
+    """They cannot be told from messages that never recover. Waiting loses fewer only because it stops the queue."""
+    traffic, result = TRAFFIC[BEYOND_LONGEST], cost(BEYOND_LONGEST, max_deliveries, instances)
+    if max_deliveries == 10:
+        assert result.lost <= cost(BEYOND_LONGEST, 10, instances, release=False).lost
+        return
+    failing_for_an_hour = [
+        n for n, at in enumerate(traffic.arrivals) if traffic.fails(n, at) and traffic.fails(n, at + 3600)
+    ]
+    assert 0 < result.lost <= len(failing_for_an_hour)
+    assert result.delay < 1
 
 
 @pytest.mark.parametrize("traffic", SOME_RAISE)
