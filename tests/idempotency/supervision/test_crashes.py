@@ -106,6 +106,31 @@ async def test_a_fatal_message_is_rejected_and_its_neighbours_are_applied_once(o
     assert crashes <= 4 * len(fatal)
 
 
+@pytest.mark.parametrize("options", [{}, {"effects": (Effect(name="pay", keys_honoured_for=timedelta(days=1)),)}])
+@in_virtual_time
+async def test_a_fatal_session_message_is_rejected_although_its_delivery_count_never_rises(options):
+    bench, crashes = slow_bench(), 0
+    worker = Worker(bench, line=Line(10), **options)
+    left = [replace(each, session_id=each.partition_key, enqueued_at=bench.clock.now()) for each in messages(16, {3})]
+    while left:
+        outcomes = await asyncio.gather(*(worker.invoke(worker.consumer.consume(each, patience=210)) for each in left))
+        left = [each for each, outcome in zip(left, outcomes, strict=True) if outcome is None]
+        crashes, worker = crashes + worker.is_dead, Worker(bench, line=Line(10), **options)
+        assert crashes <= 4
+    assert [await bench.total(str(n)) for n in range(16)] == [n != 3 for n in range(16)]
+
+
+@in_virtual_time
+async def test_only_the_start_of_a_session_backlog_is_recorded():
+    bench = slow_bench()
+    sent = [replace(each, session_id="s", enqueued_at=bench.clock.now()) for each in messages(100, (), seconds=0)]
+    await asyncio.sleep(1)
+    consumer = Worker(bench).consumer
+    for each in sent:
+        await consumer.consume(each)
+    assert len(records_in(bench)) == 2 * 64
+
+
 async def process_batch(worker, batch, attempt):
     async with worker.consumer.crashes.first_batch("0") as first:
         attempt = max(attempt, 2) if first.follows_a_crash else attempt
