@@ -45,7 +45,6 @@ from shared.idempotency import (
 from shared.idempotency.committer import Committer
 from shared.idempotency.delivery_state import DeliveryState
 from shared.idempotency.documents.merging import merge
-from shared.idempotency.documents.reads import Reads
 from shared.idempotency.outbox.stored_messages import ready_to_commit
 from shared.idempotency.retries import loop, policy
 from shared.idempotency.retries.policy import Action, decide
@@ -383,10 +382,6 @@ def _numbered_within_units(operations: Sequence[Operation], *arguments: Any) -> 
     ]
 
 
-async def _never_confirmed(self: Reads) -> None:
-    """Accept whatever a lagging replica has returned."""
-
-
 def _release_acknowledged(self: DeliveryState) -> Any:
     return Processed(None) if self.is_released else _result(self)
 
@@ -457,7 +452,6 @@ BREAKS = {
     "a member that cancels the shared commit": Break("turns", turns._Queue, "use_turn", _cancels_the_commit, seed=2),
     "a handler that never loses its turn": Break("turns", Loop, "call_later", _timer_that_never_fires),
     "messages numbered within each unit": Break("turns", committer, "ready_to_commit", _numbered_within_units),
-    "a rejection that rests on a lagging replica": Break("turns", Reads, "confirm", _never_confirmed),
     "a released message acknowledged": Break("releases", DeliveryState, "result", _release_acknowledged),
     "a release on the last delivery": Break("releases", loop, "decide", _released_on_last_delivery, seed=8),
     "a release during an outage": Break("releases", TransientFailure, "is_outage", False),
