@@ -178,7 +178,7 @@ class IdempotentConsumer[M]:
             queue = None  # a message that waits for an earlier one would use up its deliveries
 
         async def run(some: Sequence[DeliveryState]) -> None:
-            invocation = Invocation(self, self._turns, self.crashes, deadlines)
+            invocation = Invocation(self, self._turns, deadlines)
             await self._retries.run(some, invocation.try_once, deadlines.retries, queue)
             await invocation.release_claims()
 

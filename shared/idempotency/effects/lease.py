@@ -6,7 +6,7 @@ only decide when a claim may be taken over.
 """
 
 import asyncio
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Coroutine, Mapping
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any
@@ -26,6 +26,14 @@ _RENEWALS_PER_LEASE = 3
 
 class CallTimeout(TransientFailure):
     """A call was cancelled without a response. Its request may still reach the provider."""
+
+
+def _start[R](call: Awaitable[R]) -> asyncio.Future[R]:
+    if not isinstance(call, Coroutine):
+        return asyncio.ensure_future(call)
+    task = asyncio.create_task(_without_exit(call))
+    task.add_done_callback(lambda _: call.close())  # the task may be cancelled before it starts
+    return task
 
 
 async def _without_exit[R](call: Awaitable[R]) -> R:
@@ -127,7 +135,7 @@ class Lease[M]:
         with a worker that takes over the claim. Both cases raise `CallTimeout`. Raises `MarkerConflict` if another
         worker has already taken over the claim.
         """
-        clock, task = self._config.clock, asyncio.ensure_future(_without_exit(call))
+        clock, task = self._config.clock, _start(call)
         timeout = deadline.total_seconds()
         timeout_at = clock.monotonic() + timeout
         pause = self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE

@@ -280,3 +280,10 @@ async def test_a_hanging_suspect_does_not_stop_other_redeliveries():
     running.cancel()
     with suppress(asyncio.CancelledError):
         await running
+
+
+@in_virtual_time
+async def test_a_container_that_refuses_the_record_does_not_stop_the_message():
+    bench = slow_bench()
+    bench.faults.on_commit = [ValueError("The document carries another value than its partition.")]
+    assert isinstance(await bench.consumer(counts_crashes=True).consume(delivery(attempt=2), patience=0), Processed)
