@@ -137,7 +137,8 @@ class IdempotentConsumer[M]:
             raise ValueError(f"{self.name} declares two effects with the same name. Rename one.")
         check_transient(self.transient)
         check_timeout(self.timeout)
-        object.__setattr__(self, "crashes", Crashes(self.name, self.store, self.clock) if self.counts_crashes else None)
+        crashes = Crashes(self.name, self.store, self.clock, self.hook) if self.counts_crashes else None
+        object.__setattr__(self, "crashes", crashes)
         object.__setattr__(self, "_sessions", Sessions(self, self.line) if self.line else None)
         object.__setattr__(self, "_retries", Retries(self, may_overtake=not self.effects))
 

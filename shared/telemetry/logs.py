@@ -95,8 +95,9 @@ def _message(event: Event, fields: Fields) -> str:
         case StillRunning():
             return f"{event.consumer}: {which} has been running for {event.seconds:.0f} s, in {fields['waitingAt']}"
         case Held():
+            failing = f"has been failing for {event.seconds:.0f} s" if event.seconds >= 1 else "is failing"
             cause = f"probably because of the {fault_in(event)}"
-            return f"{event.consumer}: {which} has been failing for {event.seconds:.0f} s, {cause}: {why}"
+            return f"{event.consumer}: {which} {failing}, {cause}: {why}"
         case StoreCall():
             charge = f"{event.request_charge:.2f} RU"
             return f"{event.operation} {event.container}: {event.status}, {charge}, {event.seconds:.4f} s"

@@ -77,6 +77,7 @@ API = {
     "FingerprintMismatch",
     "Form",
     "Handler",
+    "HandlerTimeout",
     "Header",
     "Held",
     "Holding",

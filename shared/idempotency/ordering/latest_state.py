@@ -118,7 +118,8 @@ class LatestStateConsumer[M]:
     )
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "crashes", Crashes(self.name, self.store, self.clock) if self.counts_crashes else None)
+        crashes = Crashes(self.name, self.store, self.clock, self.hook) if self.counts_crashes else None
+        object.__setattr__(self, "crashes", crashes)
         object.__setattr__(self, "_retries", Retries(self))
 
     async def consume_all(

@@ -76,12 +76,13 @@ class QueueLimits:
     @property
     def advice(self) -> str | None:
         """Like `obstacle`, but also covers an entity on which only transient failures cannot be released."""
-        if not self.obstacle and self.max_deliveries == RESERVED_DELIVERIES:
-            return (
-                f"maxDeliveryCount is {self.max_deliveries}, which is too low to release a transient failure. "
-                "Raise it to 100 in topology.json, and provision."
-            )
-        return self.obstacle
+        if self.max_deliveries != RESERVED_DELIVERIES:
+            return self.obstacle
+        too_few = (
+            f"maxDeliveryCount is {self.max_deliveries}, which is too low to release a transient failure. "
+            "Raise it to 100 in topology.json, and provision."
+        )
+        return f"{self.obstacle} Also, {too_few}" if self.obstacle else too_few
 
 
 class Action(Enum):

@@ -15,6 +15,7 @@ from shared.idempotency import (
     Processed,
     Reason,
     Rejected,
+    Retrying,
     State,
     TransientFailure,
     UnitOfWork,
@@ -257,6 +258,8 @@ async def test_a_record_that_an_outage_kept_from_being_removed_is_no_crash():
 async def test_records_expire_and_stay_out_of_the_apps_partitions_and_a_resubmitted_message_starts_again():
     bench, (fatal,) = slow_bench(), messages(1, {0})
     await run_queue(bench, [fatal], 1, 0)
+    waits = [(each.delay, str(each.cause)[-2]) for each in bench.events if isinstance(each, Retrying)]
+    assert waits == [(10, "1"), (20, "2"), (30, "3")]
     (id,) = {each.id for each in records_in(bench)}
     assert await UnitOfWork(bench.memory, id).find() == []
     assert (await bench.memory.read(id, id)).body["type"] == "attemptRecords"
