@@ -111,7 +111,14 @@ class PartitionKey:
 
     def fill(self, document: Mapping[str, Any], partition: str) -> dict[str, Any]:
         """Copy the document and add the key's fields. Raises `ValueError` if the document names another partition."""
-        filled = dict(document)
+        filled, first = dict(document), self.levels[0]
+        if (
+            self.is_string
+            and len(first.names) == 1
+            and partition
+            and filled.setdefault(first.names[0], partition) == partition
+        ):
+            return filled  # the usual key needs none of the work below
         for level, value in zip(self.levels, self.values(partition), strict=True):
             if not _set(filled, level.names, value):
                 remedy = (

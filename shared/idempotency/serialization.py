@@ -24,11 +24,11 @@ def to_json(value: Any) -> Any:
     if type(value) in _PLAIN:
         return value
     match value:
-        case Mapping() | list() | tuple():
+        case dict() | list() | tuple() | Mapping():  # the check for `Mapping` is slow, so it comes last
             try:
                 if isinstance(value, list | tuple):
                     return [to_json(item) for item in value]
-                return {name: to_json(item) for name, item in value.items()}
+                return {name: item if type(item) in _PLAIN else to_json(item) for name, item in value.items()}
             except RecursionError:
                 raise Unstorable("A value is nested too deeply, or contains itself.") from None
         case Enum():

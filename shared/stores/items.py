@@ -96,10 +96,10 @@ class Intake:
         check_id(operation.id)
         if isinstance(operation, Delete):
             return None
-        body = dict(operation.body)
-        if body.setdefault("id", operation.id) != operation.id:
+        given = operation.body if "id" in operation.body else {**operation.body, "id": operation.id}
+        if given["id"] != operation.id:
             raise ValueError(f"Document {operation.id!r} carries another id in its body.")
-        body = PartitionKey.parse(self.partition_property).fill(body, partition)
+        body = PartitionKey.parse(self.partition_property).fill(given, partition)
         own_ttl = body.pop(TTL, None)
         if not _SYSTEM_FIELDS.isdisjoint(body):
             reserved = sorted(_SYSTEM_FIELDS.intersection(body))
@@ -193,15 +193,17 @@ def _estimate_length(value: object, levels: int, place: str = "") -> int:
         case dict():
             count = _PUNCTUATION
             for name, member in value.items():
-                if not isinstance(name, str):
-                    raise TypeError(f"A field name at {place or 'the top'} is not a string.")
-                # Most fields are ASCII strings, so count those directly, without the slower recursive call.
-                if isinstance(member, str) and member.isascii() and name.isascii():
+                # Most fields are ASCII strings, small integers or null. Count those without the slower recursive call.
+                kind, is_simple_name = type(member), type(name) is str and name.isascii()
+                if is_simple_name and kind is str and member.isascii():
                     count += len(name) + len(member) + _PUNCTUATION
+                elif is_simple_name and (member is None or (kind is int and abs(member) <= MAX_EXACT_INTEGER)):
+                    count += len(name) + _LONGEST_NUMBER + _PUNCTUATION
+                elif isinstance(name, str):
+                    count += _estimate_length(name, levels, place)
+                    count += _estimate_length(member, levels - 1, f"{place}.{name}" if place else name)
                 else:
-                    count += _estimate_length(name, levels, place) + _estimate_length(
-                        member, levels - 1, f"{place}.{name}" if place else name
-                    )
+                    raise TypeError(f"A field name at {place or 'the top'} is not a string.")
             return count
         case list() | tuple():
             elements = [_estimate_length(each, levels - 1, f"{place}[{index}]") for index, each in enumerate(value)]
