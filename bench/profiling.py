@@ -22,7 +22,7 @@ _COMPONENTS = {
     "shared.telemetry.metrics": "metrics",
     "shared.telemetry": "spans and logs",
     "shared.idempotency.identity": "key and fingerprint",
-    "shared.idempotency": "flow, unit of work, marker, cache",
+    "shared.idempotency": "pipeline, unit of work, marker, cache",
     "shared.stores": "store: validation, deadline, session",
     "shared": "trigger and decorator",
 }
