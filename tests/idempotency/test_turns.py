@@ -18,9 +18,10 @@ from shared.idempotency import (
 )
 from shared.idempotency.turns import LONGEST_TURN
 from tests.counter import delivery, kinds, many, spread
+from tests.effect_bench import virtual_time
 from tests.relaying import EVENTS, unsent_in
 
-from .virtual_time import LATENCY, in_slots, in_virtual_time, slow_bench
+from .slow_store import LATENCY, in_slots, slow_bench
 
 
 async def deposit(message, work):
@@ -54,7 +55,7 @@ def amounts(*values):
     return [{"amount": value} for value in values]
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_busy_key_costs_under_half_a_request_for_each_message_and_is_no_slower_than_many_keys():
     seconds = {}
     for name, messages in (("many keys", spread(800)), ("one key", many(800))):
@@ -67,7 +68,7 @@ async def test_a_busy_key_costs_under_half_a_request_for_each_message_and_is_no_
     assert seconds["one key"] <= seconds["many keys"] * 1.1  # the first conflicts cost a few round trips
 
 
-@in_virtual_time
+@virtual_time
 async def test_several_instances_on_one_key_lose_no_update():
     bench, messages = slow_bench(handler=deposit), many(900)
     shares = await asyncio.gather(*(in_slots(bench.consumer(), messages[n::3]) for n in range(3)))
@@ -77,7 +78,7 @@ async def test_several_instances_on_one_key_lose_no_update():
 
 @pytest.mark.parametrize("seconds", [0.2, 1])
 @pytest.mark.parametrize(("after_a_conflict", "delay"), [(False, 0), (True, 1.5)])
-@in_virtual_time
+@virtual_time
 async def test_slow_handlers_that_do_not_conflict_stay_concurrent(seconds, after_a_conflict, delay):
     async def handler(message, work):
         if not message["amount"]:
@@ -95,7 +96,7 @@ async def test_slow_handlers_that_do_not_conflict_stay_concurrent(seconds, after
     assert bench.clock.monotonic() - began <= 10 * (seconds + LATENCY) + delay + 1e-6
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_lone_message_does_not_wait_for_a_group_to_fill():
     bench, consumer = await contended()
     began = bench.clock.monotonic()
@@ -103,7 +104,7 @@ async def test_a_lone_message_does_not_wait_for_a_group_to_fill():
     assert bench.clock.monotonic() - began == pytest.approx(2 * LATENCY)
 
 
-@in_virtual_time
+@virtual_time
 async def test_each_handler_runs_in_its_own_task_and_context_with_its_own_unit_of_work():
     invocation, seen = ContextVar("invocation", default=None), []
 
@@ -124,7 +125,7 @@ async def test_each_handler_runs_in_its_own_task_and_context_with_its_own_unit_o
     assert bench.store.requests == {"read": 1, "commit": 1}
 
 
-@in_virtual_time
+@virtual_time
 async def test_failing_members_do_not_take_the_others_with_them():
     bench, consumer = await contended()
     tasks = start(consumer, {"amount": 1}, {"bug": True}, {"amount": -5}, {"amount": 2**60}, {"amount": 2})
@@ -133,7 +134,7 @@ async def test_failing_members_do_not_take_the_others_with_them():
     assert await bench.total() == 3
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_hanging_member_delays_the_others_by_one_turn():
     bench, consumer = await contended()
     began = bench.clock.monotonic()
@@ -143,7 +144,7 @@ async def test_a_hanging_member_delays_the_others_by_one_turn():
     assert (await hanging).result == 13
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_member_that_lost_its_turn_commits_after_the_writes_that_it_read():
     bench, consumer = await contended()
     outcomes = await asyncio.gather(*start(consumer, {"amount": 1}, {"amount": 10, "seconds": 1}))
@@ -153,7 +154,7 @@ async def test_a_member_that_lost_its_turn_commits_after_the_writes_that_it_read
 
 @pytest.mark.parametrize("seconds", [0, 1], ids=["in its turn", "after losing its turn"])
 @pytest.mark.parametrize(("earlier", "later", "outcome"), [(100, -100, Rejected), (-100, -100, Processed)])
-@in_virtual_time
+@virtual_time
 async def test_no_outcome_rests_on_the_writes_of_a_duplicate(earlier, later, outcome, seconds):
     """The first member is a copy, so the second must neither spend its deposit nor be refused for its withdrawal."""
     bench, consumer = await contended()
@@ -165,7 +166,7 @@ async def test_no_outcome_rests_on_the_writes_of_a_duplicate(earlier, later, out
     assert await bench.total() == 0
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_copy_in_the_same_group_runs_no_handler():
     runs = []
 
@@ -180,7 +181,7 @@ async def test_a_copy_in_the_same_group_runs_no_handler():
 
 @pytest.mark.parametrize("cancelled", [0, 1, 2])
 @pytest.mark.parametrize("after", [0, 0.5, 1, 1.2, 1.7], ids=lambda round_trips: f"after {round_trips} round trips")
-@in_virtual_time
+@virtual_time
 async def test_a_cancelled_member_does_not_cancel_the_others(cancelled, after):
     bench, consumer = await contended()
     tasks = start(consumer, *amounts(1, 2, 4))
@@ -192,7 +193,7 @@ async def test_a_cancelled_member_does_not_cancel_the_others(cancelled, after):
     assert await bench.total() == 7
 
 
-@in_virtual_time
+@virtual_time
 async def test_after_a_lost_response_every_member_reads_its_marker_and_none_runs_again():
     bench, consumer = await contended()
     bench.faults.on_commit = ["lose the answer"]
@@ -201,7 +202,7 @@ async def test_after_a_lost_response_every_member_reads_its_marker_and_none_runs
     assert bench.store.requests == {"read": 1 + 3, "commit": 1}
 
 
-@in_virtual_time
+@virtual_time
 async def test_every_member_of_a_throttled_commit_waits():
     bench, consumer = await contended()
     bench.faults.on_commit = [TransientFailure("429", retry_after=2)]
@@ -212,7 +213,7 @@ async def test_every_member_of_a_throttled_commit_waits():
     assert await bench.total() == 7
 
 
-@in_virtual_time
+@virtual_time
 async def test_only_the_first_writer_of_a_document_is_charged_with_its_conflict():
     """With no time for retries, a message survives five conflicts. Three members share twelve."""
     bench, consumer = await contended()
@@ -227,7 +228,7 @@ async def test_only_the_first_writer_of_a_document_is_charged_with_its_conflict(
     assert kinds(await asyncio.gather(*start(consumer, *amounts(1, 2, 4)))) == [Processed] * 3
 
 
-@in_virtual_time
+@virtual_time
 async def test_find_sees_the_writes_of_earlier_members():
     async def handler(message, work):
         await deposit({"amount": 0}, work)
@@ -245,7 +246,7 @@ async def test_find_sees_the_writes_of_earlier_members():
     assert len(bench.store.commits) == 1
 
 
-@in_virtual_time
+@virtual_time
 async def test_outgoing_messages_are_numbered_across_the_whole_commit():
     async def handler(message, work):
         await deposit(message, work)
@@ -258,7 +259,7 @@ async def test_outgoing_messages_are_numbered_across_the_whole_commit():
     assert numbered == [(0, b"g0-1"), (1, b"g0-2"), (2, b"g1-1"), (3, b"g1-2")]
 
 
-@in_virtual_time
+@virtual_time
 async def test_consumers_with_effects_read_only_committed_documents_and_commit_alone():
     bench, consumer = await contended(effects=(Effect(name="pay"),))
     await asyncio.gather(*start(consumer, *amounts(1, 2, 4), patience=30))
@@ -266,7 +267,7 @@ async def test_consumers_with_effects_read_only_committed_documents_and_commit_a
     assert await bench.total() == 7
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_handler_that_conflicts_with_itself_is_named_and_runs_a_bounded_number_of_times():
     runs = []
 

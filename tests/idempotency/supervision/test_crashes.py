@@ -21,7 +21,8 @@ from shared.idempotency import (
     UnitOfWork,
 )
 from tests.counter import add, delivery, kinds, parse
-from tests.idempotency.virtual_time import in_virtual_time, slow_bench
+from tests.effect_bench import virtual_time
+from tests.idempotency.slow_store import slow_bench
 
 
 class Worker:
@@ -95,7 +96,7 @@ async def run_queue(bench, sent, instances, seed, **options):
 @pytest.mark.parametrize(
     "options", [{}, {"line": Line(10)}, {"effects": (Effect(name="pay", keys_honoured_for=timedelta(days=1)),)}]
 )
-@in_virtual_time
+@virtual_time
 async def test_a_fatal_message_is_rejected_and_its_neighbours_are_applied_once(options, fatal, instances, seed):
     bench = slow_bench()
     outcomes, crashes = await run_queue(bench, messages(16, fatal), instances, seed, **options)
@@ -108,7 +109,7 @@ async def test_a_fatal_message_is_rejected_and_its_neighbours_are_applied_once(o
 
 
 @pytest.mark.parametrize("options", [{}, {"effects": (Effect(name="pay", keys_honoured_for=timedelta(days=1)),)}])
-@in_virtual_time
+@virtual_time
 async def test_a_fatal_session_message_is_rejected_although_its_delivery_count_never_rises(options):
     bench, crashes = slow_bench(), 0
     worker = Worker(bench, line=Line(10), **options)
@@ -121,7 +122,7 @@ async def test_a_fatal_session_message_is_rejected_although_its_delivery_count_n
     assert [await bench.total(str(n)) for n in range(16)] == [n != 3 for n in range(16)]
 
 
-@in_virtual_time
+@virtual_time
 async def test_only_the_start_of_a_session_backlog_is_recorded():
     bench = slow_bench()
     sent = [replace(each, session_id="s", enqueued_at=bench.clock.now()) for each in messages(100, (), seconds=0)]
@@ -143,7 +144,7 @@ async def process_batch(worker, batch, attempt):
 @pytest.mark.parametrize("host_restarts", [False, True])
 @pytest.mark.parametrize("keys", [1, 7])
 @pytest.mark.parametrize("behind", [0, 2], ids=["checkpoint up to date", "checkpoint two batches behind"])
-@in_virtual_time
+@virtual_time
 async def test_a_fatal_event_is_rejected_even_if_the_hosts_retry_count_restarts(host_restarts, keys, behind):
     bench, crashes, attempt = slow_bench(), 0, 1
     batch = [replace(each, partition_key=str(n % keys)) for n, each in enumerate(messages(7, {3}))]
@@ -160,7 +161,7 @@ async def test_a_fatal_event_is_rejected_even_if_the_hosts_retry_count_restarts(
     assert sum([await bench.total(str(key)) for key in range(keys)]) == 6
 
 
-@in_virtual_time
+@virtual_time
 async def test_an_event_that_kills_a_latest_state_consumer_is_rejected():
     bench, crashes = slow_bench(), 0
     while True:
@@ -187,7 +188,7 @@ async def test_an_event_that_kills_a_latest_state_consumer_is_rejected():
     assert (isinstance(outcomes[1], Rejected), kinds(outcomes).count(Rejected), crashes) == (True, 1, 4)
 
 
-@in_virtual_time
+@virtual_time
 async def test_only_a_redelivery_that_runs_its_handler_costs_more_requests():
     bench = slow_bench(handler=lambda message, work: asyncio.sleep(0))
     consumer = bench.consumer(counts_crashes=True)
@@ -201,7 +202,7 @@ async def test_only_a_redelivery_that_runs_its_handler_costs_more_requests():
         assert bench.store.requests == requests
 
 
-@in_virtual_time
+@virtual_time
 async def test_only_the_first_batch_of_a_hub_partition_is_recorded():
     bench = slow_bench()
     worker = Worker(bench)
@@ -215,7 +216,7 @@ def records_in(bench):
     return [each for commit in bench.store.commits for each in commit if each.id.startswith("marker-attempts-")]
 
 
-@in_virtual_time
+@virtual_time
 async def test_an_ordinary_failure_is_recorded_once_in_each_process_and_is_no_crash():
     async def failing(message, work):
         raise TransientFailure("later")
@@ -230,7 +231,7 @@ async def test_an_ordinary_failure_is_recorded_once_in_each_process_and_is_no_cr
     assert bench.clock.monotonic() < 10
 
 
-@in_virtual_time
+@virtual_time
 async def test_runs_that_are_alive_in_other_instances_are_no_crashes():
     bench, (slow,) = slow_bench(), messages(1, (), seconds=1000)
     runs = []
@@ -241,7 +242,7 @@ async def test_runs_that_are_alive_in_other_instances_are_no_crashes():
     assert await bench.total("0") == 1
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_record_that_an_outage_kept_from_being_removed_is_no_crash():
     async def handler(message, work):
         bench.faults.on_commit = [TransientFailure("down")] * 3
@@ -254,7 +255,7 @@ async def test_a_record_that_an_outage_kept_from_being_removed_is_no_crash():
         await asyncio.sleep(10)
 
 
-@in_virtual_time
+@virtual_time
 async def test_records_expire_and_stay_out_of_the_apps_partitions_and_a_resubmitted_message_starts_again():
     bench, (fatal,) = slow_bench(), messages(1, {0})
     await run_queue(bench, [fatal], 1, 0)
@@ -269,7 +270,7 @@ async def test_records_expire_and_stay_out_of_the_apps_partitions_and_a_resubmit
     assert await bench.memory.read(id, id) is None
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_hanging_suspect_does_not_stop_other_redeliveries():
     bench, (suspect,) = slow_bench(), messages(1, (), seconds=1000)
     victim = Worker(bench)
@@ -285,7 +286,7 @@ async def test_a_hanging_suspect_does_not_stop_other_redeliveries():
         await running
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_container_that_refuses_the_record_does_not_stop_the_message():
     bench = slow_bench()
     bench.faults.on_commit = [ValueError("The document carries another value than its partition.")]

@@ -11,7 +11,8 @@ from shared.idempotency import Busy, Effect, Processed, Rejected, StillRunning, 
 from shared.idempotency.errors import HandlerTimeout
 from shared.telemetry.ends import text_of
 from tests.counter import add, delivery, kinds, many
-from tests.idempotency.virtual_time import in_virtual_time, slow_bench
+from tests.effect_bench import virtual_time
+from tests.idempotency.slow_store import slow_bench
 
 LIMIT = 1740.0
 
@@ -32,7 +33,7 @@ def hanging(**changes):
 
 
 @pytest.mark.parametrize("timeout", [5, timedelta(seconds=5)])
-@in_virtual_time
+@virtual_time
 async def test_a_timeout_is_retried_like_any_exception_and_names_where_the_handler_waited(timeout):
     bench = slow_bench(handler=handler)
     consumer = bench.consumer(timeout=timeout, transient=(TimeoutError,))
@@ -46,7 +47,7 @@ async def test_a_timeout_is_retried_like_any_exception_and_names_where_the_handl
     assert f"{__name__}.geocode" in (await consumer.consume(hanging(attempt=3), patience=210)).description
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_long_run_is_reported_while_it_runs_and_ends_before_the_hosts_timeout():
     bench = slow_bench(handler=handler)
     with pytest.raises(HandlerTimeout):
@@ -57,7 +58,7 @@ async def test_a_long_run_is_reported_while_it_runs_and_ends_before_the_hosts_ti
     assert reports[0].waiting_at.startswith(f"{__name__}.geocode, line")
 
 
-@in_virtual_time
+@virtual_time
 async def test_the_deadline_counts_from_the_start_of_the_invocation_and_also_ends_retries():
     async def unavailable(message, work):
         raise TransientFailure("later")
@@ -69,7 +70,7 @@ async def test_the_deadline_counts_from_the_start_of_the_invocation_and_also_end
     assert 110 <= bench.clock.monotonic() <= 120.1
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_batch_that_runs_out_of_time_blames_no_quick_event():
     bench = slow_bench(handler=handler)
     consumer, outcomes, invocations = bench.consumer(invocation_limit=LIMIT, stream=True), None, 0
@@ -83,7 +84,7 @@ async def test_a_batch_that_runs_out_of_time_blames_no_quick_event():
 
 
 @pytest.mark.parametrize(("hangs", "restarts"), [(1, False), (1, True), (3, False)])
-@in_virtual_time
+@virtual_time
 async def test_hanging_events_do_not_stop_their_hub_partition_for_good(hangs, restarts):
     bench = slow_bench(handler=handler)
     consumer, outcomes, attempt = None, None, 0
@@ -100,7 +101,7 @@ async def test_hanging_events_do_not_stop_their_hub_partition_for_good(hangs, re
     assert await bench.total() == 2
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_redelivery_of_a_running_message_starts_no_second_run():
     runs = []
 
@@ -117,7 +118,7 @@ async def test_a_redelivery_of_a_running_message_starts_no_second_run():
     assert runs == [1]
 
 
-@in_virtual_time
+@virtual_time
 async def test_a_timeout_does_not_interrupt_an_external_call():
     calls = []
 
@@ -133,7 +134,7 @@ async def test_a_timeout_does_not_interrupt_an_external_call():
     assert (type(outcome), len(calls)) == (Processed, 1)
 
 
-@in_virtual_time
+@virtual_time
 async def test_cancelling_an_invocation_is_no_timeout():
     task = asyncio.create_task(slow_bench(handler=handler).consumer(timeout=5).consume(hanging()))
     await asyncio.sleep(1)

@@ -1,32 +1,13 @@
-"""Runs consumers concurrently in virtual time, against an in-memory store whose requests take a few milliseconds."""
+"""An in-memory store whose requests take a few virtual milliseconds, so that concurrent invocations overlap."""
 
 import asyncio
-import functools
 from collections import Counter
 from datetime import UTC, datetime
 
-from shared.testing.loop import Loop, VirtualClock
+from shared.testing.loop import VirtualClock
 from tests.counter import Bench
 
 LATENCY = 0.005
-
-
-def in_virtual_time(test):
-    """Run an async test on a virtual event loop, which skips ahead whenever every task is waiting."""
-
-    @functools.wraps(test)
-    def run(*args, **kwargs):
-        loop = Loop()
-        task = loop.create_task(test(*args, **kwargs))
-        loop.run_until_idle()
-        while not task.done():
-            timer = loop.next_timer()
-            assert timer is not None, "The test waits for something that never happens."
-            loop.advance_to(timer)
-            loop.run_until_idle()
-        task.result()
-
-    return run
 
 
 class SlowStore:
