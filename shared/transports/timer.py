@@ -108,10 +108,11 @@ async def catch_up[M](subscribed: CatchUpConsumer[M]) -> int:
     time that failed.
     """
     consumer, done = subscribed.consumer, 0
-    started = consumer.clock.monotonic()
+    # All occurrences share the invocation's deadline. A hand-written consumer has none, and may not accept `started`.
+    options = {"started": consumer.clock.monotonic()} if getattr(consumer, "invocation_limit", None) else {}
     async with aclosing(subscribed.due(consumer.clock.now())) as occurrences:
         async for occurrence in occurrences:
-            _raise_unless_finished(await consumer.consume(occurrence.delivery(), patience=PATIENCE, started=started))
+            _raise_unless_finished(await consumer.consume(occurrence.delivery(), patience=PATIENCE, **options))
             done += 1
             if done == _MAX_OCCURRENCES:
                 break

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import AsyncGenerator
+from dataclasses import fields
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import uuid4
@@ -160,6 +161,19 @@ async def test_catch_up_stops_at_a_failure_and_resumes_there(runs: Runs) -> None
     store.on_commit = []
     assert await timer.catch_up(behind) == 2
     assert await runs.done() == missed
+
+
+async def test_catch_up_works_with_a_consumer_that_overrides_the_released_consume(runs: Runs) -> None:
+    class Custom(IdempotentConsumer):
+        async def consume(self, delivery, *, patience=30.0):
+            return await super().consume(delivery, patience=patience)
+
+    async def due(now: datetime) -> AsyncGenerator[Occurrence]:
+        yield Occurrence("hourly", NOON - HOUR)
+
+    plain = runs.consumer()
+    custom = Custom(**{each.name: getattr(plain, each.name) for each in fields(plain) if each.init})
+    assert await timer.catch_up(CatchUpConsumer(custom, due)) == 1
 
 
 async def _no_fault() -> None:
