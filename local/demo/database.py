@@ -12,6 +12,8 @@ from local.stack import EMULATOR_KEY, Stack
 from .documents import MARKER, Document
 from .topology import Topology
 
+ATTEMPT_RECORDS = "attemptRecords"
+
 PAGE = 1000
 """Documents in an answer: the most that the service gives."""
 
@@ -29,10 +31,17 @@ async def open_database(stack: Stack, topology: Topology) -> AsyncIterator[Datab
 
 
 async def read_documents(database: DatabaseProxy, topology: Topology, container: str) -> list[Document]:
-    """Everything that is in a container. Raises what the SDK raises."""
+    """Everything that is in a container, except attempt records. Raises what the SDK raises.
+
+    A worker that is killed after its commit leaves such a record until its TTL ends. The record is not a result.
+    """
     found = database.get_container_client(container).query_items("SELECT * FROM c", max_item_count=PAGE)
     field = topology.partition_fields[container]
-    return [Document(container, str(content.get(field)), _business(content)) async for content in found]
+    return [
+        Document(container, str(content.get(field)), _business(content))
+        async for content in found
+        if content.get("type") != ATTEMPT_RECORDS
+    ]
 
 
 async def count_documents(database: DatabaseProxy, containers: Iterable[str], query: str) -> int:
