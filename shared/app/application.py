@@ -32,12 +32,17 @@ class _Registry(ConsumerApi):
     """The error message to raise if a consumer is declared too late, such as after start-up. None until then."""
 
     def _configure(
-        self, database: str | None, topology: Topology | Path | str | None, connections: Connections | None
+        self,
+        database: str | None,
+        topology: Topology | Path | str | None,
+        connections: Connections | None,
+        strict: bool,
     ) -> None:
         quiet_sdks()  # Otherwise the telemetry exporter logs each export, and then exports that log entry too.
         file = None if isinstance(topology, Topology) else Path(topology) if topology else self._default_file()
         self.declarations = Declarations(
             database=database,
+            strict=strict,
             connections=connections or Connections(),
             configured=topology if isinstance(topology, Topology) else read_topology(file) if file else None,
             topology_file=file,
@@ -105,6 +110,8 @@ class IdempotentApp(_Registry, func.FunctionApp):
     one; it lists the Azure resources to deploy. `connections` sets the names of the connection app settings. If the
     app declares a queue, topic, event hub, container or index path that the topology lacks, the worker logs a warning.
     With `strict_topology`, it fails to start instead.
+
+    With `strict`, likely mistakes in the app's code are errors instead of warnings. New apps should set it.
     """
 
     def __init__(
@@ -115,9 +122,10 @@ class IdempotentApp(_Registry, func.FunctionApp):
         topology: Topology | Path | str | None = None,
         connections: Connections | None = None,
         strict_topology: bool = False,
+        strict: bool = False,
     ) -> None:
         func.FunctionApp.__init__(self, http_auth_level)
-        self._configure(database, topology, connections)
+        self._configure(database, topology, connections, strict)
         self._strict_topology = strict_topology
         self._indexed = False
 
@@ -155,9 +163,10 @@ class IdempotentBlueprint(_Registry, func.Blueprint):
         database: str | None = None,
         topology: Topology | Path | str | None = None,
         connections: Connections | None = None,
+        strict: bool = False,
     ) -> None:
         func.Blueprint.__init__(self)  # type: ignore[no-untyped-call]
-        self._configure(database, topology, connections)
+        self._configure(database, topology, connections, strict)
         self._function_builders = _Builders(self._standalone_functions)
 
     def _standalone_functions(self) -> list[FunctionBuilder]:

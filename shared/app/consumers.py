@@ -3,7 +3,7 @@
 import functools
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from math import ceil
 from typing import Any
 
@@ -27,6 +27,7 @@ from ..idempotency import (
     UnitOfWork,
     Versions,
 )
+from ..idempotency.mistakes import Mistakes
 from ..idempotency.serialization import to_json
 from ..telemetry import Telemetry
 from ..transports.event_hubs import StreamConsumer
@@ -78,6 +79,7 @@ class ConsumerFactory:
     clock: Clock
     random: Callable[[], float]
     invocation_limit: float | None = None
+    mistakes: Mistakes = field(default_factory=Mistakes)
 
     def consumer(self, declaration: ConsumerDeclaration) -> Consumer:
         """Build the consumer. Raises `ValueError` for options that cannot be combined."""
@@ -93,6 +95,7 @@ class ConsumerFactory:
             "store": self.scope.stores[declaration.container.name],
             "stream": declaration.trigger is Trigger.EVENT_HUB,
             "hook": self.hook,
+            "mistakes": self.mistakes,
             "clock": self.clock,
             "random": self.random,
         }
@@ -245,7 +248,7 @@ def _returning_json(handler: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _fields(cls: Any) -> set[str]:
-    return {field.name for field in fields(cls) if field.init}
+    return {each.name for each in fields(cls) if each.init}
 
 
 def _construct[T](cls: type[T], values: Mapping[str, Any], **overrides: Any) -> T:

@@ -115,6 +115,8 @@ class Declarations:
     """An app's or blueprint's consumers and Azure resources. Reading them needs no app settings or network access."""
 
     database: str | None = None
+    strict: bool = False
+    """Whether likely mistakes are errors instead of warnings."""
     connections: Connections = field(default_factory=Connections)
     configured: Topology | None = None
     """The queues, topics, event hubs and containers that are listed in topology.json or the `topology=` argument.
@@ -146,6 +148,7 @@ class Declarations:
         connections = [each.connections for each in (self, other) if each.connections != default]
         return type(self)(
             database=_common_value("database", self.database, other.database),
+            strict=self.strict or other.strict,
             connections=_common_value("connections", *connections) or default,
             configured=_common_value("topology", self.configured, other.configured),
             topology_file=self.topology_file or other.topology_file,

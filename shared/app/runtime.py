@@ -10,6 +10,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 from ..idempotency import Clock, Destination, Hook, IdempotentConsumer, SystemClock, TransientFailure, reconcile
+from ..idempotency.mistakes import Mistakes
 from ..idempotency.partition_key import PartitionKey
 from ..parking.table import TableParkingLot
 from ..relay.outlet import Outlet
@@ -75,6 +76,7 @@ class Runtime:
         self.declarations = declarations = declarations_of(app)
         self.topology = declarations.topology
         self.environment = environment
+        self.mistakes = Mistakes(strict=declarations.strict)
         self._adapters = adapters = adapters or Adapters()
         self._telemetry = adapters.telemetry or _process_telemetry()
         self._hook = adapters.hook or self._telemetry.hook
@@ -99,6 +101,7 @@ class Runtime:
             clock=adapters.clock,
             random=adapters.random,
             invocation_limit=invocation_limit(environment),
+            mistakes=self.mistakes,
         )
         self.relays = {name: self._relay(declarations.containers[name]) for name in declarations.relay_functions}
         self.consumers: dict[str, Declared] = (

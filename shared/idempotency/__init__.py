@@ -67,6 +67,7 @@ from .markers.claims import StepState
 from .markers.marker import Marker
 from .markers.placement import EntityAsMarker, InboxMarker, Placement
 from .markers.retention import RetentionWindow
+from .mistakes import LikelyMistake, Mistakes
 from .ordering.latest_state import LatestStateConsumer, State
 from .ordering.session_gaps import unblock
 from .ordering.sessions import AfterRejection, Line
@@ -142,11 +143,13 @@ __all__ = [
     "Json",
     "KeyPart",
     "LatestStateConsumer",
+    "LikelyMistake",
     "Line",
     "LineBroken",
     "LookUp",
     "Malformed",
     "Marker",
+    "Mistakes",
     "NoStableKey",
     "NotPerformed",
     "Occurrence",

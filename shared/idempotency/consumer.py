@@ -16,6 +16,7 @@ from .invocation import Invocation
 from .markers.cache import CompletedMarkers
 from .markers.duplicate_rate import DuplicateRate
 from .markers.placement import InboxMarker, Placement
+from .mistakes import Mistakes
 from .ordering.session_gaps import Sessions
 from .ordering.sessions import Line
 from .ordering.versions import Versions
@@ -117,6 +118,8 @@ class IdempotentConsumer[M]:
     """Completed markers kept in the process, or None."""
     duplicate_rate: DuplicateRate = field(default_factory=DuplicateRate, repr=False, compare=False)
     """Makes the consumer read the marker first during a run of duplicates."""
+    mistakes: Mistakes = field(default_factory=Mistakes, repr=False, compare=False)
+    """Receives likely mistakes. With `Mistakes(strict=True)`, they are errors instead of warnings."""
     clock: Clock = field(default_factory=SystemClock)
     """The source of time."""
     hook: Hook = silent

@@ -1,0 +1,51 @@
+"""Reports what is probably a mistake in the app's code, but could also be a correct program.
+
+Each report is one warning by default, and an error under `IdempotentApp(strict=True)`.
+"""
+
+from contextvars import ContextVar, Token
+
+from .warn_once import warn_once
+
+
+class LikelyMistake(ValueError):
+    """A strict app did something that probably gives a wrong result. The message says what, and how to correct it."""
+
+
+class Mistakes:
+    """Collects the reports of one app."""
+
+    def __init__(self, *, strict: bool = False) -> None:
+        self.strict = strict
+        self.reported: dict[str, None] = {}
+        """Every distinct report, in order. `verify` mentions them."""
+
+    def report(self, problem: str) -> None:
+        """Log a warning once, or raise `LikelyMistake`. The text is kept, so it must not contain a message's data."""
+        self.reported[problem] = None
+        if self.strict:
+            raise LikelyMistake(problem)
+        warn_once("%s", problem)
+
+
+_of_handler: ContextVar[Mistakes] = ContextVar("mistakes")
+
+
+class ReportingTo:
+    """Makes `current_mistakes` return `mistakes` during the block, also in the tasks that the block starts."""
+
+    _token: Token[Mistakes]
+
+    def __init__(self, mistakes: Mistakes) -> None:
+        self._mistakes = mistakes
+
+    def __enter__(self) -> None:
+        self._token = _of_handler.set(self._mistakes)
+
+    def __exit__(self, *_: object) -> None:
+        _of_handler.reset(self._token)
+
+
+def current_mistakes() -> Mistakes:
+    """Return the collector of the handler that is running. Outside a handler, reports are only logged."""
+    return _of_handler.get(None) or Mistakes()
