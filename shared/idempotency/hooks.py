@@ -27,6 +27,8 @@ class DeliveryEnded:
     """The exception, if there is no outcome."""
     seconds: float
     """The seconds from arrival to outcome, including waits."""
+    identity: str | None = None
+    """The readable form of the declared identity, for a message that has no message id."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +47,8 @@ class Retrying:
     """The seconds until the next attempt. For a released message, this is an upper limit: the lock duration."""
     released: bool = False
     """Whether the message is left to the broker, which redelivers it when its lock expires."""
+    identity: str | None = None
+    """The readable form of the declared identity, for a message that has no message id."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +110,8 @@ class StillRunning:
     seconds: float
     waiting_at: str
     """The function and line of the app's code at which the handler is waiting."""
+    identity: str | None = None
+    """The readable form of the declared identity, for a message that has no message id."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,6 +132,8 @@ class Held:
     """The seconds since the message first failed in this process."""
     others_got_through: bool
     """Whether another message has succeeded in this process since this one first failed."""
+    identity: str | None = None
+    """The readable form of the declared identity, for a message that has no message id."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -72,7 +72,8 @@ def _level(event: Event) -> int:
 def _message(event: Event, fields: Fields) -> str:
     """Return the log message. Text from a producer is JSON-quoted, so a line break cannot forge another log line."""
     marks = ", ".join(f"{name} {fields[name]}" for name in ("key", "attempt") if fields.get(name))
-    which = json.dumps(fields.get("messageId")) + (f" ({marks})" if marks else "")
+    id = fields.get("messageId")
+    which = ("a message" if id is None else json.dumps(id)) + (f" ({marks})" if marks else "")
     why = json.dumps(fields.get("description") or fields.get("error"))
     match event:
         case DeliveryEnded(outcome=Rejected()) | DeliveryEnded(error=BaseException()):
@@ -112,7 +113,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
         case DeliveryEnded():
             return {
                 "consumer": event.consumer,
-                **_delivery_fields(event.delivery, event.key),
+                **_delivery_fields(event.delivery, event.key, event.identity),
                 "attemptId": event.attempt_id,
                 "outcome": end_in(event).value,
                 "seconds": round(event.seconds, 4),
@@ -121,7 +122,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
         case Retrying():
             return {
                 "consumer": event.consumer,
-                **_delivery_fields(event.delivery, event.key),
+                **_delivery_fields(event.delivery, event.key, event.identity),
                 "cause": cause_of(event),
                 "delay": round(event.delay, 4),
                 "released": True if event.released else None,
@@ -130,14 +131,14 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
         case StillRunning():
             return {
                 "consumer": event.consumer,
-                **_delivery_fields(event.delivery, event.key),
+                **_delivery_fields(event.delivery, event.key, event.identity),
                 "seconds": round(event.seconds, 4),
                 "waitingAt": bounded_text(event.waiting_at),
             }
         case Held():
             return {
                 "consumer": event.consumer,
-                **_delivery_fields(event.delivery, event.key),
+                **_delivery_fields(event.delivery, event.key, event.identity),
                 "fault": fault_in(event),
                 "calls": event.calls,
                 "seconds": round(event.seconds, 4),
@@ -162,7 +163,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
             end = invocation.end_of(event.delivery) if invocation else None
             return {
                 "consumer": event.consumer,
-                **_delivery_fields(event.delivery, end.key if end else None),
+                **_delivery_fields(event.delivery, end.key if end else None, end.identity if end else None),
                 "outcome": end_in(end).value if end else None,
                 "reason": event.reason.value,
             }
@@ -186,14 +187,15 @@ def _invocation_fields(invocation: Underway) -> Fields:
     if delivery is None:
         return {"consumer": invocation.consumer}
     end = invocation.end_of(delivery)
-    known = {"consumer": invocation.consumer, **_delivery_fields(delivery, end.key if end else None)}
+    ids = _delivery_fields(delivery, end.key, end.identity) if end else _delivery_fields(delivery, None)
+    known = {"consumer": invocation.consumer, **ids}
     return {**known, "outcome": end_in(end).value} if end else known
 
 
-def _delivery_fields(delivery: Delivery, key: str | None) -> Fields:
+def _delivery_fields(delivery: Delivery, key: str | None, identity: str | None = None) -> Fields:
     return {
         "key": key,
-        "messageId": bounded_id(delivery.message_id),
+        "messageId": bounded_id(identity or delivery.message_id),
         "correlationId": bounded_id(delivery.correlation_id),
         "source": bounded_id(delivery.source),
         "attempt": delivery.attempt,

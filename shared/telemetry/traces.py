@@ -190,6 +190,7 @@ def _delivery_attributes(invocation: Underway) -> Attributes:
         reason = reason_in(end)
         attributes |= {
             "key": end.key,
+            "messageId": bounded_id(end.identity or delivery.message_id),
             "attemptId": end.attempt_id,
             "outcome": end_in(end).value,
             "reason": reason.value if reason else None,
