@@ -2,12 +2,12 @@
 
 import functools
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from math import ceil
 from typing import Any
 
-from pydantic import ValidationError
+from pydantic import SecretStr, ValidationError
 
 from ..idempotency import (
     AfterRejection,
@@ -28,6 +28,7 @@ from ..idempotency import (
     Versions,
 )
 from ..idempotency.mistakes import Mistakes
+from ..idempotency.ordering.versions import entity_name, whole_partition
 from ..idempotency.serialization import to_json
 from ..telemetry import Telemetry
 from ..transports.event_hubs import StreamConsumer
@@ -57,6 +58,7 @@ type Declared = (
     | CatchUpConsumer[Any]
 )
 """A consumer wrapped in the adapter for its trigger, such as a queue or an HTTP route."""
+type _Select = Callable[[Delivery], object]
 
 DEFAULT_RETENTION = RetentionWindow(28 * 86_400)
 """The default marker TTL for HTTP routes, webhooks and timers. A queue with default settings gets the same TTL."""
@@ -64,6 +66,7 @@ _CACHE_SIZE = 10_000
 """How many markers a queue, subscription or event hub consumer caches by default, which takes about 10 MB. Other
 triggers have no cache by default, because only brokers redeliver messages in bulk."""
 _EVENT_GRID = "eventgrid.azure.net"
+_MASKED_SECRET = str(SecretStr("any value"))
 _MARKER_OPTIONS = {"entity_id", "retention", "cache_size", "after_rejection"}
 
 
@@ -80,12 +83,16 @@ class ConsumerFactory:
     random: Callable[[], float]
     invocation_limit: float | None = None
     mistakes: Mistakes = field(default_factory=Mistakes)
+    entity_containers: frozenset[str] = frozenset()
+    """The names of the containers in which some consumer declares `entity_id=`."""
 
     def consumer(self, declaration: ConsumerDeclaration) -> Consumer:
         """Build the consumer. Raises `ValueError` for options that cannot be combined."""
         options = declaration.options
+        for problem in declaration.likely_mistakes:
+            self._report(declaration, problem)
         reader = MessageReader(_parser(declaration))
-        select = functools.partial(_selector, declaration, reader)
+        select = functools.partial(self._selector, declaration, reader)
         values = {
             **options,
             **consumer_values(declaration, select),
@@ -106,18 +113,19 @@ class ConsumerFactory:
             return _construct(LatestStateConsumer, values, state=declaration.handler)
         retention = self._retention(declaration)
         cache_size = options.get("cache_size", _CACHE_SIZE if declaration.trigger in SOURCE_KINDS else 0)
-        versions, entity_id = options.get("versions"), options.get("entity_id")
+        entity_id = options.get("entity_id")
         return _construct(
             IdempotentConsumer,
             values,
             handler=self.scope.bind(_returning_json(declaration.handler)),
             placement=EntityAsMarker(select(entity_id), retention) if entity_id else InboxMarker(retention),
+            entity_markers=declaration.container.name in self.entity_containers,
             publishes=tuple(map(self.destination, declaration.publishes)),
             effects=tuple(
                 replace(effect, look_up=self.scope.bind(effect.look_up)) if effect.look_up else effect
                 for effect in declaration.effects
             ),
-            versions=versions if isinstance(versions, Versions | None) else Versions(select(versions)),
+            versions=self._versions(declaration, select),
             line=self._line(declaration),
             cache=CompletedMarkers(cache_size, retention.duration) if cache_size else None,
             traceparent=self.telemetry.traceparent,
@@ -158,10 +166,56 @@ class ConsumerFactory:
         """Return a copy of `entity`, a queue, topic or event hub that the app publishes to.
 
         The copy has `requires_session` set if either the code or topology.json enables Service Bus sessions for it.
+        It also has the tier that topology.json declares.
         """
         sessions = entity.requires_session or self.topology.requires_session(entity.name, entity.kind)
+        tier = entity.tier or self.topology.tier(entity.kind)
         values = {name: getattr(entity, name) for name in _fields(Destination)}
-        return _construct(Destination, values, requires_session=sessions)
+        return _construct(Destination, values, requires_session=sessions, tier=tier)
+
+    def _report(self, declaration: ConsumerDeclaration, problem: str) -> None:
+        self.mistakes.report(f"Consumer {declaration.name!r}: {problem}")
+
+    def _selector(self, declaration: ConsumerDeclaration, reader: MessageReader, given: Selector) -> _Select:
+        if callable(given):
+            return given
+        if not isinstance(given, str):
+            raise DeclarationError(f"Replace {given!r} with the name of a field, or a function of the Delivery.")
+        if given in declaration.route_parameters:
+            return lambda delivery: delivery.properties.get(given)
+        read = reader.field(given)
+
+        def select(delivery: Delivery) -> object:
+            if (value := read(delivery)) == _MASKED_SECRET:
+                self._report(
+                    declaration,
+                    f"{given!r} reads as asterisks, as a SecretStr does, so different messages share one key. "
+                    "Name another field, or a property that returns a hash of get_secret_value().",
+                )
+            return value
+
+        return select
+
+    def _versions(self, declaration: ConsumerDeclaration, select: Callable[[Selector], _Select]) -> Versions | None:
+        if (given := declaration.options.get("versions")) is None:
+            return None
+        versions = given if isinstance(given, Versions) else Versions(given)
+        entity, partition = versions.entity, declaration.options.get("partition")
+        partition_fields = [each for each in _levels(partition) if isinstance(each, str)]
+        if entity is whole_partition:
+            of = repr(versions.of) if isinstance(versions.of, str) else "..."
+            intended = repr(partition_fields[-1]) if partition_fields else 'lambda _: ""'
+            self._report(
+                declaration,
+                "versions= keeps one counter for the whole partition, so a high version of one entity makes the "
+                f'messages of all others stale. Pass Versions({of}, entity="<the field with its id>"). If a partition '
+                f"is one entity, pass entity={intended}, which keeps the stored counter.",
+            )
+        elif entity in partition_fields:
+            entity = whole_partition
+        elif isinstance(entity, str):
+            entity = functools.partial(_entity_in, entity, select(entity))
+        return replace(versions, of=select(versions.of), entity=select(entity))
 
     def _retention(self, declaration: ConsumerDeclaration) -> RetentionWindow:
         needed = None
@@ -222,20 +276,16 @@ def _parse_with(parse: Callable[[Delivery], Any], message_type: Any, delivery: D
         raise Malformed("The body is nested too deeply.") from None
 
 
-def _selector(declaration: ConsumerDeclaration, reader: MessageReader, given: Selector) -> Callable[[Delivery], object]:
-    if callable(given):
-        return given
-    if not isinstance(given, str):
-        raise DeclarationError(f"Replace {given!r} with the name of a field, or a function of the Delivery.")
-    if given in declaration.route_parameters:
-        return lambda delivery: delivery.properties.get(given)
-    return reader.field(given)
+def _entity_in(field: str, read: _Select, delivery: Delivery) -> str:
+    return entity_name(field, read(delivery))
 
 
-def _partition(
-    select: Callable[[Selector], Callable[[Delivery], object]], given: Selector | tuple[Selector, ...]
-) -> Callable[[Delivery], object]:
-    levels = [select(each) for each in (given if isinstance(given, tuple | list) else (given,))]
+def _levels(partition: Any) -> Sequence[Any]:
+    return partition if isinstance(partition, tuple | list) else (partition,)
+
+
+def _partition(select: Callable[[Selector], _Select], given: Selector | tuple[Selector, ...]) -> _Select:
+    levels = [select(each) for each in _levels(given)]
     return levels[0] if len(levels) == 1 else lambda delivery: tuple(level(delivery) for level in levels)
 
 

@@ -102,6 +102,9 @@ class Runtime:
             random=adapters.random,
             invocation_limit=invocation_limit(environment),
             mistakes=self.mistakes,
+            entity_containers=frozenset(
+                each.container.name for each in declarations.consumers.values() if each.options.get("entity_id")
+            ),
         )
         self.relays = {name: self._relay(declarations.containers[name]) for name in declarations.relay_functions}
         self.consumers: dict[str, Declared] = (

@@ -73,6 +73,8 @@ class IdempotentConsumer[M]:
     """Where documents and markers are committed together."""
     placement: Placement
     """Where the marker lives: `InboxMarker` or `EntityAsMarker`."""
+    entity_markers: bool = False
+    """Whether another consumer of this store uses `EntityAsMarker`. An `upsert` then reads, to keep the marker."""
     identity: Callable[[Delivery], object] = message_id
     """Returns the id that the producer repeats on every copy, or a tuple of parts. All parts are required."""
     meaning: Callable[[Delivery], Sequence[Property]] = nothing_else
@@ -138,6 +140,8 @@ class IdempotentConsumer[M]:
             raise ValueError(f"{self.name} has effects, which need a marker before the entity exists. Use InboxMarker.")
         if len({effect.name for effect in self.effects}) < len(self.effects):
             raise ValueError(f"{self.name} declares two effects with the same name. Rename one.")
+        if self.versions and not (callable(self.versions.of) and callable(self.versions.entity)):
+            raise ValueError(f"{self.name} needs functions in Versions(...). Only the on_* decorators accept names.")
         check_transient(self.transient)
         check_timeout(self.timeout)
         crashes = Crashes(self.name, self.store, self.clock, self.hook) if self.counts_crashes else None

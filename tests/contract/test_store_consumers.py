@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from shared.idempotency import Processed
+from shared.idempotency import Duplicate, EntityAsMarker, Processed
 from tests.counter import Bench, delivery, many
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
@@ -37,3 +37,20 @@ async def test_an_id_that_is_special_in_a_url_does_not_look_like_an_outage(subje
     for total in (1, 2):
         message = delivery({"id": id}, message_id=f"m{total}", account=subject.partition)
         assert await consumer.consume(message, patience=0) == Processed(total)
+
+
+async def test_a_marker_outlives_the_reuse_of_its_entitys_id(subject):
+    async def rent(message, work):
+        work.create({"id": "locker"})
+
+    async def release(message, work):
+        await work.get("locker")
+        work.delete("locker")
+
+    renting = Bench(EntityAsMarker(lambda _: "locker"), rent).consumer(name="rent", store=subject.store)
+    releasing = Bench(handler=release).consumer(store=subject.store)
+    first, *later = many(3, account=subject.partition)
+    for message in (first, *later):
+        for consumer in (renting, releasing):
+            assert await consumer.consume(message) == Processed(None)
+            assert isinstance(await renting.consume(first), Duplicate)

@@ -171,6 +171,6 @@ async def test_the_entity_is_written_first_whatever_the_handler_stages_before_it
 async def test_a_handler_that_does_not_create_the_entity_is_a_programming_error():
     """Without its create there would be no marker: nothing is committed."""
     bench = entity_bench()
-    with pytest.raises(LookupError, match="did not create"):
+    with pytest.raises(LookupError, match=r"did not create.*Call work\.create"):
         await bench.consumer(handler=add).consume(delivery())
     assert "commit" not in bench.store.calls

@@ -1,6 +1,7 @@
 """What the handlers of one group have read: one version of each document, and whether those versions were current."""
 
 from collections.abc import Mapping, Sequence
+from itertools import batched
 
 from ..errors import PreconditionFailed
 from ..store import MOST_PLACES, Document, Store, Where
@@ -48,6 +49,15 @@ class Reads:
         """Read a document unless it is known. Of two concurrent reads, the first response counts."""
         if id not in self.documents and id not in self._uncommitted:
             self.documents.setdefault(id, await self._store.read(self._partition, id, bookmark=self._bookmark))
+
+    async def load_all(self, ids: Sequence[str]) -> None:
+        """Like `load`, with one request for up to 100 documents."""
+        unknown = [id for id in ids if id not in self.documents and id not in self._uncommitted]
+        if len(unknown) == 1:
+            await self.load(unknown[0])  # a point read is cheaper than a query
+        else:
+            for some in batched(unknown, MOST_PLACES):
+                self.documents |= {**dict.fromkeys(some), **await self.peek(some, self._bookmark)}
 
     async def load_matching(self, where: Where, limit: int) -> list[Document]:
         """Read the documents that match a filter, and return all known documents. Known ones keep their version."""

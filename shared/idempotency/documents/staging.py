@@ -111,7 +111,7 @@ class Documents:
         """Stage a document, whether or not it exists.
 
         After `get`, the write is conditional on what was read, so no concurrent update is lost. Without `get`, it
-        overwrites whatever is stored, including a marker that the document carries.
+        overwrites whatever is stored. In a container with `entity_id=` markers, it costs a read that keeps the marker.
         """
         id, body = _body_of(document)
         self._stage(id, self._write(id, body))

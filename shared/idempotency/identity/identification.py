@@ -15,7 +15,7 @@ from ..config import ConsumerConfig
 from ..delivery_state import DeliveryState
 from ..errors import IdentityMismatch, Rejection, TooLarge, TransientFailure
 from ..markers.marker import LEGACY_IDENTITY, Marker
-from ..markers.placement import marker_in
+from ..markers.placement import marker_for
 from ..retries.backoff import Backoff
 from .delivery import Delivery
 from .fields import without_boundary
@@ -131,7 +131,8 @@ class Identifier[M]:
         backoff = Backoff(self._deadline, config.clock, config.random)
         while True:
             try:
-                return marker_in(await config.store.read(message.partition, message.marker_id))
+                document = await config.store.read(message.partition, message.marker_id)
+                return marker_for(message.key, document, config.clock.now())
             except IdentityMismatch:
                 return None
             except TransientFailure as failure:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, ClassVar, Protocol
 
 from ..documents.ids import document_id
@@ -9,8 +10,9 @@ from ..errors import IdentityMismatch, NoStableKey, Unresolved
 from ..identity.delivery import Delivery
 from ..identity.keys import DeduplicationKey
 from ..identity.named import named
-from ..store import Create, Document, Operation
+from ..store import Create, Document, Operation, Upsert
 from .claims import CLAIMED_UNTIL
+from .earlier import earlier_markers
 from .marker import FIELD, MARKER_PREFIX, Marker, is_newer
 from .retention import RetentionWindow
 from .tombstones import RETENTION, Recreate, check_ttl
@@ -85,14 +87,16 @@ class EntityAsMarker:
     def with_marker(self, marker_id: str, marker: Marker, staged: Sequence[Operation]) -> list[Operation]:
         """Add the marker to the entity. The handler must create the entity, and the commit must not delete it."""
         writes = [position for position, operation in enumerate(staged) if operation.id == marker_id]
-        if len(writes) == 1 and isinstance(create := staged[writes[0]], Create | Recreate):
+        if len(writes) == 1 and isinstance(create := staged[writes[0]], Create | Recreate | Upsert):
             retention = {RETENTION: self.retention.seconds} if self.retention else {}
-            # The write is a create even if a deleted entity left a tombstone, because the tombstone may hold this same
-            # message's marker.
+            # The write is always a create, because an existing entity or tombstone may hold this same message's marker.
             entity = Create(marker_id, {**create.body, FIELD: marker.to_json() | retention})
             check_ttl(entity.body)
             return [entity, *staged[: writes[0]], *staged[writes[0] + 1 :]]
-        raise LookupError(f"The handler did not create document {marker_id!r}, which should carry the marker.")
+        raise LookupError(
+            f"The handler did not create document {marker_id!r}, which should carry the marker. Call work.create with "
+            "that id on every path through the handler, or remove entity_id= to store separate markers."
+        )
 
 
 def marker_in(document: Document | None) -> Marker | None:
@@ -104,10 +108,23 @@ def marker_in(document: Document | None) -> Marker | None:
     if document is None:
         return None
     if FIELD not in document.body:
-        raise IdentityMismatch(f"Document {document.id} already exists and no message created it. Use another id.")
+        raise IdentityMismatch(
+            f"Document {document.id} already exists without a marker. Either something else created it, or this "
+            f"message did and another writer has removed the field {FIELD!r}. If the document came from this message, "
+            "discard the message and make that writer keep the field. Use another id only if it did not."
+        )
     try:
         return Marker.from_json(document.body[FIELD])
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         if is_newer(document.body[FIELD]):
             raise Unresolved(f"Marker {document.id} was written by a newer version of the app.") from error
         raise IdentityMismatch(f"Document {document.id} already exists, and its {FIELD} field is invalid.") from error
+
+
+def marker_for(key: DeduplicationKey, document: Document | None, now: datetime) -> Marker | None:
+    """Like `marker_in`, but return the marker of an earlier entity with the document's id if that one has `key`."""
+    marker = marker_in(document)
+    if document and marker and marker.key != key.digest:
+        earlier = (each for each in earlier_markers(document.body, now) if each["key"] == key.digest)
+        return next(map(Marker.from_json, earlier), marker)
+    return marker

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from ..mistakes import current_mistakes
 from ..store import TTL, Body, Document, Replace
 from .marker import FIELD
 
@@ -14,6 +15,8 @@ TOMBSTONE = "tombstone"
 """The marker field that says that the entity is deleted. Its value is the version of the tombstone format."""
 RETENTION = "retentionSeconds"
 """The marker field that holds the tombstone's lifetime, if the consumer that created the entity declared one."""
+EARLIER = "earlier"
+"""The marker field that lists the markers of earlier entities with the same id."""
 _SCHEMA = 1
 _DEFAULT_SECONDS = 30 * 24 * 60 * 60
 """The default exceeds two lifetimes of a message that expires after 14 days."""
@@ -25,7 +28,7 @@ class Recreate(Replace):
 
 
 def is_tombstone(body: Body) -> bool:
-    return TOMBSTONE in _marker(body)
+    return TOMBSTONE in marker_field(body)
 
 
 def existing(document: Document | None) -> Document | None:
@@ -35,29 +38,48 @@ def existing(document: Document | None) -> Document | None:
 
 def tombstone_for(entity: Document) -> Replace | None:
     """Return the write that replaces an entity with its tombstone, or None if the entity holds no marker."""
-    marker = _marker(entity.body)
+    marker = marker_field(entity.body)
     if not marker:
         return None
     body = {"id": entity.id, "deleted": True, FIELD: {**marker, TOMBSTONE: _SCHEMA}}
-    return Replace(entity.id, body, entity.etag, ttl=marker.get(RETENTION, _DEFAULT_SECONDS))
+    return Replace(entity.id, body, entity.etag, ttl=_longest_retention(marker))
 
 
 def recreate(tombstone: Document, body: Body) -> Recreate:
     """Return the write that replaces a tombstone with a document, which inherits the marker unless it has its own."""
-    marker = {name: value for name, value in _marker(tombstone.body).items() if name != TOMBSTONE}
-    return Recreate(tombstone.id, {FIELD: marker, **body}, tombstone.etag)
+    marker = body.get(FIELD) or {name: each for name, each in marker_field(tombstone.body).items() if name != TOMBSTONE}
+    if _expires_within(body, seconds := _longest_retention(marker)):
+        current_mistakes().report(
+            f"A document takes over the id and the marker of an entity, and its ttl is less than the {seconds} s for "
+            "which that marker is needed. After it expires, a copy of the entity's message would be processed again. "
+            "Raise the ttl, or use another id."
+        )
+    return Recreate(tombstone.id, {**body, FIELD: marker}, tombstone.etag)
 
 
 def check_ttl(body: Body) -> None:
     """Raise `ValueError` if an entity would expire before its marker's retention ends. Expiry leaves no tombstone."""
-    marker, ttl = _marker(body), body.get(TTL)
-    if marker and isinstance(ttl, int) and 0 < ttl < (seconds := marker.get(RETENTION, _DEFAULT_SECONDS)):
+    if (marker := marker_field(body)) and _expires_within(body, seconds := retention_of(marker)):
         raise ValueError(
             f"Document {body['id']!r} is the marker of the message that created it, so its ttl must be at least"
             f" {seconds} s. Create short-lived documents with a consumer that stores separate markers."
         )
 
 
-def _marker(body: Body) -> Mapping[str, Any]:
+def marker_field(body: Body) -> Mapping[str, Any]:
+    """Return the stored form of the marker that a document holds. It is empty if there is none."""
     marker = body.get(FIELD)
     return marker if isinstance(marker, Mapping) and "attemptId" in marker else {}
+
+
+def retention_of(marker: Mapping[str, Any]) -> int:
+    """Return the seconds for which a stored marker is kept after its entity is deleted."""
+    return int(marker.get(RETENTION, _DEFAULT_SECONDS))
+
+
+def _longest_retention(marker: Mapping[str, Any]) -> int:
+    return max(map(retention_of, [marker, *marker.get(EARLIER, ())]))
+
+
+def _expires_within(body: Body, seconds: int) -> bool:
+    return isinstance(ttl := body.get(TTL), int) and 0 < ttl < seconds

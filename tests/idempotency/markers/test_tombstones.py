@@ -1,8 +1,24 @@
 """Deleting an entity does not revive the message that created it."""
 
+from contextlib import nullcontext
+from dataclasses import replace
+from datetime import UTC, datetime
+from uuid import uuid4
+
 import pytest
 
-from shared.idempotency import Duplicate, EntityAsMarker, Processed, UnitOfWork
+from shared.idempotency import (
+    Duplicate,
+    EntityAsMarker,
+    LikelyMistake,
+    Processed,
+    Reason,
+    Rejected,
+    RetentionWindow,
+    UnitOfWork,
+    Upsert,
+)
+from shared.idempotency.mistakes import Mistakes
 from tests.counter import DAY, Bench, delivery, kinds
 
 
@@ -65,7 +81,7 @@ async def test_another_message_can_reuse_the_id(read, neighbours, as_marker):
     consumer = creating(bench) if as_marker else bench.consumer(handler=create)
     batch = [message("e/2", read=read), *[message("other")] * neighbours]
     assert kinds(await consumer.consume_all(batch)) == [Processed] * len(batch)
-    assert not isinstance(await creating(bench).consume(message()), Processed)
+    assert isinstance(await creating(bench).consume(message()), Duplicate)
     await bench.clock.sleep(31 * 86_400)
     assert await entity(bench) == {"id": "e", "read": read, "account": "1"}
 
@@ -78,3 +94,122 @@ async def test_an_entity_cannot_expire_before_its_marker_may(bench):
     stored = await work.get("e")
     with pytest.raises(ValueError, match="at least 86400 s"):
         work.replace(stored | {"ttl": 60})
+
+
+async def upsert(message, work):
+    if message.get("read"):
+        await work.get(message["id"])
+    work.upsert(message)
+
+
+async def release(bench):
+    outcome = await bench.consumer(handler=remove).consume(message(f"e/{uuid4()}"))
+    assert isinstance(outcome, Processed)
+
+
+@pytest.mark.parametrize("read", [False, True])
+async def test_a_document_that_replaces_a_tombstone_inherits_the_marker(read):
+    bench = await deleted(message())
+    await bench.consumer(handler=create).consume(message("e/2", read=read))
+    assert isinstance(await creating(bench).consume(message()), Duplicate)
+    await release(bench)
+    assert isinstance(await creating(bench).consume(message()), Duplicate)
+
+
+@pytest.mark.parametrize("read", [False, True])
+async def test_every_earlier_message_stays_a_duplicate_while_the_id_is_reused(bench, read):
+    rentals = [message(f"e/{n}", read=read) for n in range(3)]
+    for count, rental in enumerate(rentals, 1):
+        assert isinstance(await creating(bench).consume(rental), Processed)
+        assert kinds(await creating(bench).consume_all(rentals[:count])) == [Duplicate] * count
+        await release(bench)
+        assert kinds([await creating(bench).consume(each) for each in rentals[:count]]) == [Duplicate] * count
+    changed = await creating(bench).consume(message("e/0", other="content"))
+    assert changed.reason is Reason.FINGERPRINT_MISMATCH
+    assert await entity(bench) is None
+
+
+async def test_a_lost_response_is_recognised_after_the_id_was_reused(bench):
+    async def reuse():
+        await release(bench)
+        await creating(bench).consume(message("e/2"))
+        await release(bench)
+
+    bench.store.on_commit, bench.store.on_read = ["lose the answer"], [reuse]
+    assert isinstance(await creating(bench).consume(message()), Processed)
+    assert await entity(bench) is None
+
+
+async def test_an_earlier_marker_keeps_its_own_retention_and_is_then_pruned():
+    bench = await deleted(message(), RetentionWindow(3 * 86_400))
+    await creating(bench, DAY).consume(message("e/2"))
+    await release(bench)
+    await bench.clock.sleep(3 * 86_400 - 5)
+    assert isinstance(await creating(bench).consume(message()), Duplicate)
+    await creating(bench, DAY).consume(message("e/3"))
+    await release(bench)
+    await bench.clock.sleep(10)
+    assert isinstance(await creating(bench).consume(message()), Processed)
+    stored = await bench.memory.read("1", "e")
+    assert [each["messageId"] for each in stored.body["marker"]["earlier"]] == ["e/3", "e/2"]
+
+
+@pytest.mark.parametrize("strict", [False, True])
+async def test_too_many_earlier_markers_are_reported(bench, strict):
+    async def create_with_a_large_result(message, work):
+        work.create(message)
+        return "x" * 50_000
+
+    consumer = replace(creating(bench), handler=create_with_a_large_result, mistakes=Mistakes(strict=strict))
+    for n in range(3):
+        await consumer.consume(message(f"e/{n}"))
+        await release(bench)
+    assert not consumer.mistakes.reported
+    with pytest.raises(LikelyMistake) if strict else nullcontext():
+        assert isinstance(await consumer.consume(message("e/3"), patience=0), Processed)
+    (problem,) = consumer.mistakes.reported
+    assert "earlier markers exceed 128 KiB" in problem
+    remembered = [isinstance(await consumer.consume(message(f"e/{n}")), Duplicate) for n in range(3)]
+    assert remembered == [strict, True, True]
+
+
+async def test_a_keyless_event_of_a_recreated_hub_is_found_among_the_earlier_markers(bench):
+    def event(position, day):
+        return replace(message(f"e/{position}"), position_enqueued_at=datetime(2020, 1, day, tzinfo=UTC))
+
+    events = [event(1, day=1), event(1, day=2), event(2, day=2)]
+    for each in events:
+        assert isinstance(await creating(bench).consume(each), Processed)
+        await release(bench)
+    assert kinds([await creating(bench).consume(each) for each in events]) == [Duplicate] * 3
+
+
+async def test_a_short_lived_document_that_inherits_a_marker_is_reported():
+    bench = await deleted(message(), DAY)
+    consumer = bench.consumer(handler=create, mistakes=Mistakes(strict=True))
+    with pytest.raises(LikelyMistake, match="less than the 86400 s"):
+        await consumer.consume(message("e/2", ttl=60), patience=0)
+
+
+@pytest.mark.parametrize("read", [False, True])
+async def test_an_upsert_of_the_entity_has_the_outcomes_of_a_create(read):
+    async def history(handler):
+        bench = Bench()
+        consumer = replace(creating(bench), handler=handler)
+        first, second = message(read=read), message("e/2", read=read)
+        outcomes = [await consumer.consume(each) for each in (first, first, second)]
+        await release(bench)
+        outcomes += await consumer.consume_all([first, second, second])
+        return outcomes, await entity(bench)
+
+    outcomes, stored = await history(upsert)
+    assert kinds(outcomes) == [Processed, Duplicate, Rejected, Duplicate, Processed, Duplicate]
+    assert (outcomes, stored) == await history(create)
+
+
+async def test_an_entity_whose_marker_was_removed_does_not_get_blind_advice(bench):
+    await creating(bench).consume(message())
+    await bench.memory.commit("1", [Upsert("e", {"id": "e"})])
+    outcome = await creating(bench).consume(message())
+    assert outcome.reason is Reason.IDENTITY_MISMATCH
+    assert "another writer has removed the field 'marker'" in outcome.description

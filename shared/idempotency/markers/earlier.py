@@ -1,0 +1,49 @@
+"""Keeps the markers of earlier entities that had the same id, so that copies of their messages are still duplicates.
+
+They travel inside the current marker, because a container that is partitioned by id has one document in a commit.
+"""
+
+import json
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import Any
+
+from ..mistakes import current_mistakes
+from ..store import Body, Document
+from .marker import FIELD
+from .tombstones import EARLIER, TOMBSTONE, Recreate, marker_field, recreate, retention_of
+
+EXPIRES_AT = "expiresAt"
+"""The field of an earlier marker that says until when it counts."""
+MAX_BYTES = 128 * 1024
+"""The limit for the JSON of one document's earlier markers. It leaves most of a table row's 480 KiB to the entity."""
+
+
+def earlier_markers(body: Body, now: datetime) -> list[Mapping[str, Any]]:
+    """Return the stored form of a document's earlier markers that have not expired, newest first."""
+    return [each for each in marker_field(body).get(EARLIER, ()) if datetime.fromisoformat(each[EXPIRES_AT]) > now]
+
+
+def reuse_id(tombstone: Document, entity: Body, now: datetime) -> Recreate:
+    """Return the write that replaces a tombstone with an entity that has a marker of its own.
+
+    The tombstone's marker is kept for one more retention window, which is at least as long as the tombstone would last.
+    """
+    last = {name: value for name, value in marker_field(tombstone.body).items() if name not in (TOMBSTONE, EARLIER)}
+    last[EXPIRES_AT] = (now + timedelta(seconds=retention_of(last))).isoformat()
+    earlier = _within_limit([last, *earlier_markers(tombstone.body, now)], entity[FIELD]["consumer"])
+    return recreate(tombstone, {**entity, FIELD: {**entity[FIELD], EARLIER: earlier}})
+
+
+def _within_limit(markers: list[Mapping[str, Any]], consumer: str) -> list[Mapping[str, Any]]:
+    size = 0
+    for count, marker in enumerate(markers):
+        size += len(json.dumps(marker, separators=(",", ":")))
+        if size > MAX_BYTES:
+            current_mistakes().report(
+                f"{consumer} reuses an entity's id so often that its earlier markers exceed {MAX_BYTES // 1024} KiB. "
+                "The oldest cannot be kept, so a copy of their messages would be processed again. Remove entity_id= to "
+                "store separate markers, give each entity its own id, or return a smaller result from the handler."
+            )
+            return markers[:count]
+    return markers

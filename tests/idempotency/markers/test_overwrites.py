@@ -1,0 +1,61 @@
+"""An `upsert` without a read keeps an entity's marker, and costs a read only where there can be one."""
+
+import pytest
+
+from shared.app import IdempotentApp
+from shared.idempotency import Duplicate, EntityAsMarker, Processed
+from shared.testing import Harness
+from tests.counter import Bench, delivery, kinds, many
+
+
+def lockers():
+    app = IdempotentApp(database="sites", strict=True)
+    sites = app.container("sites", partition_key="/site")
+
+    @app.on_queue("rentals", container=sites, partition="site", entity_id="id", cache_size=0)
+    async def rent(message: dict, work):
+        work.create(message)
+
+    @app.on_queue("repairs", container=sites, partition="site")
+    async def repair(message: dict, work):
+        for id in ("7", *message["also"]):
+            work.upsert({"id": id, "state": "repaired"})
+
+    @app.on_queue("releases", container=sites, partition="site")
+    async def release(message: dict, work):
+        if await work.get("7"):
+            work.delete("7")
+
+    return Harness(app)
+
+
+@pytest.mark.parametrize("also", [[], ["8", "9"]])
+@pytest.mark.parametrize("queues", [["repairs", "releases"], ["releases", "repairs"]])
+async def test_an_upsert_keeps_the_marker_of_an_entity_or_its_tombstone(queues, also):
+    harness = lockers()
+    await harness.send("rentals", {"site": "s", "id": "7", "user": "ada"}, message_id="m1")
+    for queue in queues:
+        assert isinstance(await harness.send(queue, {"site": "s", "also": also}), Processed)
+        assert isinstance(await harness.redeliver("m1"), Duplicate)
+    ids = ["7"] * (queues[-1] == "repairs") + also
+    assert await harness.documents("sites") == [{"id": id, "site": "s", "state": "repaired"} for id in ids]
+
+
+async def overwrite(message, work):
+    work.upsert({"id": "e", **message})
+
+
+async def test_an_upsert_keeps_the_marker_of_an_entity_that_appears_before_its_commit():
+    bench = Bench(handler=overwrite)
+    creating = bench.consumer(name="create", placement=EntityAsMarker(lambda _: "e"))
+    bench.store.on_commit = [lambda: creating.consume(delivery())]
+    assert isinstance(await bench.consumer(entity_markers=True).consume(delivery({"amount": 6})), Processed)
+    assert isinstance(await creating.consume(delivery()), Duplicate)
+    assert (await bench.memory.read("1", "e")).body["amount"] == 6
+
+
+@pytest.mark.parametrize(("entity_markers", "calls"), [(False, ["commit"]), (True, ["read", "commit"])])
+async def test_only_a_store_with_entity_markers_is_read(entity_markers, calls):
+    bench = Bench(handler=overwrite)
+    assert kinds(await bench.consumer(entity_markers=entity_markers).consume_all(many(3))) == [Processed] * 3
+    assert bench.store.calls == calls
