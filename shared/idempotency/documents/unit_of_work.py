@@ -10,9 +10,10 @@ from ..effects.callables import EffectCallable
 from ..effects.declaration import Done, Effects, Perform, RecordedEffects
 from ..errors import TransientFailure
 from ..identity.delivery import Delivery
+from ..outbox.limits import check_limits
 from ..outbox.messages import Destination, OutboxMessage
 from ..outbox.origin import Origin
-from ..outbox.stored_messages import message_id, unsent_document
+from ..outbox.stored_messages import message_id, outgoing_of, unsent_document
 from ..outcome import Json
 from ..store import Store, Upsert
 from .awaits import Pending
@@ -67,8 +68,8 @@ class UnitOfWork(Documents):
     def publish(self, message: OutboxMessage) -> str:
         """Stage a message, to be sent only if the commit succeeds. Returns its id.
 
-        Raises `LookupError` for an undeclared destination and `ValueError` for a repeated name. See also
-        `OutboxMessage.check`.
+        Raises `LookupError` for an undeclared destination, `ValueError` for a repeated name, and `Unstorable` for a
+        message that exceeds a limit of its broker. See also `OutboxMessage.check`.
         """
         self._check_open()
         destination = self._publishes.get(message.destination)
@@ -79,6 +80,7 @@ class UnitOfWork(Documents):
             )
         message.check(destination)
         id = message_id(self.origin, message, len(self.published))
+        check_limits(outgoing_of(self.origin, message, id), destination)
         document = unsent_document(self.origin, message, id, sequence=len(self.published))
         if (staged := OUTBOX_PREFIX + id) in self._staged:
             raise ValueError(f"A message named {message.name!r} is published already: give each its own name.")
@@ -89,16 +91,20 @@ class UnitOfWork(Documents):
         return id
 
     @markcoroutinefunction
-    def effect(self, name: str, perform: Perform, *, key: str | int | None = None) -> Pending[Json]:
+    def effect(
+        self, name: str, perform: Perform, *, key: str | int | None = None, request: object = None
+    ) -> Pending[Json]:
         """Make an external call once for this message. A later run of the handler gets its recorded result or refusal.
 
-        `name` is a declared effect. `perform` receives the idempotency key and must send the same request each time.
-        In a loop, pass each item's id as `key`. Each call costs one store round trip. Raises what `perform` raises,
-        and `Uncertain` if the outcome of an earlier call cannot be determined.
+        `name` is a declared effect, and `perform` receives the idempotency key. `request` is what the call asks for, as
+        JSON values or a model; only its digest is stored. In a loop, pass each item's id as `key`. Each call costs one
+        store round trip. Raises what `perform` raises, `Uncertain` if the outcome of an earlier call cannot be
+        determined, and `Unaccounted` if an earlier run completed the call with another request.
         """
         self._check_open()
         if isinstance(self._effects, RecordedEffects):
-            perform = EffectCallable.of(perform)  # now: under `gather`, the loop has ended before any step starts
+            # This cannot wait: under `gather`, the loop has ended before any step starts.
+            perform = EffectCallable.of(perform, request)
         return self.awaits.expect("effect", self._effect(name, perform, key))
 
     async def _effect(self, name: str, perform: Perform, key: str | int | None) -> Json:
@@ -112,6 +118,7 @@ class UnitOfWork(Documents):
         """Return the result of a call that this message has already made, or None. Never makes the call.
 
         Use it on a branch that skips the effect, to reverse what an earlier run did. The commit then accounts for it.
+        No request is compared, so take amounts from the result and not from documents that may have changed since.
         """
         self._check_open()
         return self.awaits.expect("completed_effect", self._completed_effect(name, key))

@@ -1,16 +1,18 @@
 """Checks the callable that a handler passes to `work.effect` to make an external call."""
 
 import inspect
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, islice
 from types import CellType, FunctionType
 from typing import Any
 
+from ..markers.claims import EffectRecord
 from ..outcome import Json
 from .declaration import Perform
+from .requests import bound_digests, request_digest
 
 _MAX_CAPTURED = 256
 """The maximum number of captured values to compare for one callable, outermost first.
@@ -21,7 +23,10 @@ The limit bounds the cost of a closure over a large message.
 
 @dataclass(frozen=True, slots=True, eq=False)
 class EffectCallable:
-    """A handler's callable, with the values that it had captured when the handler passed it."""
+    """A handler's callable, with its request and its captured values as they were when the handler passed it.
+
+    The request travels in this object, so that an implementation of `Effects` needs no parameter for it.
+    """
 
     original: Perform
     call: Perform
@@ -31,10 +36,28 @@ class EffectCallable:
 
     The later snapshots are needed because a callable may count or log its own calls.
     """
+    request: object = field(default=None, repr=False)
+    """The `request` that the handler passed, or None."""
+    digest: str | None = None
+    """The digest of `request`."""
+    bound: Mapping[str, str] = field(default_factory=dict)
+    """The digests of the plain values that are bound in the callable. They stand in for a missing `request`."""
+    request_problem: str | None = None
+    """Why `request` has no digest."""
 
     @classmethod
-    def of(cls, perform: Perform) -> "EffectCallable":
-        return perform if isinstance(perform, cls) else cls(perform, perform, [_snapshot(perform)])
+    def of(cls, perform: Perform, request: object = None) -> "EffectCallable":
+        if isinstance(perform, cls):
+            return perform
+        given = partial(cls, perform, perform, [_snapshot(perform)], request)
+        if request is None:
+            return given(bound=bound_digests(perform))
+        try:
+            return given(digest=request_digest(request))
+        except TypeError as error:
+            return given(request_problem=str(error))
+        except (ValueError, RecursionError) as error:  # The text of a model's error may quote its values.
+            return given(request_problem=f"Converting it raised {type(error).__name__}")
 
     def __call__(self, idempotency_key: str) -> Awaitable[Json]:
         return self.call(idempotency_key)
@@ -43,8 +66,21 @@ class EffectCallable:
         self.captured.append(_snapshot(self.original))
 
     def repeats(self, first: "EffectCallable") -> bool:
-        """Return whether this callable has the same function and captured values as `first`, even as a new object."""
+        """Return whether this has the same request as `first` or, without one, the same function and values."""
+        if self.digest and first.digest:
+            return self.digest == first.digest
         return any(_same(self.captured[0], each) for each in first.captured)
+
+    def changes(self, record: EffectRecord) -> list[str]:
+        """Return the names of what differs from a recorded step. Only what both sides have is compared."""
+        if self.digest and record.request:
+            return [] if self.digest == record.request else ["request"]
+        return [name for name, digest in self.bound.items() if record.bound.get(name, digest) != digest]
+
+    def changed_by_call(self) -> set[str]:
+        """Return the bound values that have changed since the handler passed the callable, such as a log of calls."""
+        now = bound_digests(self.original) if self.bound else {}
+        return {name for name, digest in self.bound.items() if now.get(name) != digest}
 
 
 def unwrap(perform: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:

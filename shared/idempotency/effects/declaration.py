@@ -57,8 +57,8 @@ exception leaves the call in doubt, which means that its outcome is unknown.
 type LookUp = Callable[[str], Awaitable[Done | None]]
 """A function that asks the provider about an idempotency key.
 
-It returns None if the call did not happen and is not in progress. It raises `CannotSay` if the provider cannot
-determine the outcome, or `TransientFailure` if the provider is unavailable.
+It returns None if the provider knows no such call, which counts only once the call can no longer be in progress. It
+raises `CannotSay` if the provider cannot determine the outcome, or `TransientFailure` if the provider is unavailable.
 """
 
 
@@ -73,9 +73,12 @@ class Effect:
     keys_honoured_for: timedelta = timedelta()
     """How long the provider deduplicates calls by idempotency key. Leave it zero if the provider ignores keys."""
     deadline: timedelta = timedelta(seconds=30)
-    """The timeout of one call or look-up."""
+    """The timeout of one call or look-up. A call that failed is assumed to take effect within this time, or never."""
     result_shape: Shape | None = field(default=None, hash=False)
     """The result that the handler needs, such as `{"chargeId": str}`. A result from an operator must match it."""
+    repeatable: bool = False
+    """Whether the call is costly but safe to repeat, such as a model call. Its result is reused for the same request.
+    After a failure, a crash or a change of the request it is made again, and it never needs an operator."""
 
     @property
     def expected_result(self) -> str | None:
@@ -94,6 +97,11 @@ class Effect:
     def __post_init__(self) -> None:
         if not self.name or self.deadline <= timedelta() or self.keys_honoured_for < timedelta():
             raise ValueError("An effect needs a name, a positive `deadline` and a `keys_honoured_for` of zero or more.")
+        if self.repeatable and (self.look_up or self.keys_honoured_for):
+            raise ValueError(
+                f"Effect {self.name} is repeatable, so a call in doubt is made again. Remove `look_up` and "
+                "`keys_honoured_for`, or remove `repeatable=True` if the call must not happen twice."
+            )
         if self.result_shape is not None:
             describe(self.result_shape)
 

@@ -46,11 +46,24 @@ class EffectRecord:
     """Why the result of a completed call could not be stored. `result` then holds the start of its `repr`."""
     resolved: bool = False
     """Whether an operator, rather than the provider, confirmed that the call happened."""
+    request: str | None = None
+    """The digest of the `request` that the handler passed. A step without digests matches any request."""
+    bound: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """If the handler passed no `request`, the digests of the plain values that were bound in its callable, by name."""
+    in_flight_until: datetime | None = None
+    """Until when a failed call may still take effect, in UTC. None if the call may last as long as the lease."""
+    repeatable: bool = False
+    """Whether the call is safe to repeat and to forget. The record then only saves the cost of another call."""
 
     @property
     def in_doubt(self) -> bool:
         """Whether the call may or may not have happened."""
         return not self.done and self.refusal is None
+
+    @property
+    def must_be_accounted_for(self) -> bool:
+        """Whether the call may have happened, and needs a commit or an operator."""
+        return self.refusal is None and not self.repeatable
 
     @property
     def state(self) -> StepState:
@@ -69,6 +82,10 @@ class EffectRecord:
             "refusal": _refusal_to_json(self.refusal),
             "invalid": self.invalid and {"cause": self.invalid, "repr": self.result},
             "resolved": self.resolved,
+            "request": self.request,
+            "bound": dict(self.bound),
+            "inFlightUntil": self.in_doubt and self.in_flight_until and self.in_flight_until.isoformat(),
+            "repeatable": self.repeatable,
         }
         stored = {"begunAt": self.begun_at.isoformat(), **{name: value for name, value in optional.items() if value}}
         return {**stored, "result": self.result} if self.state is StepState.DONE else stored
@@ -77,6 +94,7 @@ class EffectRecord:
     def from_json(cls, stored: Mapping[str, Any]) -> "EffectRecord":
         """Parse the output of `to_json`. Raises `KeyError`, `TypeError` or `ValueError` for anything else."""
         begun_at, invalid = datetime.fromisoformat(stored["begunAt"]), stored.get("invalid")
+        in_flight_until = stored.get("inFlightUntil")
         return cls(
             begun_at=begun_at,
             done="result" in stored or bool(invalid),
@@ -85,6 +103,10 @@ class EffectRecord:
             refusal=_refusal_from_json(stored.get("refusal")),
             invalid=invalid["cause"] if invalid else None,
             resolved=stored.get("resolved", False),
+            request=stored.get("request"),
+            bound=dict(stored.get("bound", {})),
+            in_flight_until=datetime.fromisoformat(in_flight_until) if in_flight_until else None,
+            repeatable=stored.get("repeatable", False),
         )
 
 
@@ -99,11 +121,11 @@ class Claim:
     refusal: Rejection | None = None
     """Why the message is permanently rejected or needs an operator. None if processing can continue."""
     closed: bool = False
-    """Whether the message ended without any call having happened, or an operator has dealt with its calls."""
+    """Whether no call needs an operator: none has happened, all are repeatable, or an operator has dealt with them."""
 
     @property
     def is_final(self) -> bool:
-        """Whether the message has ended and needs no operator."""
+        """Whether the claim needs no operator, so that it is not listed and may expire."""
         return self.closed or (self.refusal is not None and not isinstance(self.refusal, Uncertain | Unaccounted))
 
     def is_live(self, passed: datetime) -> bool:

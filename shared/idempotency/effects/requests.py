@@ -1,0 +1,146 @@
+"""Computes the digests by which a step recognises the request that its external call was made for.
+
+A claim stores only these digests, never the values. They are the same in every process, and whatever the order of a
+dict or set. Changing how they are computed would make the requests of open claims appear to have changed.
+"""
+
+import hashlib
+import inspect
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import fields, is_dataclass
+from datetime import date, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import lru_cache, partial
+from itertools import count, islice
+from types import FunctionType
+from typing import Any
+from uuid import UUID
+
+from ..serialization import to_json
+
+_MAX_BOUND = 16
+"""The maximum number of variables and arguments to record for one step, so that 500 steps fit in a claim."""
+_MAX_NAME_LENGTH = 40
+_MAX_MEMBERS = 1_000
+"""A variable or argument with more members is not compared. This bounds the cost of a closure over a large message."""
+_MAX_DEPTH = 32
+
+
+class _NotCompared(Exception):
+    """A bound value is too large or contains itself."""
+
+
+def request_digest(request: object) -> str:
+    """Return the digest of an explicit request. Raises `TypeError` or `ValueError` if it has no JSON form."""
+    return _digest(_canonical(to_json(request), request))[:32]
+
+
+def bound_digests(perform: object) -> dict[str, str]:
+    """Return a digest for each plain value that is bound in a callable, by the name of its variable or argument."""
+    return dict(islice(_plain_digests(_bound(perform, "", set())), _MAX_BOUND))
+
+
+def _digest(canonical: object) -> str:
+    return hashlib.sha256(_text(canonical).encode()).hexdigest()
+
+
+def _text(canonical: object) -> str:
+    return json.dumps(canonical, sort_keys=True)
+
+
+def _canonical(dumped: Any, original: Any) -> object:
+    """Remove from the JSON form of `original` what can differ between equal values.
+
+    Pydantic writes a set in the order of its hashes, which differs between processes. Cosmos DB returns 1.0 as 1.
+    """
+    if getattr(original, "__pydantic_root_model__", False):
+        original = original.root
+    if isinstance(dumped, float) and dumped.is_integer():
+        return int(dumped)
+    if isinstance(dumped, list):
+        is_parallel = isinstance(original, list | tuple | set | frozenset) and len(original) == len(dumped)
+        items = list(map(_canonical, dumped, original if is_parallel else dumped))
+        return sorted(items, key=_text) if isinstance(original, set | frozenset) else items
+    if isinstance(dumped, dict):
+        if isinstance(original, Mapping) and len(original) == len(dumped):
+            members: Iterable[object] = original.values()
+        else:
+            declared = getattr(type(original), "model_fields", {})
+            by_alias = {field.serialization_alias: name for name, field in declared.items()}
+            members = [getattr(original, by_alias.get(name, str(name)), None) for name in dumped]
+        return {_key(name): _canonical(dumped[name], each) for name, each in zip(dumped, members, strict=True)}
+    return dumped
+
+
+def _key(name: object) -> str:
+    dumped = to_json(name)
+    return dumped if isinstance(dumped, str) else _text(dumped)
+
+
+def _bound(perform: object, prefix: str, seen: set[int]) -> Iterator[tuple[str, object]]:
+    """Yield the arguments of a `partial` or the variables of a closure, then those of the callables among them."""
+    values: dict[str, object] = {}
+    if isinstance(perform, partial):
+        values = {f"argument {number}": each for number, each in enumerate(perform.args, 1)}
+        values |= dict(sorted(perform.keywords.items())) | {"function": perform.func}
+    # The closure of a module's function belongs to its decorators, and holds state such as a token or a counter.
+    elif isinstance(perform, FunctionType) and ("<locals>" in perform.__qualname__ or perform.__name__ == "<lambda>"):
+        code = perform.__code__
+        for name, cell in zip(code.co_freevars, perform.__closure__ or (), strict=True):
+            with suppress(ValueError):  # The variable may not be assigned yet.
+                values[name] = cell.cell_contents
+        parameters = code.co_varnames[: code.co_argcount]
+        values |= dict(zip(reversed(parameters), reversed(perform.__defaults__ or ()), strict=False))
+        values |= perform.__kwdefaults__ or {}
+    seen.add(id(perform))
+    yield from (((prefix + name)[-_MAX_NAME_LENGTH:], each) for name, each in values.items())
+    for name, each in values.items():
+        if callable(each) and id(each) not in seen:
+            yield from _bound(each, f"{prefix}{name}.", seen)
+
+
+def _plain_digests(values: Iterable[tuple[str, object]]) -> Iterator[tuple[str, str]]:
+    for name, value in values:
+        with suppress(_NotCompared):
+            if (plain := _plain(value, count(), 0)) is not None:
+                yield name, _digest(plain)[:12]
+
+
+def _plain(value: Any, visited: Iterator[int], depth: int) -> object:
+    """Return a canonical form of a plain value, or None for any other object, such as a client."""
+    if next(visited) > _MAX_MEMBERS or depth > _MAX_DEPTH:
+        raise _NotCompared
+    member = partial(_plain, visited=visited, depth=depth + 1)
+    match value:
+        case Enum():
+            return [value.name]
+        case None | str() | int() | float() | Decimal() | date() | time() | UUID():
+            return [_canonical(to_json(value), None)]
+        case bytes() | timedelta():
+            return repr(value)
+        case list() | tuple():
+            return list(map(member, value))
+        case set() | frozenset():
+            return sorted(map(member, value), key=_text)
+        case dict():
+            return {_text(member(name)): member(each) for name, each in value.items()}
+    kind: type = type(value)
+    if not _is_data(kind):
+        return None
+    if is_dataclass(value):
+        return member({each.name: getattr(value, each.name, None) for each in fields(value)})
+    return member(vars(value) | (value.model_extra or {}))
+
+
+@lru_cache(maxsize=256)
+def _is_data(kind: Any) -> bool:
+    """Return whether a class is a pydantic model or dataclass that holds data. Clients are also written as such."""
+    methods = [each for base in kind.__mro__ for name, each in vars(base).items() if not name.startswith("_")]
+    if any(map(inspect.iscoroutinefunction, methods)):
+        return False
+    if hasattr(kind, "__dataclass_params__"):
+        return bool(kind.__dataclass_params__.frozen) or not any(map(inspect.isfunction, methods))
+    return hasattr(kind, "__pydantic_fields_set__")
