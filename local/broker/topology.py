@@ -10,6 +10,7 @@ from typing import Any
 DURATION = re.compile(r"P(?=\d|T\d)(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?")
 # What the whole file can hold; each part of it is read by whoever makes it.
 KINDS = frozenset({"queues", "topics", "eventHubs", "database", "containers", "tables", "leaseContainer", "deployment"})
+KINDS |= {"serviceBusTier", "eventHubsTier"}
 
 
 class TopologyError(ValueError):

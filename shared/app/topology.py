@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, Self
+from typing import Annotated, Any, ClassVar, Literal, Self
 
 from pydantic import ConfigDict, Field, TypeAdapter
 from pydantic.alias_generators import to_camel
@@ -218,6 +218,9 @@ class Topology:
     tables: ByName[TableName, Table] = field(default_factory=dict)
     lease_container: DatabaseName = "leases"
     """The container in which the Functions host stores its change feed checkpoints."""
+    service_bus_tier: Literal["Basic", "Standard", "Premium"] | None = None
+    event_hubs_tier: Literal["Basic", "Standard", "Premium", "Dedicated"] | None = None
+    """The tier that each namespace has. It sets the size limit in `publish`, and the Bicep templates ignore it."""
     deployment: dict[str, Any] = field(default_factory=dict)
     """Input for the Bicep templates. The app ignores it."""
 
@@ -253,7 +256,7 @@ class Topology:
     def to_json(self) -> dict[str, Any]:
         """Return the content of an equivalent topology file, with every default written out."""
         unset = {name for name in ("database", "tables", "deployment") if not getattr(self, name)}
-        return dict(_adapter().dump_python(self, mode="json", by_alias=True, exclude=unset))
+        return dict(_adapter().dump_python(self, mode="json", by_alias=True, exclude=unset, exclude_none=True))
 
     def queue(self, name: str) -> Queue:
         """Return the queue with this name. Raises `LookupError` if there is none."""
@@ -293,7 +296,13 @@ class Topology:
         found = [kind for kind, named in kinds.items() if name in named]
         if len(found) != 1:
             raise LookupError(f"topology.json has {len(found)} queues, topics and event hubs named {name!r}.")
-        return Destination(name, found[0], self.requires_session(name, found[0]), when_refused)
+        return Destination(
+            name, found[0], self.requires_session(name, found[0]), when_refused, tier=self.tier(found[0])
+        )
+
+    def tier(self, kind: DestinationKind) -> str | None:
+        """Return the declared tier of the namespace that holds entities of this kind."""
+        return self.event_hubs_tier if kind is DestinationKind.EVENT_HUB else self.service_bus_tier
 
     def requires_session(self, name: str, kind: DestinationKind) -> bool:
         """Return whether messages sent to this destination need a session id.

@@ -9,19 +9,12 @@ from azure.servicebus.aio import ServiceBusSender as Link
 from azure.servicebus.aio.management import ServiceBusAdministrationClient
 from azure.servicebus.exceptions import MessageSizeExceededError, ServiceBusAuthenticationError
 
-from ..idempotency import Destination, DestinationKind, Outgoing, Property
+from ..idempotency import Destination, DestinationKind, Outgoing
+from ..idempotency.outbox.limits import oversized_properties
 from .administration import administration
 from .amqp import failure, together, token_refused, typed
 from .connection import Connection
 from .namespace import Identity, KeyedNamespace, Namespace
-
-_LARGEST_PROPERTY = 32 * 1024
-_LARGEST_PROPERTIES = 64 * 1024
-"""The size limits in bytes for one application property and for all of them together.
-
-The source is Microsoft Learn, `BrokeredMessage.Properties`. Sizes are checked before sending, because the broker
-responds to oversized properties by closing the link with an error that looks temporary.
-"""
 
 
 class ServiceBus:
@@ -117,9 +110,9 @@ def _key(message: Outgoing) -> object:
 
 def message_of(outgoing: Outgoing) -> ServiceBusMessage:
     """Convert a message to the SDK's type. Raises `ValueError` if Service Bus would not accept it."""
-    sizes = [len(name.encode()) + _size(value) for name, value in outgoing.properties.items()]
-    if max(sizes, default=0) > _LARGEST_PROPERTY or sum(sizes) > _LARGEST_PROPERTIES:
-        raise ValueError("Its application properties are larger than 32 KB each, or 64 KB together.")
+    # The broker responds to oversized properties by closing the link, with an error that looks temporary.
+    if problem := oversized_properties(outgoing):
+        raise ValueError(problem)
     return ServiceBusMessage(
         outgoing.body,
         message_id=outgoing.message_id,
@@ -133,10 +126,6 @@ def message_of(outgoing: Outgoing) -> ServiceBusMessage:
         reply_to=outgoing.reply_to,
         time_to_live=outgoing.time_to_live,
     )
-
-
-def _size(value: Property) -> int:
-    return len(value.encode()) if isinstance(value, str) else len(value) if isinstance(value, bytes) else 8
 
 
 def _failure(name: str, error: Exception) -> Exception | None:

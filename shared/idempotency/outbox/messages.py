@@ -12,7 +12,7 @@ from enum import StrEnum
 from math import isfinite
 from types import MappingProxyType
 
-from ..errors import Malformed
+from ..errors import Malformed, Unstorable
 from ..identity.delivery import Property
 
 CAUSATION_ID = "causationId"
@@ -21,7 +21,10 @@ TRACE_PARENTS = ("traceparent", "Diagnostic-Id")
 """The properties that carry the trace context: the W3C name, and the name in the Azure SDKs and the Functions host."""
 _RESERVED_PROPERTIES = frozenset({CAUSATION_ID, *TRACE_PARENTS})
 _MAX_ID_LENGTH = 128
-"""The maximum number of characters in a message id (Microsoft Learn, "Service Bus quotas")."""
+"""The most characters in a message id, session id or partition key (Microsoft Learn, "Service Bus quotas")."""
+_SERVICE_BUS_KB = {"Basic": 256, "Standard": 256, "Premium": 100 * 1024}
+_EVENT_HUBS_KB = {"Basic": 256, "Standard": 1024, "Premium": 1024, "Dedicated": 20 * 1024}
+"""The largest message that each tier can accept."""
 _TTL_RANGE = timedelta(seconds=1), timedelta(days=49)
 """The minimum and maximum time to live. The SDK rounds to seconds, and AMQP's `ttl` is 32 bits of milliseconds."""
 _INTEGER_LIMIT = 2**63
@@ -65,12 +68,28 @@ class Destination:
 
     The change feed relay and the periodic sweep send any message that is left.
     """
+    tier: str | None = None
+    """The namespace's pricing tier, such as `Premium`. `publish` refuses a message that is too large for it.
+
+    If it is None, a message that is too large for the Standard tier is reported as a likely mistake.
+    """
 
     def __post_init__(self) -> None:
+        if self.tier is not None and self.tier not in self._kilobytes:
+            raise ValueError(f"The tier of {self.name!r} must be one of {', '.join(self._kilobytes)}.")
         if self.send_immediately and (self.requires_session or self.when_refused is WhenRefused.KEY_WAITS):
             raise ValueError(
                 f"{self.name!r} cannot combine send_immediately, which gives up order, with sessions or KEY_WAITS."
             )
+
+    @property
+    def max_message_bytes(self) -> int:
+        """The size limit of a message with its properties, in the declared tier or else in the Standard tier."""
+        return self._kilobytes[self.tier or "Standard"] * 1024
+
+    @property
+    def _kilobytes(self) -> Mapping[str, int]:
+        return _EVENT_HUBS_KB if self.kind is DestinationKind.EVENT_HUB else _SERVICE_BUS_KB
 
 
 def _no_properties() -> Mapping[str, Property]:
@@ -113,7 +132,8 @@ class OutboxMessage:
         """Validate the message for a destination.
 
         Raises `ValueError` or `TypeError` for a programming error. Raises `Malformed` for a string that is not valid
-        Unicode, because such a string can only come from the incoming message.
+        Unicode, because such a string can only come from the incoming message, and `Unstorable` for an id or key that
+        is too long.
         """
         if not isinstance(self.body, bytes):
             raise TypeError(
@@ -127,9 +147,7 @@ class OutboxMessage:
             raise ValueError("With a session id, the partition key must be omitted or equal to it.")
         if self.delay and self.delay < timedelta():
             raise ValueError("A delay must not be negative.")
-        if (id := self.message_id) is not None and not (
-            isinstance(id, str) and id.strip() and len(id) <= _MAX_ID_LENGTH
-        ):
+        if (id := self.message_id) is not None and not (isinstance(id, str) and id.strip()):
             raise ValueError(f"message_id must be a non-blank string of at most {_MAX_ID_LENGTH} characters.")
         ttl, (shortest, longest) = self.time_to_live, _TTL_RANGE
         if ttl is not None and not (isinstance(ttl, timedelta) and shortest <= ttl <= longest):
@@ -141,6 +159,12 @@ class OutboxMessage:
         texts = (self.name, self.subject, self.content_type, self.session_id, self.partition_key)
         for text in (*texts, self.message_id, self.reply_to, *self.properties):
             _check_text(text)
+        for name in ("message_id", "session_id", "partition_key"):
+            if len(getattr(self, name) or "") > _MAX_ID_LENGTH:
+                raise Unstorable(
+                    f"The {name} of a message to {destination.name!r} must have at most {_MAX_ID_LENGTH} characters. "
+                    "Use a digest of the value."
+                )
 
 
 def _check_property(name: str, value: Property) -> None:

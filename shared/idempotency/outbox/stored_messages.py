@@ -202,24 +202,42 @@ def message_id(origin: Origin, message: OutboxMessage, place: int) -> str:
     ]
 
 
+def outgoing_of(origin: Origin, message: OutboxMessage, id: str) -> Outgoing:
+    """Add to a published message what the library sets. `id` is the generated message id."""
+    trace = dict.fromkeys(TRACE_PARENTS, origin.traceparent) if origin.traceparent else {}
+    return Outgoing(
+        message_id=message.message_id or id,
+        body=message.body,
+        subject=message.subject,
+        content_type=message.content_type,
+        properties={**message.properties, **trace, CAUSATION_ID: origin.key.digest},
+        session_id=message.session_id,
+        partition_key=message.partition_key,
+        correlation_id=origin.correlation_id,
+        due=origin.at + message.delay if message.delay else None,
+        reply_to=message.reply_to,
+        time_to_live=message.time_to_live,
+    )
+
+
 def unsent_document(origin: Origin, message: OutboxMessage, id: str, *, sequence: int) -> dict[str, Any]:
     """Build the outbox document to stage. `id` is the generated message id, and `sequence` its place in the commit."""
-    trace = dict.fromkeys(TRACE_PARENTS, origin.traceparent) if origin.traceparent else {}
-    properties: Mapping[str, Property] = {**message.properties, **trace, CAUSATION_ID: origin.key.digest}
+    outgoing = outgoing_of(origin, message, id)
     header = {
         "version": _HEADER_VERSION,
         "partition": origin.partition,
-        "id": message.message_id or id,
-        "replyTo": message.reply_to,
-        "timeToLive": message.time_to_live.total_seconds() if message.time_to_live else None,
-        "subject": message.subject,
-        "contentType": message.content_type,
-        "properties": {name: _to_json(value) for name, value in properties.items()},
-        "sessionId": message.session_id,
-        "partitionKey": message.partition_key,
-        "correlationId": origin.correlation_id,
-        "due": (origin.at + message.delay).timestamp() if message.delay else None,
+        "id": outgoing.message_id,
+        "replyTo": outgoing.reply_to,
+        "timeToLive": outgoing.time_to_live.total_seconds() if outgoing.time_to_live else None,
+        "subject": outgoing.subject,
+        "contentType": outgoing.content_type,
+        "properties": {name: _to_json(value) for name, value in outgoing.properties.items()},
+        "sessionId": outgoing.session_id,
+        "partitionKey": outgoing.partition_key,
+        "correlationId": outgoing.correlation_id,
+        "due": outgoing.due.timestamp() if outgoing.due else None,
     }
+    line = json.dumps(header, ensure_ascii=False).encode(errors="backslashreplace")
     return {
         "id": OUTBOX_PREFIX + id,
         "type": _TYPE,
@@ -227,7 +245,7 @@ def unsent_document(origin: Origin, message: OutboxMessage, id: str, *, sequence
         "sequence": sequence,
         "key": origin.key.digest,
         UNSENT: round(origin.at.timestamp(), 3),
-        "message": base64.b64encode(json.dumps(header).encode() + b"\n" + message.body).decode(),
+        "message": base64.b64encode(line + b"\n" + message.body).decode(),
     }
 
 

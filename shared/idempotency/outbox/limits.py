@@ -1,0 +1,65 @@
+"""Checks an outgoing message against its broker's limits, so that it fails before the commit and is not parked after.
+
+The limits come from Microsoft Learn, "Service Bus quotas" and "Azure Event Hubs quotas and limits".
+"""
+
+from ..errors import Unstorable
+from ..identity.delivery import Property
+from ..mistakes import LikelyMistake, current_mistakes
+from .messages import Destination, DestinationKind
+from .stored_messages import Outgoing
+
+_KB = 1024
+_MAX_PROPERTY = 32 * _KB
+_MAX_PROPERTIES = 64 * _KB
+"""The Service Bus limit for all properties together. It includes system properties, such as the subject."""
+_MESSAGE_OVERHEAD = 256
+_PROPERTY_OVERHEAD = 10
+"""The most bytes that AMQP adds to a message, and to each of its application properties."""
+
+
+def check_limits(message: Outgoing, destination: Destination) -> None:
+    """Raise `Unstorable` if the broker cannot accept the message.
+
+    If the broker's tier is not declared, a message that exceeds the limit of the Standard tier is only reported.
+    """
+    is_hub = destination.kind is DestinationKind.EVENT_HUB
+    if not is_hub and (problem := oversized_properties(message)):
+        raise Unstorable(f"A message to {destination.name!r} cannot be sent. {problem} Move the data into the body.")
+    size = len(message.body) + sum(_property_sizes(message)) + _system_properties_size(message)
+    if size + _MESSAGE_OVERHEAD + _PROPERTY_OVERHEAD * len(message.properties) <= destination.max_message_bytes:
+        return
+    service, setting = ("Event Hubs", "eventHubsTier") if is_hub else ("Service Bus", "serviceBusTier")
+    problem = (
+        f"A message to {destination.name!r} exceeds {destination.max_message_bytes // _KB:,} KB with its properties, "
+        f"which is the limit of {service} {destination.tier or 'Standard'}. Publish a reference to the data instead."
+    )
+    if destination.tier:
+        raise Unstorable(problem)
+    try:
+        current_mistakes().report(
+            f"{problem} If the namespace has a higher tier, set {setting} in topology.json, or Destination.tier."
+        )
+    except LikelyMistake as mistake:  # No retry can make the message smaller.
+        raise Unstorable(str(mistake)) from None
+
+
+def oversized_properties(message: Outgoing) -> str | None:
+    """Return why no tier of Service Bus accepts the message's properties, or None if they fit."""
+    sizes = _property_sizes(message)
+    if max(sizes, default=0) > _MAX_PROPERTY or sum(sizes) + _system_properties_size(message) > _MAX_PROPERTIES:
+        return "Its properties are larger than 32 KB each, or 64 KB together, which is the limit of Service Bus."
+    return None
+
+
+def _property_sizes(message: Outgoing) -> list[int]:
+    return [_size(name) + _size(value) for name, value in message.properties.items()]
+
+
+def _system_properties_size(message: Outgoing) -> int:
+    ids = message.message_id, message.correlation_id, message.session_id, message.partition_key
+    return sum(_size(text) for text in (*ids, message.subject, message.content_type, message.reply_to) if text)
+
+
+def _size(value: Property) -> int:
+    return len(value.encode()) if isinstance(value, str) else len(value) if isinstance(value, bytes) else 8
