@@ -78,7 +78,7 @@ class IdempotentConsumer[M]:
     identity: Callable[[Delivery], object] = message_id
     """Returns the id that the producer repeats on every copy, or a tuple of parts. All parts are required."""
     meaning: Callable[[Delivery], Sequence[Property]] = nothing_else
-    """Returns values to fingerprint in addition to the body, such as the subject."""
+    """Returns the values to compare in addition to the body. The default is the subject, where both have one."""
     fingerprint: Callable[[Delivery], bytes] | None = None
     """The part of the body in which copies must agree: `Ignore(...)`, `Include(...)` or a function. None is all."""
     legacy_markers: bool = True
@@ -152,6 +152,15 @@ class IdempotentConsumer[M]:
     @property
     def is_timed(self) -> bool:
         return self.timeout is not None or self.invocation_limit is not None
+
+    @property
+    def compares_subjects(self) -> bool:
+        return self.meaning is nothing_else
+
+    @property
+    def defines_copies(self) -> bool:
+        """Whether the consumer has its own rule for which messages are copies of each other."""
+        return self.identity is not message_id or self.fingerprint is not None
 
     async def consume(
         self, delivery: Delivery, *, patience: float = _PATIENCE, started: float | None = None

@@ -5,6 +5,7 @@ from datetime import datetime
 
 from ..errors import Contended, FingerprintMismatch, IdentityMismatch, Unresolved
 from ..markers.marker import IDENTITY_VERSION, LEGACY_IDENTITY, TRANSITIONS, Marker, ReadReason, Verdict, standing
+from ..markers.subjects import subject_digest
 from ..outcome import Duplicate, Json, Outcome, Processed
 from .delivery import Delivery
 from .fingerprint import OF_BODY, Fingerprint
@@ -43,6 +44,7 @@ class IdentifiedMessage:
             message_id=self.key.text,
             fingerprint=self.fingerprint,
             selected_fingerprint=self.selected_fingerprint,
+            subject_digest=subject_digest(self.delivery),
             identity_version=self.identity_version,
             attempt_id=self.attempt_id,
             delivery_attempt=self.delivery.attempt,

@@ -43,6 +43,8 @@ class Marker:
     """The content hash that every copy is compared with."""
     selected_fingerprint: Fingerprint | None = None
     """The hash of the fields that the consumer compares. A copy may match either hash, so the selection can change."""
+    subject_digest: str | None = None
+    """A digest of the message's subject. None if it had no subject, or an earlier release wrote the marker."""
     identity_version: int = IDENTITY_VERSION
     """The version of the rules by which the message was identified."""
     attempt_id: str
@@ -79,6 +81,7 @@ class Marker:
             "messageId": self.message_id,
             "fingerprint": str(self.fingerprint),
             **({"selectedFingerprint": str(self.selected_fingerprint)} if self.selected_fingerprint else {}),
+            **({"subjectDigest": self.subject_digest} if self.subject_digest else {}),
             "identityVersion": self.identity_version,
             "attemptId": self.attempt_id,
             "deliveryAttempt": self.delivery_attempt,
@@ -102,6 +105,7 @@ class Marker:
             message_id=stored["messageId"],
             fingerprint=Fingerprint.from_text(stored["fingerprint"]),
             selected_fingerprint=Fingerprint.from_text(selected) if selected else None,
+            subject_digest=stored.get("subjectDigest"),
             identity_version=stored.get("identityVersion", LEGACY_IDENTITY),
             attempt_id=stored["attemptId"],
             delivery_attempt=stored["deliveryAttempt"],
