@@ -8,7 +8,7 @@ no messages; use an `HttpConsumer` for that.
 
 import json
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import azure.functions as func
@@ -23,14 +23,18 @@ from ..idempotency import (
     Json,
     Operation,
     Processed,
+    Rejection,
     Replace,
     Store,
     TooLarge,
 )
+from ..idempotency.delivery_state import DeliveryState
 from ..idempotency.identity.fields import json_of
+from ..idempotency.identity.identification import Identifier
+from ..idempotency.markers.placement import marker_for
 from ..idempotency.markers.tombstones import existing, recreate
 from ..idempotency.partition_key import partition_key_of
-from ..idempotency.store_features import latest_bookmark
+from ..idempotency.store_features import latest_bookmark, read_latest
 from .http import PATIENCE, response_to
 from .http_answers import Answer, Problem, answered, granted, refused
 from .http_requests import body_of, properties_of
@@ -57,7 +61,7 @@ class HttpResource:
     """The Service Bus consumer that also creates these documents, from messages whose id is the document's id.
 
     A PUT for a new document runs this consumer, so it publishes the same events as a message would. If a message with
-    that id arrives later, it is a duplicate.
+    that id arrives later, it is a duplicate. A PUT after a deletion runs the consumer again.
     """
 
 
@@ -107,8 +111,8 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
             if bookmark is None and (bookmark := await latest_bookmark(resource.store, name)):
                 continue
             return response
-        if stored is None and resource.created_by:
-            return await _create(resource, resource.created_by, request, shown)
+        if current is None and resource.created_by:
+            return await _create(resource, resource.created_by, request, shown, has_tombstone=stored is not None)
         try:
             etags = await resource.store.commit(name, [_write(name, stored, members)])
         except CommitConflict as conflict:
@@ -119,7 +123,12 @@ async def _put(resource: HttpResource, request: func.HttpRequest) -> func.HttpRe
 
 
 async def _create(
-    resource: HttpResource, creator: Subscribed[IdempotentConsumer[Any]], request: func.HttpRequest, shown: Json
+    resource: HttpResource,
+    creator: Subscribed[IdempotentConsumer[Any]],
+    request: func.HttpRequest,
+    shown: Json,
+    *,
+    has_tombstone: bool,
 ) -> func.HttpResponse:
     """Create the document by passing the request body to the `creator` consumer as a message.
 
@@ -130,14 +139,41 @@ async def _create(
     if field not in (fields := json_of(body)):
         body = body.replace(b"{", json.dumps({field: name})[:-1].encode() + (b"," if fields else b""), 1)
     delivery = Delivery(source=creator.source, message_id=name, body=body, properties=properties_of(request))
-    outcome = await creator.consumer.consume(delivery, patience=PATIENCE)
-    current = existing(await resource.store.read(name, name, bookmark=await latest_bookmark(resource.store, name)))
+    consumer, current = creator.consumer, None
+    may_have_marker = isinstance(consumer, IdempotentConsumer) and (has_tombstone or consumer.placement.documents)
+    if may_have_marker and (source := await _unused_source(consumer, delivery)) != delivery.source:
+        # The marker may be that of a concurrent request, and not that of a deleted document.
+        delivery, current = replace(delivery, source=source), existing(await read_latest(resource.store, name, name))
     if current is None:
-        return response_to(outcome, lambda _: Answer(200, shown))
-    if isinstance(outcome, Processed):
-        return granted(Answer(201, resource.show(current.body)), ETag=_etag(current.etag))
+        outcome = await consumer.consume(delivery, patience=PATIENCE)
+        current = existing(await read_latest(resource.store, name, name))
+        if current is None:
+            return response_to(outcome, lambda _: Answer(200, shown))
+        if isinstance(outcome, Processed):
+            return granted(Answer(201, resource.show(current.body)), ETag=_etag(current.etag))
     # Another request created the document first.
     return _response_without_write(resource, request, current, shown) or refused(Problem.CHANGED)
+
+
+async def _unused_source(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str:
+    """Return a source under which the delivery is not a copy of a message that created the document before.
+
+    The source is part of the deduplication key, so each creation gets its own ids for outgoing messages and calls.
+    It is derived from the previous creation's marker, so concurrent and repeated requests agree on it.
+    """
+    source, stored, deadline = delivery.source, None, consumer.clock.monotonic() + PATIENCE
+    while True:
+        candidate = replace(delivery, source=source)
+        try:
+            message = await Identifier(consumer, deadline).identify(DeliveryState(candidate, candidate))
+            if stored is None or stored.id != message.marker_id:
+                stored = await read_latest(consumer.store, message.partition, message.marker_id)
+            marker = marker_for(message.key, stored, consumer.clock.now())
+        except Rejection:  # `consume` finds the same problem, and reports it
+            return source
+        if marker is None or marker.key != message.key.digest or marker.claim:
+            return source
+        source = f"{delivery.source}/after/{marker.attempt_id}"
 
 
 def _is_name(resource: HttpResource, name: str) -> bool:
