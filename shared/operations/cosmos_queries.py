@@ -17,7 +17,9 @@ from azure.cosmos.http_constants import SubStatusCodes
 from ..app import Runtime
 from ..idempotency import Marker, TransientFailure
 from ..idempotency.documents.ids import OUTBOX_PREFIX
+from ..idempotency.markers.earlier import EXPIRES_AT, earlier_markers
 from ..idempotency.markers.marker import MARKER_PREFIX
+from ..idempotency.markers.tombstones import marker_field
 from ..idempotency.partition_key import PartitionKey
 from ..stores.cosmos_paging import Query
 from .errors import InvalidRequest
@@ -47,6 +49,8 @@ class Stored:
 
     @property
     def expires_at(self) -> datetime | None:
+        if earlier_until := marker_field(self.body).get(EXPIRES_AT):
+            return datetime.fromisoformat(earlier_until)
         ttl = self.body.get("ttl") or -1
         return self.written_at + timedelta(seconds=ttl) if ttl > 0 else None
 
@@ -56,6 +60,11 @@ class Stored:
         with suppress(KeyError, TypeError, ValueError):
             return Marker.from_json(self.body["marker"])
         return None
+
+    def by_marker(self) -> list["Stored"]:
+        """Return the document once for its own marker, and once for that of each earlier entity with its id."""
+        earlier = earlier_markers(self.body, datetime.now(UTC))
+        return [self, *(Stored(self.container, self.partition, {**self.body, "marker": each}) for each in earlier)]
 
 
 class CosmosQueries:
@@ -81,7 +90,8 @@ class CosmosQueries:
         if self.indexes_message_ids(container):
             return await self._select(container, "c.marker.messageId = @id", {"id": message_id}, limit=limit)
         newest = await self._select(container, "true ORDER BY c._ts DESC", {}, fields=("marker", "ttl"), limit=limit)
-        return [each for each in newest if (marker := each.marker) and marker.message_id == message_id]
+        markers = (each for stored in newest for each in stored.by_marker())
+        return [each for each in markers if (marker := each.marker) and marker.message_id == message_id]
 
     async def newest(self, container: str, partition: str, limit: int) -> list[Stored]:
         """Read the id, type, marker and TTL of a partition's newest documents.

@@ -72,7 +72,7 @@ class MarkerSearch:
             found += unkeyed
         for container, partition in elsewhere[:_SHOWN_DOCUMENTS]:
             self._list_documents(await self._queries.newest(container, partition, _SHOWN_DOCUMENTS + 1))
-        known: dict[tuple[str, str, str], Processing] = {}
+        known: dict[tuple[str, ...], Processing] = {}
         for _ in range(_MAX_DEPTH):
             new = await self._with_published([each for each in found if _place(each) not in known])
             known |= {_place(each.stored): each for each in new}
@@ -88,7 +88,8 @@ class MarkerSearch:
         reads = (self._queries.by_id(name, set(self._marker_ids(name, ids, source))) for name in self._containers)
         return [
             each
-            for each in chain(*await gather(reads))
+            for stored in chain(*await gather(reads))
+            for each in stored.by_marker()
             if (marker := each.marker) and (each.id.startswith(MARKER_PREFIX) or marker.message_id in ids)
         ]
 
@@ -133,7 +134,7 @@ class MarkerSearch:
         if len(newest) > _MAX_DOCUMENTS:
             self._gaps.note(f"Only the newest {_MAX_DOCUMENTS} documents of {container} {partition} were read.")
         self._list_documents(newest)
-        return [each for each in newest[:_MAX_DOCUMENTS] if each.marker]
+        return [each for stored in newest[:_MAX_DOCUMENTS] for each in stored.by_marker() if each.marker]
 
     def _list_documents(self, newest: Sequence[Stored]) -> None:
         business = [each for each in newest if not _INTERNAL_ID.match(each.id)]
@@ -161,5 +162,5 @@ class MarkerSearch:
         return items[:_MAX_DOCUMENTS]
 
 
-def _place(stored: Stored) -> tuple[str, str, str]:
-    return stored.container, stored.partition, stored.id
+def _place(stored: Stored) -> tuple[str, ...]:
+    return stored.container, stored.partition, stored.id, marker.key if (marker := stored.marker) else ""

@@ -13,8 +13,9 @@ from azure.servicebus import ServiceBusMessage
 from local.monitor import INSTRUMENTATION_KEY, Monitor
 from shared.console.auth import Auth
 from shared.console.server import site
-from shared.idempotency import Create, Fingerprint, Marker
+from shared.idempotency import Create, EntityAsMarker, Fingerprint, Marker, SystemClock
 from shared.stores.cosmos_paging import Query
+from tests.counter import Bench, delivery
 from tests.examples import ORDER_ID
 from tests.hotel import booking
 from tests.terminal import WHY
@@ -168,3 +169,21 @@ async def test_an_old_http_key_needs_the_index(hotel, monkeypatch) -> None:
     assert "index /marker/messageId/?" in (await hotel.cli.json("explain", "my-key", code=1))["notes"][0]
     monkeypatch.setattr(type(hotel.services.queries), "indexes_message_ids", lambda *_: True)
     assert await events(hotel, "my-key") == ["processed"]
+
+
+async def test_the_marker_of_an_earlier_entity_with_the_same_id_is_found(hotel) -> None:
+    async def rent(message, work):
+        work.create({"id": "locker"})
+
+    async def release(message, work):
+        await work.get("locker")
+        work.delete("locker")
+
+    common = {"store": hotel.rooms, "clock": SystemClock()}
+    renting = Bench(EntityAsMarker(lambda _: "locker"), rent).consumer(name="rent", **common)
+    await renting.consume(delivery(message_id="first", account="7"))
+    await Bench(handler=release).consumer(**common).consume(delivery(message_id="release", account="7"))
+    await renting.consume(delivery(message_id="second", account="7"))
+    assert await events(hotel, "7") == ["processed"] * 3
+    text = (await hotel.cli("explain", "first")).out
+    assert ("message first from" in text, "marker expires" in text, "message second" in text) == (True, True, False)
