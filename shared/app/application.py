@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import azure.functions as func
 from azure.functions.decorators.function_app import DecoratorApi, Function, FunctionBuilder
@@ -20,7 +20,7 @@ from .runtime import Runtime
 from .settings import Connections, Service
 from .topology import Topology
 from .triggers import functions_for
-from .validation import check_distinct
+from .validation import SDK_DECORATOR, check_distinct
 
 _logger = logging.getLogger("idempotency.app")
 
@@ -72,6 +72,13 @@ class _Registry(ConsumerApi):
         self._function_builders.extend(function_container._function_builders.copy())
 
     register_blueprint = register_functions
+
+    def _validate_type(self, func: Any) -> FunctionBuilder:
+        """Refuse a consumer's handler. Every decorator of the SDK passes its function through this method."""
+        for consumer in self.declarations.consumers.values():
+            if consumer.handler is func:
+                raise DeclarationError(f"{consumer.function_name}: {SDK_DECORATOR}")
+        return DecoratorApi._validate_type(cast(DecoratorApi, self), func)
 
     def _declare(self, addition: Declarations) -> None:
         if self._closed_reason:

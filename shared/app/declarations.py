@@ -62,6 +62,8 @@ class ConsumerDeclaration:
     result_type: Any
     options: Mapping[str, Any]
     """The decorator's keyword arguments; see `options.py`."""
+    likely_mistakes: Sequence[str] = ()
+    """The problems to report when the consumer is built. Only then is it known whether the app is strict."""
 
     @property
     def publishes(self) -> Sequence[Destination]:

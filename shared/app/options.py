@@ -62,8 +62,9 @@ class ConsumerOptions(TypedDict, total=False):
     """The message field, or a function of the `Delivery`, that gives the id of a document that the handler creates. The
     deduplication marker is then stored inside that document, and never expires."""
     versions: Selector | Versions
-    """The message field that holds an increasing version number, a function of the `Delivery`, or `Versions(...)`. A
-    message that is older than the last one applied is skipped, with the outcome `Stale`."""
+    """Pass `Versions("revision", entity="order_id")` to skip a message that is older than the last one applied to its
+    entity, with the outcome `Stale`. The version is an integer or a datetime. Without an entity, all messages of a
+    partition share one counter, which is reported as a likely mistake."""
     retention: timedelta
     """How long to keep deduplication markers. For a queue, subscription or event hub, the default and the minimum is
     the time during which a copy can still arrive, calculated from topology.json. Other triggers default to 28 days."""

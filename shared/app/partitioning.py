@@ -1,9 +1,8 @@
 """Checks, when the app is imported, that a consumer's options are compatible with its container's partition key."""
 
-from ..idempotency.partition_key import Level, PartitionKey
+from ..idempotency.partition_key import PartitionKey
 from .declarations import ConsumerDeclaration
 from .errors import DeclarationError
-from .fields import field_types
 
 _FIELDS = {
     "publishes": {"unsent", "message", "sequence", "stagedAt", "sentAt", "parked", "refused", "waitsFor"},
@@ -18,7 +17,6 @@ _FIELDS = {
 A consumer with that option cannot use a container that is partitioned by one of these fields.
 """
 _ADD_DOCUMENTS = ("publishes", "effects", "versions", "sessions")
-_NEVER_A_KEY = (bool, bytes, list, dict)
 
 
 def stores_library_documents(declaration: ConsumerDeclaration) -> bool:
@@ -45,18 +43,3 @@ def check_partitioning(declaration: ConsumerDeclaration) -> None:
     selectors = given if isinstance(given, tuple | list) else [given]
     if given is None or len(selectors) != len(key.levels):
         raise DeclarationError(f"{container}. Pass partition= with one field for each path, or a function.")
-    for selector, level in zip(selectors, key.levels, strict=True):
-        if isinstance(selector, str) and selector not in declaration.route_parameters:
-            _check_field(declaration.message_type, selector, level)
-
-
-def _check_field(message_type: object, path: str, level: Level) -> None:
-    if path.startswith("/"):
-        raise DeclarationError("partition= names a field of the message. Remove the leading slash.")
-    unusable = _NEVER_A_KEY if level.numeric else (*_NEVER_A_KEY, int, float)
-    if all(found in unusable for found in field_types(message_type, path)):
-        raise DeclarationError(
-            f"partition={path!r} must be a {'number' if level.numeric else 'string'}. "
-            "Change the field's type, or name a property that converts it."
-            + ("" if level.numeric else f' If the container stores numbers, declare "{level.path}:number".')
-        )

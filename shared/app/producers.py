@@ -10,12 +10,11 @@ from typing import Any
 
 import azure.functions as func
 
-from ..idempotency import ApplicationProperty, BodyField, Delivery, Header, SystemProperty
+from ..idempotency import ApplicationProperty, BodyField, Delivery, Header, SystemProperty, Versions
 from ..idempotency.identity.selectors import Composite, Selector
 from .context import Scope
 from .declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
-from .fields import field_types
 
 type _Select = Callable[[Delivery], object]
 
@@ -51,9 +50,6 @@ def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _S
     parts = _parts(options["identity"])
     if not parts:
         raise DeclarationError("identity= is empty. Name at least one part.")
-    for part in parts:
-        if isinstance(part, str) and part not in declaration.route_parameters:
-            list(field_types(declaration.message_type, part))  # Raise an error if the message has no such field.
     return {"identity": select(parts[0]) if len(parts) == 1 else Composite(tuple(map(select, parts)))}
 
 
@@ -81,4 +77,5 @@ def _parts(option: object) -> list[Any]:
 
 
 def _selectors(declaration: ConsumerDeclaration) -> list[Selector]:
-    return [part for option in declaration.options.values() for part in _parts(option) if isinstance(part, Selector)]
+    given = [(each.of, each.entity) if isinstance(each, Versions) else each for each in declaration.options.values()]
+    return [part for option in given for part in _parts(option) if isinstance(part, Selector)]

@@ -3,20 +3,23 @@
 import inspect
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
 from datetime import timedelta
 from difflib import get_close_matches
 from types import SimpleNamespace
-from typing import Any, get_type_hints
+from typing import Any, get_args, get_type_hints
 
+from azure.functions.decorators.function_app import FunctionBuilder
 from pydantic import PydanticUserError
 
 from ..idempotency import Delivery, Destination, Effect, Include, Occurrence, UnitOfWork
 from . import options as accepted
 from .declarations import ROUTE_PARAMETER, SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
-from .fields import field_types
+from .fields import FieldType, alternatives
 from .fingerprints import check_included
 from .handles import Container, Table
+from .key_fields import check_key_fields
 from .parsing import body_parser
 from .partitioning import check_partitioning
 
@@ -30,6 +33,11 @@ _OPTIONS: Mapping[Trigger, type] = {
 }
 _FUNCTION_NAME = re.compile(r"(?!host\Z)[a-z][a-z0-9_-]{0,127}", re.IGNORECASE | re.ASCII)
 """Matches the function names that the Functions host accepts."""
+SDK_DECORATOR = (
+    "A consumer's handler cannot have a decorator of the Functions SDK, because its function is generated. "
+    "Instead of @app.function_name, pass function_name=. Instead of @app.retry, pass holding=. "
+    "Instead of a binding, use work.get, work.publish or effects=."
+)
 _LISTS = {
     "publishes": Destination,
     "effects": Effect,
@@ -38,20 +46,13 @@ _LISTS = {
     "headers": str,
     "credential_parameters": str,
 }
-_SELECTORS = {
-    "entity_id": ("a string", (int, float, bool, bytes, list, dict)),
-    "versions": ("an integer", (float, bool, bytes, list, dict)),
-}
-"""Type checks for the decorator options that can name a message field.
-
-Each value is a pair: the expected type as worded in error messages, and the field types to reject.
-"""
 
 
 def declare(
     trigger: Trigger, source: str | Destination, group: str, handler: Callable[..., Any], options: Mapping[str, Any]
 ) -> ConsumerDeclaration:
     """Validate a decorator's arguments and return the consumer's declaration. Raises `DeclarationError`."""
+    _require(not isinstance(handler, FunctionBuilder), SDK_DECORATOR)
     _check_options(trigger, options)
     if isinstance(source, Destination):
         _require(source.kind is SOURCE_KINDS.get(trigger), f"Use the decorator for the {source.kind} {source.name!r}.")
@@ -75,9 +76,11 @@ def declare(
         "Pass function_name= with a letter followed by letters, digits, - or _.",
     )
     _check_source(declaration)
+    problems = _check_pydantic_version(declaration)
     _check_message(declaration)
     check_partitioning(declaration)
-    return declaration
+    problems += check_key_fields(declaration)
+    return replace(declaration, likely_mistakes=tuple(problems))
 
 
 def check_distinct(consumers: Iterable[ConsumerDeclaration]) -> None:
@@ -125,7 +128,7 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
         items = {"publishes": "app.topic(...)", "effects": "Effect(...)"}.get(name, '"..."')
         is_list = isinstance(value, Collection) and not isinstance(value, str)
         _require(is_list and all(isinstance(each, kind) for each in value), f"Pass a list: {name}=[{items}].")
-    for name in ("parse", "identity", "fingerprint", "meaning", "respond", "partition", *_SELECTORS):
+    for name in ("parse", "fingerprint", "meaning", "respond"):
         _require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
     _require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
     _require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")
@@ -207,10 +210,26 @@ def _check_message(declaration: ConsumerDeclaration) -> None:
             ) from error
         if isinstance(fingerprint := options.get("fingerprint"), Include):
             check_included(fingerprint, message_type)
-    for name, (needed, unusable) in _SELECTORS.items():
-        if isinstance(path := options.get(name), str) and path not in declaration.route_parameters:
-            _require(not path.startswith("/"), f"{name}= names a field of the message. Remove the leading slash.")
-            _require(
-                any(found not in unusable for found in field_types(message_type, path)),
-                f"{name}={path!r} must be {needed}. Change the field's type, or name a property that converts it.",
-            )
+
+
+def _check_pydantic_version(declaration: ConsumerDeclaration) -> list[str]:
+    """Refuse a `pydantic.v1` message type. One inside the message type fails only if it is sent, so it is returned."""
+    if "parse" in declaration.options:
+        return []
+    problem = (
+        "{} is a pydantic.v1 model, which pydantic 2 cannot parse. Derive it from pydantic.BaseModel, or pass parse=."
+    )
+    members = [each.annotation for each in alternatives(FieldType(declaration.message_type))]
+    if all(map(_is_v1_model, members)):
+        raise DeclarationError(problem.format(members[0].__name__))
+    for kind in members:  # The list grows to hold every type inside the message type.
+        fields = getattr(kind, "__pydantic_fields__", {}).values()
+        inner = [*get_args(kind), *(field.annotation for field in fields)]
+        inner += [field.type for field in getattr(kind, "__dataclass_fields__", {}).values()]
+        members += [each for each in inner if not any(each is known for known in members)]
+    return [problem.format(kind.__name__) for kind in members if _is_v1_model(kind)]
+
+
+def _is_v1_model(kind: Any) -> bool:
+    is_v1 = isinstance(kind, type) and any(base.__module__ == "pydantic.v1.main" for base in kind.__mro__)
+    return is_v1 and not hasattr(kind, "__get_pydantic_core_schema__")

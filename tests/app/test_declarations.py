@@ -94,6 +94,23 @@ def test_conflicts_and_invalid_sources_fail(app, required_options, mistake, fix)
         mistake(app, required_options)
 
 
+@pytest.mark.parametrize("registry", [IdempotentApp, IdempotentBlueprint])
+@pytest.mark.parametrize("order", [list, reversed], ids=["above", "below"])
+@pytest.mark.parametrize(
+    "sdk_decorator",
+    [
+        lambda app: app.function_name("other"),
+        lambda app: app.retry(strategy="fixed_delay", max_retry_count="3", delay_interval="00:00:01"),
+        lambda app: app.queue_output(arg_name="out", queue_name="out", connection="Storage"),
+    ],
+)
+def test_a_decorator_of_the_sdk_on_a_handler_is_refused(required_options, registry, order, sdk_decorator):
+    app = registry(database="bank")
+    inner, outer = order([app.on_queue("deposits", **required_options), sdk_decorator(app)])
+    with pytest.raises(DeclarationError, match=r"Instead of @app\.function_name, pass function_name="):
+        outer(inner(deposit))
+
+
 def test_names_come_from_the_source_and_handlers_are_returned_unchanged(app, required_options):
     """The default consumer names must never change, because they are part of the stored deduplication keys."""
     assert app.on_queue("q", **required_options)(postponed) is postponed

@@ -19,6 +19,13 @@ async def test_the_newest_version_wins(source, id, field):
     assert (await harness.get("vehicles", "v", id))[field] == 3
 
 
+async def test_each_part_has_its_own_version():
+    harness = Harness(load("ordering.md").app)
+    for part, revision in [("brakes", 40), ("tyres", 3), ("tyres", 2)]:
+        await harness.send("parts", {"vin": "v", "part": part, "revision": revision, "wear": revision})
+    assert [(await harness.get("vehicles", "v", f"part-{part}"))["wear"] for part in ("brakes", "tyres")] == [40, 3]
+
+
 async def test_steps_are_applied_once_and_stop_at_an_unreadable_one():
     harness = Harness(load("ordering.md").app)
     for n, body in enumerate([{"step": "lift"}, {"step": "weld"}, b"{", {"step": "paint"}]):

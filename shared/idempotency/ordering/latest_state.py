@@ -9,7 +9,7 @@ import random
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 
 from ..clock import Clock, SystemClock
@@ -28,7 +28,7 @@ from ..serialization import to_json
 from ..store import Body, Create, Replace, Store
 from ..store_features import latest_bookmark
 from ..supervision.crashes import Crashed, Crashes
-from .version_numbers import VERSION, version_fields, version_number
+from .version_numbers import VERSION, version_fields, version_number, version_or_time
 
 _MAX_CONCURRENT_WRITES = 8
 """The maximum number of documents that are written concurrently. Batches of other consumers use the same limit."""
@@ -43,14 +43,12 @@ class State:
     document: Body
     """The whole document, with its `id`. The library adds `version`."""
     version: int | datetime
-    """An integer, or a timezone-aware time from a single clock. It must increase with every change."""
+    """An integer, or a time from a single clock, which is UTC if it has no offset. Every change must raise it."""
 
     @property
     def order(self) -> int:
-        """The stored version. A time becomes microseconds since 1970, which a double holds exactly until 2255."""
-        if isinstance(self.version, datetime):
-            return round(self.version.astimezone(UTC).timestamp() * 1_000_000)
-        if (number := version_number(self.version)) is None:
+        """The stored version. A time becomes microseconds since 1970."""
+        if (number := version_or_time(self.version)) is None:
             raise Malformed("The version must be a whole number of up to 64 bits or a datetime. Scale fractions up.")
         return number
 

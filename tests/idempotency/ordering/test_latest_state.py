@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from datetime import UTC, datetime, timedelta
 from itertools import permutations
 from typing import Any
@@ -132,6 +133,16 @@ def test_a_time_is_a_version() -> None:
     noon = datetime(2026, 1, 31, 12, tzinfo=UTC)
     later = noon + timedelta(microseconds=1)
     assert State({}, later).order == State({}, noon).order + 1 < 2**53
+
+
+def test_a_time_without_an_offset_is_utc_on_every_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    noon = datetime(2026, 1, 31, 12, tzinfo=UTC)
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "JST-9")
+        time.tzset()
+        order = State({}, noon.replace(tzinfo=None)).order
+    time.tzset()
+    assert order == State({}, noon).order == 1_769_860_800_000_000
 
 
 @given(st.lists(st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 9)), min_size=1, max_size=5), max_size=6))

@@ -90,3 +90,8 @@ async def test_things_of_one_partition_are_versioned_apart() -> None:
     bench = Bench()
     apart = setting(bench, entity=lambda came: parse(came)["text"])
     assert kinds([await apart.consume(said(7, text="a")), await apart.consume(said(3, text="b"))]) == [Processed] * 2
+
+
+def test_the_core_refuses_field_names_because_it_has_no_message_type() -> None:
+    with pytest.raises(ValueError, match="needs functions in Versions"):
+        setting(Bench(), entity="text")
