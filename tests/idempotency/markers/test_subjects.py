@@ -72,7 +72,7 @@ async def test_another_subject_does_not_take_over_a_claim(inbox):
         if work.delivery.attempt == 1:
             raise KeyError
 
-    consumer = inbox.consumer(handler=pay, effects=[Effect("charge")])
+    consumer = inbox.consumer(handler=pay, effects=[Effect(name="charge")])
     with pytest.raises(KeyError):
         await consumer.consume(about("Paid"), patience=0)
     assert (await consumer.consume(about("Cancelled", attempt=2))).reason is Reason.FINGERPRINT_MISMATCH
