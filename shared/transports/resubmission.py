@@ -21,7 +21,10 @@ SOURCE = "idempotency.originalSource"
 It is set only if that source differs from the queue, topic or event hub to which the message is resubmitted.
 """
 CONSUMER = "idempotency.resubmittedTo"
-"""The property that names the only consumer that should process the message. Without it, all consumers do."""
+"""The property that names the only consumer of a topic or event hub that should process the message.
+
+Without it, all consumers do. A queue's consumer ignores it.
+"""
 SYSTEM_PROPERTIES = "idempotency.systemProperties"
 """The application property that carries an event's IoT Hub system properties, as JSON, when the event is resubmitted.
 

@@ -160,7 +160,9 @@ async def consume[C: Consumes](
     them only if the trigger has `auto_complete_messages=False`, because the host would otherwise complete the message.
     """
     received = deliveries(message, subscribed.source, subscribed.consumer.max_body_bytes)
-    addressed = [delivery for delivery in received if is_for(subscribed.consumer.name, delivery)]
+    # A queue has only one consumer, so nobody else would process a message that was resubmitted under another name.
+    is_queue = isinstance(subscribed, QueueConsumer)
+    addressed = [delivery for delivery in received if is_queue or is_for(subscribed.consumer.name, delivery)]
     lock_renewal: AbstractAsyncContextManager[None] = nullcontext()
     if settlement and subscribed.session_lock and message.session_id:
         report = partial(_report_failure, subscribed, message, "renew_session")

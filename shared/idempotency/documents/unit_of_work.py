@@ -10,6 +10,7 @@ from ..effects.callables import EffectCallable
 from ..effects.declaration import Done, Effects, Perform, RecordedEffects
 from ..errors import TransientFailure
 from ..identity.delivery import Delivery
+from ..outbox.inherited import without_inherited
 from ..outbox.limits import check_limits
 from ..outbox.messages import Destination, OutboxMessage
 from ..outbox.origin import Origin
@@ -78,6 +79,7 @@ class UnitOfWork(Documents):
                 f"The consumer does not declare that it publishes to {message.destination!r}. "
                 "Add the destination to its publishes=[...]."
             )
+        message = without_inherited(message, self.delivery)
         message.check(destination)
         id = message_id(self.origin, message, len(self.published))
         check_limits(outgoing_of(self.origin, message, id), destination)

@@ -19,8 +19,10 @@ from ..errors import SendRefusal
 from ..identity.delivery import Property
 from ..partition_key import PartitionKey
 from ..store import Body, Operation, Upsert
+from .inherited import without_library_properties
 from .messages import CAUSATION_ID, TRACE_PARENTS, OutboxMessage
 from .origin import Origin
+from .rescheduling import return_properties
 
 _TYPE = "outbox"
 UNSENT = "unsent"
@@ -29,8 +31,12 @@ UNSENT = "unsent"
 The field is removed when the message is sent or parked, which keeps its index small.
 """
 _ID_VERSION = "outbox 1"
-_HEADER_VERSION = 2
-"""The version of the header inside the `message` field. Version 1 has no `version`, `replyTo` or `timeToLive`."""
+_HEADER_VERSION = 3
+"""The version of the header inside the `message` field.
+
+Version 1 has no `version`, `replyTo` or `timeToLive`. Versions 1 and 2 can hold the library's properties of the
+incoming message, which are removed when they are read.
+"""
 _CHOSEN_ID = "outboxMessageId"
 """The field that holds a message id that the handler chose. A generated id is the end of the document's id."""
 _MAX_DESCRIPTION_LENGTH = 300
@@ -132,6 +138,10 @@ class Unsent:
         """Return the document to store after sending. It no longer contains the message."""
         return {**self._common_fields(), "sentAt": at.isoformat()}
 
+    def is_sent_in(self, body: Body) -> bool:
+        """Return whether a document records the send of this message, and not of an earlier one with the same id."""
+        return "sentAt" in body and body.get("stagedAt") == self.staged_at.isoformat()
+
     def parked(self, at: datetime, reason: SendRefusal, why: str) -> dict[str, Any]:
         """Return the document to store after a permanent refusal. Restoring `unsent` sends the message again."""
         return {**self._common_fields(), "message": self._text, "parked": _refusal_record(at, reason, why)}
@@ -210,7 +220,12 @@ def outgoing_of(origin: Origin, message: OutboxMessage, id: str) -> Outgoing:
         body=message.body,
         subject=message.subject,
         content_type=message.content_type,
-        properties={**message.properties, **trace, CAUSATION_ID: origin.key.digest},
+        properties={
+            **message.properties,
+            **return_properties(origin, message),
+            **trace,
+            CAUSATION_ID: origin.key.digest,
+        },
         session_id=message.session_id,
         partition_key=message.partition_key,
         correlation_id=origin.correlation_id,
@@ -261,13 +276,13 @@ def _decode(text: object) -> tuple[str | None, Outgoing | None]:
     try:
         line, _, payload = base64.b64decode(str(text), validate=True).partition(b"\n")
         header = json.loads(line)
-        due = header["due"]
+        due, properties = header["due"], {name: _from_json(value) for name, value in header["properties"].items()}
         return header["partition"], Outgoing(
             message_id=header["id"],
             body=payload,
             subject=header["subject"],
             content_type=header["contentType"],
-            properties={name: _from_json(value) for name, value in header["properties"].items()},
+            properties=without_library_properties(properties) if header.get("version", 1) in (1, 2) else properties,
             session_id=header["sessionId"],
             partition_key=header["partitionKey"],
             correlation_id=header["correlationId"],

@@ -1,0 +1,48 @@
+"""Keeps the library's own properties from passing from an incoming message to a published one.
+
+They describe one message. On another, they would give it the wrong identity or address it to the wrong consumer.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+
+from ..identity.delivery import Delivery, Property
+from .messages import CAUSATION_ID, TRACE_PARENTS, OutboxMessage
+
+_PREFIX = "idempotency."
+_ADDRESSEE = "resubmittedTo"
+_ORIGINAL = ("originalMessageId", "originalSource")
+"""A resubmission sets these also without the prefix, but some producers use the same names for their own data."""
+_OF_FAILURES = frozenset({_ADDRESSEE, "replacesMessageId", "DeadLetterReason", "DeadLetterErrorDescription"})
+
+
+def without_inherited(message: OutboxMessage, incoming: Delivery) -> OutboxMessage:
+    """Remove the library's properties that have the incoming message's value. A value that the handler chose stays."""
+    if not message.properties:
+        return message
+    is_trusted_resend = any(each.resend_of for reading in incoming.legacy for each in reading)
+    names = {*_library_names(incoming.properties), CAUSATION_ID, *TRACE_PARENTS}
+    names.update(_ORIGINAL if is_trusted_resend else ())
+    kept = {
+        name: value
+        for name, value in message.properties.items()
+        if name not in names or name not in incoming.properties or value != incoming.properties[name]
+    }
+    if _ADDRESSEE in kept or _PREFIX + _ADDRESSEE in kept:  # They come from an earlier message, through a document.
+        kept = without_library_properties(kept)
+    return replace(message, properties=kept)
+
+
+def without_library_properties(properties: Mapping[str, Property]) -> dict[str, Property]:
+    """Remove every property of a resubmission or a dead letter, for a message whose cause is not at hand."""
+    names = _library_names(properties)
+    return {name: value for name, value in properties.items() if name not in names}
+
+
+def _library_names(properties: Mapping[str, Property]) -> Collection[str]:
+    names = {name for name in properties if name in _OF_FAILURES or str(name).startswith(_PREFIX)}
+    has_only_unprefixed = _ADDRESSEE in properties and _PREFIX + _ADDRESSEE not in properties
+    for name in _ORIGINAL:
+        if name in properties and (has_only_unprefixed or properties[name] == properties.get(_PREFIX + name)):
+            names.add(name)
+    return names
