@@ -8,14 +8,17 @@ for each partition that has messages to send, and more reads while it exists.
 import hashlib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from datetime import timedelta
 
-from ..idempotency import CommitConflict, Delete, Document, Operation, OutboxStore, Unsent, Upsert
-from ..idempotency.store_features import latest_bookmark
+from ..idempotency import CommitConflict, Delete, Document, Operation, OutboxStore, TransientFailure, Unsent, Upsert
+from ..idempotency.store_features import latest_bookmark, read_latest
 from .backlog import Backlog, entries_of
 from .partitions import side_by_side
 
 _PREFIX = "outbox-waits-"
 _WAITS_FOR = "waitsFor"
+_ROUNDING = timedelta(milliseconds=1)
+"""The change feed can round a commit time, so a query for a message from the feed extends this far beyond it."""
 _SCHEMA = 2
 """The format version of the documents that hold back a partition's messages after a broker has refused one.
 
@@ -75,17 +78,27 @@ async def _earlier(store: OutboxStore, firsts: Mapping[str, Unsent], known: Sequ
 
     `firsts` holds the next message to send in each partition. The result has the messages with the same partition and
     destination that were committed no later than that message, except those already in `known`.
+
+    The query can reach a lagging replica. A replica applies a partition's commits in order, so the result is complete
+    if it includes the next message. If it does not, and that message is still unsent, `TransientFailure` is raised.
     """
     if not firsts:
         return []
-    backlog = Backlog(store, max(first.staged_at for first in firsts.values()))
+    backlog = Backlog(store, max(first.staged_at for first in firsts.values()) + _ROUNDING)
     ids = {entry.id for entry in known}
     found: list[Unsent] = []
+    unseen = dict(firsts)
     while page := await backlog.next_page():
         for entry in page:
             first = firsts.get(entry.partition)
+            if first and entry.id == first.id:
+                unseen.pop(entry.partition, None)
             if first and entry.destination == first.destination and entry.staged_at <= first.staged_at:
                 found.append(entry)
+    for partition, first in unseen.items():
+        document = await read_latest(store, partition, first.id)
+        if document and entries_of([(partition, document)]):
+            raise TransientFailure("The query for waiting outbox messages does not show the latest commits yet.")
     return [entry for entry in found if entry.id not in ids]
 
 

@@ -15,6 +15,7 @@ from itertools import batched
 
 from ..idempotency import (
     Clock,
+    Document,
     Hook,
     OutboxStore,
     OutboxWaiting,
@@ -25,6 +26,7 @@ from ..idempotency import (
     silent,
 )
 from ..idempotency.outbox.relay_check import register_relay
+from ..idempotency.store_features import latest_bookmark
 from .backlog import entries_of
 from .dispatcher import Dispatcher
 from .marks import Marks
@@ -162,16 +164,29 @@ class OutboxRelay:
             await outlet.sender.close()
 
     async def _still_unsent(self, entries: Sequence[Unsent]) -> list[Unsent]:
-        ids: dict[str, list[str]] = {}
+        """Return the current version of each message that still has to be sent.
+
+        A lagging replica may not have a document yet, or may have an earlier version. Its answer counts only if it
+        shows this very message, unchanged or sent. Otherwise the documents are read again with a session token.
+        """
+        partitions: dict[str, list[Unsent]] = {}
         for entry in entries:
-            ids.setdefault(entry.partition, []).append(entry.id)
+            partitions.setdefault(entry.partition, []).append(entry)
         unsent: dict[tuple[str, str], Unsent] = {}
 
-        async def read_unsent(partition: str, partition_ids: Sequence[str]) -> None:
-            for batch in batched(partition_ids, _MAX_IDS):
-                documents = await self.store.read_many(partition, batch)
+        async def read_unsent(partition: str, partition_entries: Sequence[Unsent]) -> None:
+            for batch in batched(partition_entries, _MAX_IDS):
+                ids = [entry.id for entry in batch]
+                documents = await self.store.read_many(partition, ids)
+                is_current = all(_shows(documents.get(entry.id), entry) for entry in batch)
+                if not is_current and (bookmark := await latest_bookmark(self.store, partition)):
+                    documents = await self.store.read_many(partition, ids, bookmark=bookmark)
                 found = entries_of([(partition, document) for document in documents.values()])
                 unsent.update({(partition, entry.id): entry for entry in found})
 
-        await side_by_side(ids, read_unsent)
+        await side_by_side(partitions, read_unsent)
         return [unsent[each.partition, each.id] for each in entries if (each.partition, each.id) in unsent]
+
+
+def _shows(document: Document | None, entry: Unsent) -> bool:
+    return document is not None and (document.etag == entry.etag or entry.is_sent_in(document.body))
