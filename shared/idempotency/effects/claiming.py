@@ -36,14 +36,14 @@ class Claiming[M]:
 
     def scope(self) -> EffectScope[M]:
         """Start a run of the handler."""
-        self._scope = EffectScope(self._config.name, self._config.effects, self._steps)
+        self._scope = EffectScope(self._config, self._steps)
         return self._scope
 
     def saw(self, document: Document | None, marker: Marker | None) -> None:
         """Record the marker document that was just read and that allows this delivery to run."""
         etag = document.etag if document else None
         if marker and marker.attempt_id != self._message.attempt_id and etag != self._lease.etag:
-            self._steps.adopt(marker.effects)
+            self._steps.adopt(marker)
             self._scope = None
         self._lease.etag = etag
 
@@ -60,7 +60,12 @@ class Claiming[M]:
             return marker
         if unused := await self._unused_results():
             raise unaccounted(unused, "the handler ran again and did not use the result")
-        return replace(marker, effects=dict(self._steps.records))
+        # After the commit no request is compared and no result is reused, so the marker is kept small.
+        effects = {
+            step: replace(record, bound={}, result=None if record.repeatable else record.result)
+            for step, record in self._steps.records.items()
+        }
+        return replace(marker, effects=effects)
 
     def confirming(self, operations: list[Operation]) -> list[Operation]:
         """Make the commit replace the claim, if one exists. The commit then fails if the claim's ETag has changed."""
@@ -75,9 +80,12 @@ class Claiming[M]:
             return cause
         if self._scope is None:
             raise MarkerConflict(None)
-        refusal = await self._permanent_rejection(cause)
+        refusal, records = await self._permanent_rejection(cause), self._steps.records
+        if not any(record.must_be_accounted_for for record in records.values()):
+            # A repeatable call's result may have caused the rejection, so a resubmitted message makes the call again.
+            records = {step: record for step, record in records.items() if not record.repeatable}
         with suppress(Rejection):  # If the claim has become too large for the store, its previous version stays listed.
-            await self._lease.write(self._steps.records, released=True, refusal=refusal, closed=refusal is None)
+            await self._lease.write(records, released=True, refusal=refusal, closed=refusal is None)
         return refusal or cause
 
     async def release(self) -> None:
@@ -87,7 +95,7 @@ class Claiming[M]:
         fails, other workers must wait for the lease to expire.
         """
         if self._lease.is_held:
-            is_safe = all(map(self._steps.is_repeatable, self._steps.in_doubt()))
+            is_safe = all(map(self._steps.is_honoured, self._steps.in_doubt()))
             with suppress(TransientFailure, MarkerConflict, Rejection):
                 await self._lease.write(self._steps.records, released=is_safe)
 
@@ -102,7 +110,8 @@ class Claiming[M]:
         if done := self._steps.done():
             ending = cause.reason.value if isinstance(cause, Rejection) else "Stale"
             return unaccounted(done, f"the message then ended as {ending}", str(cause))
-        return next((each.refusal for each in self._steps.records.values() if each.refusal is cause), None)
+        records = self._steps.records.values()
+        return next((each.refusal for each in records if each.refusal is cause and not each.repeatable), None)
 
     async def _unused_results(self) -> set[str]:
         """Resolve every step that is in doubt. Return the completed steps whose result the last run did not receive."""
@@ -110,9 +119,9 @@ class Claiming[M]:
         if scope is None:
             raise MarkerConflict(None)
         for step in steps.in_doubt():
-            await self._lease.write(steps.records)
+            await steps.hold()
             if not await steps.look_up(step):
-                if step in scope.attempted and steps.is_repeatable(step):
+                if step in scope.attempted and steps.is_honoured(step):
                     raise provider_failure("An effect is in doubt. It will be retried with the same idempotency key.")
                 raise steps.uncertain(step)
         unused = steps.done() - scope.received

@@ -8,13 +8,14 @@ provider for the outcome, repeats the call with the same key if that is safe, or
 
 import hashlib
 import json
+import sys
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Protocol, runtime_checkable
 
 from ..errors import TransientFailure, Unaccounted, Uncertain
-from ..markers.claims import EffectRecord
+from ..markers.claims import Claim, EffectRecord, StepState
 from ..outcome import Json
 from .results import MAX_RESULT_BYTES, Shape, describe, mismatch, size_of, storable
 
@@ -94,6 +95,13 @@ class Effect:
         """Return whether the provider will still recognise the idempotency key when a call that starts now arrives."""
         return now < begun.begun_at + self.keys_honoured_for - self.deadline - skew
 
+    def in_flight_until(self, begun: EffectRecord, claim: Claim) -> datetime:
+        """Return until when an in-doubt call of a stored claim may still take effect, on its worker's clock.
+
+        If the worker did not record when the call failed, it stopped waiting for it at the latest when its lease ended.
+        """
+        return begun.in_flight_until or claim.until + self.deadline
+
     def __post_init__(self) -> None:
         if not self.name or self.deadline <= timedelta() or self.keys_honoured_for < timedelta():
             raise ValueError("An effect needs a name, a positive `deadline` and a `keys_honoured_for` of zero or more.")
@@ -169,11 +177,23 @@ def effect_of(declared: Iterable[Effect], step: str, record: EffectRecord) -> Ef
 
 def with_result(records: Mapping[str, EffectRecord], step: str, result: object) -> EffectRecord:
     """Return the step's record, marked as completed. The record can be stored whatever the call returned."""
-    room = MAX_RESULT_BYTES - size_of([record.result for other, record in records.items() if other != step])
+    others = [record.result for other, record in records.items() if other != step and not record.repeatable]
+    room, record = MAX_RESULT_BYTES - size_of(others), replace(records[step], done=True, in_flight_until=None)
     try:
-        return replace(records[step], done=True, result=storable(result, room), invalid=None)
+        return replace(record, result=storable(result, sys.maxsize if record.repeatable else room), invalid=None)
     except ValueError as error:
-        return replace(records[step], done=True, result=ascii(result)[:_MAX_REPR_LENGTH], invalid=str(error))
+        return replace(record, result=ascii(result)[:_MAX_REPR_LENGTH], invalid=str(error))
+
+
+def worth_storing(records: Mapping[str, EffectRecord]) -> dict[str, EffectRecord]:
+    """Return the steps to store in a claim. A repeatable step is stored only with a result for which there is room."""
+    stored = {step: record for step, record in records.items() if not record.repeatable}
+    if reusable := {step: each for step, each in records.items() if each.repeatable and each.state is StepState.DONE}:
+        room = MAX_RESULT_BYTES - size_of([record.result for record in stored.values()])
+        for step, record in reusable.items():
+            if (size := size_of(record.result)) <= room:
+                stored[step], room = record, room - size
+    return stored
 
 
 def idempotency_key(partition: str, message: str, effect: str) -> str:
@@ -192,6 +212,16 @@ def uncertain(effect: str, begun: EffectRecord, key: str) -> Uncertain:
     return Uncertain(
         f"Effect {effect} started at {since} with idempotency key {key}, and its outcome is unknown. "
         "Check with the provider, run `effects resolve`, then resubmit the message."
+    )
+
+
+def other_request(step: str, key: str, changes: Collection[str]) -> Unaccounted:
+    """Build the rejection for a completed call whose result the handler wants for another request."""
+    return Unaccounted(
+        f"Effect {step} completed with idempotency key {key}, but the handler ran again with another request "
+        f"(changed: {', '.join(changes)}). Nothing was committed. Reverse the call, run `effects close` and send a new "
+        "message. Or restore the request, run `effects lift` and resubmit. If the call also satisfies the new request, "
+        "run `effects resolve --correct` and resubmit."
     )
 
 

@@ -7,6 +7,7 @@ only decide when a claim may be taken over.
 
 import asyncio
 from collections.abc import Awaitable, Coroutine, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any
@@ -19,6 +20,7 @@ from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import Claim, EffectRecord
 from ..markers.placement import marker_in
 from ..store import Create, Operation, Replace
+from .declaration import worth_storing
 
 _RENEWALS_PER_LEASE = 3
 """The claim is renewed this many times per lease, so that if one renewal fails the next is still in time."""
@@ -92,8 +94,10 @@ class Lease[M]:
         """Create, take over, renew or release the claim. Raises `MarkerConflict` if another worker has written it."""
         config, message, lease = self._config, self._message, self._config.claims.lease
         now, started = config.clock.now(), config.clock.monotonic()
+        if refusal is None and any(effect.repeatable for effect in config.effects):
+            closed = closed or not any(record.must_be_accounted_for for record in effects.values())
         claim = Claim(until=now + lease, released=released, refusal=refusal, closed=closed)
-        marker = replace(message.marker(None, now), effects=effects, claim=claim)
+        marker = replace(message.marker(None, now), effects=worth_storing(effects), claim=claim)
         await self._commit(config.placement.with_marker(message.marker_id, marker, ()))
         self.is_held = not released and refusal is None
         self._expires_at, self._effects = started + lease.total_seconds(), dict(effects)
@@ -128,6 +132,16 @@ class Lease[M]:
         self.etag = document.etag
         return True
 
+    async def hold_for(self, seconds: float) -> None:
+        """Wait, and renew the claim meanwhile. Raises `MarkerConflict` if another worker has taken it over."""
+        clock, pause = self._config.clock, self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
+        ends_at = clock.monotonic() + seconds
+        while seconds > 0:
+            await clock.sleep(min(seconds, pause))
+            with suppress(TransientFailure):  # The lease leaves time for another renewal.
+                await self.write(self._effects)
+            seconds = min(seconds - pause, ends_at - clock.monotonic())
+
     async def renew_during[R](self, call: Awaitable[R], deadline: timedelta) -> R:
         """Await a call and return its result, renewing the claim in the meantime.
 
@@ -143,8 +157,10 @@ class Lease[M]:
             while not task.done():
                 remaining = min(timeout_at, self._expires_at) - clock.monotonic()
                 if remaining <= 0:
+                    is_overdue = timeout_at <= self._expires_at
+                    limit = f"the effect's `deadline` of {timeout:g} s" if is_overdue else "the claim's lease"
                     # The request may still reach the provider, so the retry waits before it looks up the outcome.
-                    raise CallTimeout("The provider did not respond in time.", retry_after=timeout)
+                    raise CallTimeout(f"The provider did not respond within {limit}.", retry_after=timeout)
                 await until_done(task, clock.sleep(min(remaining, pause)))
                 if remaining > pause and not task.done():
                     await self._renew(task)

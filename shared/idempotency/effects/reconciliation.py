@@ -58,10 +58,13 @@ async def _reconcile_claim[M](
         effect, key = effect_of(config.effects, step, record), idempotency_key(stored.partition, marker.key, step)
         if not record.in_doubt or stored.claim.refusal or effect in unavailable:
             continue
+        has_ended = effect is not None and effect.in_flight_until(record, stored.claim) <= passed(config)
         try:
-            if found := await _look_up(effect, key, config.clock):
+            if effect and effect.repeatable:  # The effect was not repeatable when the claim was written.
+                del effects[step]
+            elif found := await _look_up(effect, key, config.clock):
                 effects[step] = with_result(effects, step, found.result)
-            else:
+            elif has_ended:
                 del effects[step]
         except (CannotSay, Rejection):
             if not (effect and effect.is_honoured(record, config.clock.now(), config.claims.skew)):

@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import cast
 
 from ..config import ConsumerConfig, passed
-from ..errors import Refused, Rejection, Uncertain
-from ..markers.claims import EffectRecord
+from ..errors import Refused, Rejection, Unaccounted, Uncertain
+from ..markers.claims import EffectRecord, StepState
 from ..store import ClaimStore, Store
 from .declaration import Done, effect_of, idempotency_key, uncertain
 from .lease import over_claim
@@ -47,8 +47,9 @@ async def resolve_effect[M](
 ) -> None:
     """Record that a call happened (`Done(result)`) or did not (None). Resubmit the message afterwards.
 
-    `correct` allows changing an outcome that is already recorded. Raises `ValueError` for a result that cannot be
-    stored or does not have the effect's `result_shape`.
+    `correct` allows changing an outcome that is already recorded. For an `Unaccounted` message, the corrected result
+    then stands for any request. Raises `ValueError` for a result that cannot be stored or does not have the effect's
+    `result_shape`.
     """
     stored = await _idle_claim(consumer, partition, marker_id)
     record = stored.marker.effects.get(step)
@@ -114,6 +115,8 @@ def _resolved(
     if answer:
         is_operators = record.resolved or not record.done
         result = storable(answer.result)
+        if record.state is StepState.DONE and isinstance(stored.claim.refusal, Unaccounted):
+            record = replace(record, request=None, bound={})
         effects[step] = replace(record, done=True, result=result, refusal=None, invalid=None, resolved=is_operators)
     for other, each in effects.items():
         if each.in_doubt and stored.claim.refusal:

@@ -5,18 +5,22 @@ A step is one call of an effect. Each step is first recorded in the claim, an ea
 
 import asyncio
 import copy
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import cast
 
-from ..conflicts import MarkerConflict
-from ..errors import TooLarge, Uncertain
+from ..config import ConsumerConfig
+from ..conflicts import DocumentConflict, MarkerConflict
+from ..errors import TooLarge, Unaccounted, Uncertain
 from ..markers.claims import EffectRecord
+from ..mistakes import LikelyMistake
 from ..outcome import Json
-from ..warn_once import warn_once
 from .callables import EffectCallable, call_problem
-from .declaration import MAX_STEPS, Done, Effect, Perform, step_id
+from .declaration import MAX_STEPS, Done, Effect, Perform, other_request, step_id
 from .steps import Steps
 
 type _IsWanted = Callable[[], bool]
+type _Turn = asyncio.Task[EffectRecord | None]
 _USE_KEYS = "If these are separate calls, give each its own key: work.effect(name, perform, key=item)."
 
 
@@ -27,18 +31,17 @@ class EffectScope[M]:
     interrupts a call, which would leave the outcome unknown. The scope waits for the running call and starts no other.
     """
 
-    def __init__(self, consumer: str, declared: Sequence[Effect], steps: Steps[M]) -> None:
+    def __init__(self, config: ConsumerConfig[M], steps: Steps[M]) -> None:
         self.attempted: set[str] = set()
         """The steps for which this run contacted the provider."""
         self.received: set[str] = set()
         """The steps whose result the handler received. The handler's commit accounts for these steps."""
-        self._consumer = consumer
-        self._declared = declared
+        self._config = config
         self._steps = steps
         self._callables: dict[str, EffectCallable] = {}
         self._not_failed: set[str] = set()
-        self._tasks: list[asyncio.Task[None]] = []
-        self._awaited: set[asyncio.Task[None]] = set()
+        self._tasks: list[_Turn] = []
+        self._awaited: set[_Turn] = set()
         self._step_lock = asyncio.Lock()
         self._is_open = True
         self._fatal: Exception | None = None  # This error ends the run even if the handler catches it.
@@ -50,13 +53,15 @@ class EffectScope[M]:
         is_cancelled = error is not None and not isinstance(error, Exception)
         self._is_open = error is None
         try:
-            if self._declared and not is_cancelled:
+            if self._config.effects and not is_cancelled:
                 await self._drain()
         finally:
             self._is_open = False
             if cancelled := [task for task in self._tasks if task.cancel()]:
                 await asyncio.wait(cancelled)
-        if self._fatal and self._fatal is not error and not is_cancelled:
+        # A request that differs only because it was computed from a stale read needs another run, not an operator.
+        is_outdated = isinstance(self._fatal, Unaccounted | Uncertain) and isinstance(error, DocumentConflict)
+        if self._fatal and self._fatal is not error and not (is_cancelled or is_outdated):
             raise self._fatal
 
     async def effect(self, name: str, perform: Perform, key: str | int | None = None) -> Json:
@@ -65,81 +70,142 @@ class EffectScope[M]:
         given = EffectCallable.of(perform)
         if cause := call_problem(given.original):
             raise self._fail(TypeError(f"Effect {name} needs an async function of the idempotency key. {cause}"))
-        first = self._callables.setdefault(step, given)
-        if first is not given and not given.repeats(first):
-            problem = f"Effect {name} was called twice with the same key and different callables or captured values."
-            retry = "If this is a retry, keep the key and pass the same function with the same values."
-            raise self._fail(ValueError(f"{problem} {retry} {_USE_KEYS}"))
-        # The handler may be looping over equal items.
-        if step in self._not_failed and given.original != first.original:
-            warn_once(
-                "%s requested effect %s twice with equal values; it runs once. %s", self._consumer, name, _USE_KEYS
-            )
+        if cause := given.request_problem:
+            raise self._fail(TypeError(f"The request of effect {name} must be JSON values or a model. {cause}."))
+        first = self._check_repetition(effect, step, given)
 
         async def run(is_wanted: _IsWanted) -> None:
-            claimed = await self._claim(step, key)
-            if step in self._steps.records:
-                await self._steps.look_up(step)
-            record = self._steps.records.get(step)
-            if record and record.done:
-                if not record.invalid:
+            if await self._needs_call(effect, step, given) and is_wanted():
+                claimed = await self._claim(effect, step, key, given)
+                if is_wanted():
                     self.attempted.add(step)
-            elif is_wanted():
-                self.attempted.add(step)
-                try:
-                    await self._steps.perform(effect, step, claimed, given)
-                finally:
-                    first.record_call()
+                    try:
+                        await self._steps.perform(effect, step, claimed, given)
+                    finally:
+                        first.record_call()
 
         self._not_failed.add(step)
         try:
-            await self._in_turn(step, run)
+            record = cast(EffectRecord, await self._in_turn(step, run, partial(self._is_answered, effect, step, given)))
+            if record.refusal:
+                raise record.refusal
         except BaseException:
-            self._not_failed.discard(step)
+            self._not_failed.clear()  # A retry loop may also go through the earlier steps again.
             raise
-        if refusal := self._steps.records[step].refusal:
-            raise refusal
-        return self._receive(name, step)
+        if not effect.repeatable and (changes := self._refused_changes(effect, record, given)):
+            raise self._fail(other_request(step, self._steps.key(step), changes))
+        return self._receive(name, step, record)
 
     async def completed_effect(self, name: str, key: str | int | None = None) -> Done | None:
         """Implement `UnitOfWork.completed_effect`."""
         _, step = self._identify(name, key)
 
         async def run(_: _IsWanted) -> None:
-            if step in self._steps.records:
-                claimed = await self._claim(step, key)
-                if not await self._steps.look_up(step) and claimed.in_doubt:
+            if record := self._steps.records.get(step):
+                await self._write(self._steps.hold())
+                if not await self._steps.look_up(step) and record.in_doubt:
                     raise self._steps.uncertain(step)
 
-        await self._in_turn(step, run)
-        return Done(self._receive(name, step)) if step in self._steps.done() else None
+        record = await self._in_turn(step, run, partial(self._is_recorded, step))
+        return Done(self._receive(name, step, record)) if record and record.done else None
+
+    def _check_repetition(self, effect: Effect, step: str, given: EffectCallable) -> EffectCallable:
+        """Tell a retry from a loop that lacks keys. Return the callable with which this run first made the request."""
+        first = self._callables.setdefault(step, given)
+        if first is given:
+            return first
+        if given.repeats(first):
+            if step in self._not_failed:
+                self._report(
+                    f"{self._config.name} requested effect {effect.name} twice with equal values, which makes only one "
+                    f"call. {_USE_KEYS} To read a result again, use work.completed_effect."
+                )
+            return first
+        # After a failure, the step's record decides whether an explicit request may change.
+        if (effect.repeatable or step not in self._not_failed) and given.digest and first.digest:
+            self._callables[step] = given
+            return given
+        problem = f"Effect {effect.name} was called twice with the same key and another request, function or values."
+        retry = "If this is a retry, keep the key and pass the same request, or the same function with the same values."
+        raise self._fail(ValueError(f"{problem} {retry} {_USE_KEYS}"))
+
+    def _is_answered(self, effect: Effect, step: str, given: EffectCallable) -> bool:
+        """Return whether the step's record makes it unnecessary, or impossible, to contact the provider."""
+        if not self._is_recorded(step):
+            return False
+        record = self._steps.records[step]
+        return record.must_be_accounted_for or not self._refused_changes(effect, record, given)
+
+    async def _needs_call(self, effect: Effect, step: str, given: EffectCallable) -> bool:
+        """Find out what became of an earlier call for a step that is not answered. Return whether to call now."""
+        steps = self._steps
+        if (record := steps.records.get(step)) and not record.must_be_accounted_for:
+            steps.forget(step)
+        elif record and effect.look_up:
+            await self._write(steps.hold())
+            # Repeating the same request under an honoured key is safe even while the earlier call is in progress.
+            await steps.look_up(step, wait=not steps.is_honoured(step) or bool(given.changes(record)))
+        if (record := steps.records.get(step)) is None:
+            return True
+        if record.in_doubt and self._refused_changes(effect, record, given):
+            raise Uncertain(f"{steps.uncertain(step)} The call was not repeated, because its request has changed.")
+        if record.done and not record.invalid:
+            self.attempted.add(step)
+        return record.in_doubt
+
+    def _refused_changes(self, effect: Effect, record: EffectRecord, given: EffectCallable) -> list[str]:
+        """Return the changes that keep a record from standing for this request.
+
+        Bound values only suggest what the request is, so unless the app is strict their change is just a warning.
+        """
+        changes = given.changes(record)
+        if not changes or given.digest or effect.repeatable:
+            return changes
+        try:
+            self._config.mistakes.report(
+                f"{self._config.name} ran effect {effect.name} again with other values ({', '.join(changes)}), so the "
+                "recorded outcome may belong to another request. Pass what the call asks for as request=."
+            )
+        except LikelyMistake:
+            return changes
+        return []
+
+    def _report(self, problem: str) -> None:
+        try:
+            self._config.mistakes.report(problem)
+        except LikelyMistake as mistake:
+            self._fail(mistake)
+            raise
 
     def _identify(self, name: str, key: str | int | None) -> tuple[Effect, str]:
         self._check_open()
-        effect = next((each for each in self._declared if each.name == name), None)
+        effect = next((each for each in self._config.effects if each.name == name), None)
         if effect is None:
-            raise self._fail(LookupError(f"{self._consumer} declares no effect {name!r}. Add it to `effects`."))
+            raise self._fail(LookupError(f"{self._config.name} declares no effect {name!r}. Add it to `effects`."))
         try:
             return effect, step_id(name, key)
         except (TypeError, ValueError) as error:
             raise self._fail(error) from None
 
-    async def _in_turn(self, step: str, run: Callable[[_IsWanted], Awaitable[None]]) -> None:
-        """Run a step after the steps that were requested before it, unless its outcome has been recorded by then."""
+    async def _in_turn(
+        self, step: str, run: Callable[[_IsWanted], Awaitable[None]], is_answered: Callable[[], bool]
+    ) -> EffectRecord | None:
+        """Run a step after those that were requested before it, unless it is answered by then. Return its record."""
 
         def is_wanted() -> bool:
             return self._is_open and self._fatal is None and task in self._awaited
 
-        async def take_turn() -> None:
+        async def take_turn() -> EffectRecord | None:
             async with self._step_lock:
-                if is_wanted() and not self._is_recorded(step):
+                if is_wanted() and not is_answered():
                     try:
                         await run(is_wanted)
                     except (MarkerConflict, Uncertain) as error:
                         self._fail(error)
+                return self._steps.records.get(step)
 
-        if self._is_recorded(step):
-            return
+        if is_answered():
+            return self._steps.records[step]
         task = asyncio.create_task(take_turn())
         # The callback retrieves the task's exception, because the caller may no longer be waiting.
         task.add_done_callback(_failure_of)
@@ -149,14 +215,18 @@ class EffectScope[M]:
             await asyncio.wait({task})  # Unlike `await task`, this does not propagate a cancellation.
         finally:
             self._awaited.discard(task)
-        task.result()
+        record = task.result()
         self._check_open()
+        return record
 
-    async def _claim(self, step: str, key: str | int | None) -> EffectRecord:
+    async def _claim(self, effect: Effect, step: str, key: str | int | None, given: EffectCallable) -> EffectRecord:
         if step not in self._steps.records and len(self._steps.records) >= MAX_STEPS:
             raise self._fail(TooLarge(f"A message can have {MAX_STEPS} effect steps. Publish one message per item."))
+        return await self._write(self._steps.claim(effect, step, None if key is None else str(key), given))
+
+    async def _write[R](self, write: Awaitable[R]) -> R:
         try:
-            return await self._steps.claim(step, None if key is None else str(key))
+            return await write
         except Exception as error:  # The store failed. The handler must not mistake that for a failure of the provider.
             self._fail(error)
             raise
@@ -176,11 +246,11 @@ class EffectScope[M]:
         record = self._steps.records.get(step)
         return record is not None and not record.in_doubt and not record.invalid
 
-    def _receive(self, name: str, step: str) -> Json:
-        record = self._steps.records[step]
+    def _receive(self, name: str, step: str, record: EffectRecord) -> Json:
         if record.invalid:
             problem = f"Effect {name} completed, but its result cannot be stored. {record.invalid}."
-            raise self._fail(TypeError(f"{problem} Return JSON values, and supply this result with `effects resolve`."))
+            remedy = "" if record.repeatable else ", and supply this result with `effects resolve`"
+            raise self._fail(TypeError(f"{problem} Return JSON values{remedy}."))
         self.received.add(step)
         return copy.deepcopy(record.result)
 
@@ -195,5 +265,5 @@ class EffectScope[M]:
         return error
 
 
-def _failure_of(task: asyncio.Task[None]) -> BaseException | None:
+def _failure_of(task: _Turn) -> BaseException | None:
     return None if task.cancelled() else task.exception()

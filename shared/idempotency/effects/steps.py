@@ -5,18 +5,30 @@ outcome is unknown.
 """
 
 import inspect
-from collections.abc import Mapping
+import json
 from contextlib import suppress
 from dataclasses import replace
-from datetime import timedelta
 
-from ..config import ConsumerConfig
+from ..config import ConsumerConfig, passed
 from ..errors import Rejection, TransientFailure, Uncertain
 from ..hooks import EffectDone
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import EffectRecord
-from .declaration import CannotSay, Effect, NotPerformed, Perform, effect_of, idempotency_key, uncertain, with_result
-from .lease import CallTimeout, Lease, provider_failure
+from ..markers.marker import Marker
+from .callables import EffectCallable
+from .declaration import (
+    CannotSay,
+    Done,
+    Effect,
+    LookUp,
+    NotPerformed,
+    effect_of,
+    idempotency_key,
+    uncertain,
+    with_result,
+    worth_storing,
+)
+from .lease import Lease, provider_failure
 
 
 class Steps[M]:
@@ -24,76 +36,148 @@ class Steps[M]:
 
     def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage, lease: Lease[M]) -> None:
         self.records: dict[str, EffectRecord] = {}
-        """The records by step id. A step without a record has certainly not happened."""
+        """The records by step id. A step without a record has certainly not happened, or is repeatable."""
         self._config = config
         self._message = message
         self._lease = lease
         # These are the results that this delivery received from the provider.
         self._received: dict[str, EffectRecord] = {}
-        # A call that timed out may still reach the provider until this time on the monotonic clock.
-        self._in_flight_until: dict[str, float] = {}
+        # This is `in_flight_until` on the monotonic clock for this delivery's own calls, which need no skew allowance.
+        self._own_calls_end: dict[str, float] = {}
 
-    def adopt(self, stored: Mapping[str, EffectRecord]) -> None:
+    def adopt(self, marker: Marker) -> None:
         """Continue from another owner's claim, adding the results that only this delivery has seen."""
-        self.records = {**stored, **self._received, **{step: each for step, each in stored.items() if each.done}}
+        stored = dict(marker.effects)
+        for step, record in marker.effects.items():
+            if effect := effect_of(self._config.effects, step, record):
+                # The end of the other owner's lease must be kept now, because taking over the claim replaces it.
+                until = effect.in_flight_until(record, marker.claim) if marker.claim and record.in_doubt else None
+                stored[step] = replace(record, in_flight_until=until, repeatable=effect.repeatable)
+        self.records = {**worth_storing(stored), **self._received}
+        self.records |= {step: each for step, each in stored.items() if each.done and not each.repeatable}
+        self._own_calls_end.clear()
 
-    async def claim(self, step: str, item: str | None) -> EffectRecord:
-        """Record in the claim that a call is about to be made."""
-        record = self.records.get(step) or EffectRecord(begun_at=self._config.clock.now(), item=item)
+    def forget(self, step: str) -> None:
+        """Drop the record of a step that is repeatable or did not happen."""
+        self.records.pop(step, None)
+        self._received.pop(step, None)
+
+    async def claim(self, effect: Effect, step: str, item: str | None, given: EffectCallable) -> EffectRecord:
+        """Record in the claim that a call is about to be made. A repetition keeps the first call's request."""
+        if step in self.records:
+            record = replace(self.records[step], in_flight_until=None)
+        else:
+            now = self._config.clock.now()
+            record = EffectRecord(
+                begun_at=now, item=item, request=given.digest, bound=given.bound, repeatable=effect.repeatable
+            )
         await self._lease.write({**self.records, step: record})
         return record
 
-    async def look_up(self, step: str) -> bool:
-        """Ask the provider about a claimed step and record the response. Return False if the outcome stays unknown."""
+    async def hold(self) -> None:
+        """Take over or renew the claim, as a look-up requires."""
+        await self._lease.write(self.records)
+
+    async def look_up(self, step: str, *, wait: bool = True) -> bool:
+        """Ask the provider about a claimed step and record the response. Return False if the outcome stays unknown.
+
+        While the call may be in progress, only a result counts. With `wait`, the provider is asked again afterwards.
+        """
         clock, record = self._config.clock, self.records[step]
         effect, started = effect_of(self._config.effects, step, record), clock.monotonic()
         if effect is None or effect.look_up is None:
             return False
-        if (wait := self._in_flight_until.get(step, started) - started) > 0:
-            await self._lease.renew_during(clock.sleep(wait), timedelta.max)
-        try:
-            found = await self._lease.renew_during(effect.look_up(self._key(step)), effect.deadline)
-        except (CannotSay, Rejection):  # A refused look-up does not show whether the call happened.
+        is_in_flight = self._seconds_in_flight(step) > 0
+        answer = await self._ask(effect, effect.look_up, step)
+        if is_in_flight and not isinstance(answer, Done):
+            if not wait:
+                return False
+            await self._lease.hold_for(self._seconds_in_flight(step))
+            answer = await self._ask(effect, effect.look_up, step)
+        if isinstance(answer, CannotSay):
             return False
-        except tuple(self._config.transient) as error:
-            raise provider_failure(f"The look-up of effect {effect.name} raised {type(error).__name__}.") from error
-        if found:
-            self._record_done(effect, step, found.result, "found", started)
+        if answer:
+            self._record_done(effect, step, answer.result, "found", started)
         elif record.in_doubt:
-            del self.records[step]
+            self.forget(step)
         return True
 
-    async def perform(self, effect: Effect, step: str, claimed: EffectRecord, perform: Perform) -> None:
+    async def _ask(self, effect: Effect, look_up: LookUp, step: str) -> Done | CannotSay | None:
+        try:
+            return await self._lease.renew_during(look_up(self.key(step)), effect.deadline)
+        except (CannotSay, Rejection):  # A refused look-up does not show whether the call happened.
+            return CannotSay()
+        except tuple(self._config.transient) as error:
+            raise provider_failure(f"The look-up of effect {effect.name} raised {type(error).__name__}.") from error
+
+    def _seconds_in_flight(self, step: str) -> float:
+        """Return for how much longer a failed call may take effect at the provider."""
+        until = self.records[step].in_flight_until
+        if until is None:
+            return 0
+        if step in self._own_calls_end:
+            return self._own_calls_end[step] - self._config.clock.monotonic()
+        return (until - passed(self._config)).total_seconds()
+
+    async def perform(self, effect: Effect, step: str, claimed: EffectRecord, given: EffectCallable) -> None:
         """Make a claimed call and record its result or refusal. Any other failure is raised."""
-        clock, is_repeat = self._config.clock, step in self.records
-        if is_repeat and not self.is_repeatable(step):
+        earlier, started = self.records.get(step), self._config.clock.monotonic()
+        if earlier and not self.is_honoured(step):
             raise self.uncertain(step)
         if self._lease.has_expired:
             raise NotPerformed(f"The claim expired before effect {effect.name} could start.")
-        self.records[step], started = claimed, clock.monotonic()
+        self.records[step] = claimed
         try:
-            call: object = perform(self._key(step))
-            result = await self._lease.renew_during(call, effect.deadline) if inspect.isawaitable(call) else call
-        except CallTimeout:
-            self._in_flight_until[step] = clock.monotonic() + effect.deadline.total_seconds()
-            raise
+            try:
+                call: object = given(self.key(step))
+                result = await self._lease.renew_during(call, effect.deadline) if inspect.isawaitable(call) else call
+            finally:
+                # A value that the call itself changes, such as a counter, is not part of its request.
+                state = given.changed_by_call()
+                bound = {name: digest for name, digest in claimed.bound.items() if name not in state}
+                self.records[step] = replace(claimed, bound=bound)
         except NotPerformed:
-            if not is_repeat:
-                del self.records[step]
+            if earlier:
+                self.records[step] = earlier
+            else:
+                self.forget(step)
                 # The change is stored now, because the wait for the retry may outlast the lease.
                 with suppress(TransientFailure):
-                    await self._lease.write(self.records)
+                    await self.hold()
             raise
+        except Uncertain as doubt:
+            self._record_doubt(effect, step)
+            if effect.repeatable:
+                raise provider_failure(f"The outcome of effect {effect.name} is unknown.") from doubt
+            raise self.uncertain(step) from doubt
         except Rejection as refusal:
-            if is_repeat or isinstance(refusal, Uncertain):  # The earlier call may have succeeded despite this refusal.
-                raise self.uncertain(step) from refusal
-            self.records[step] = replace(claimed, refusal=refusal)
-            return
-        self._record_done(effect, step, result, "performed", started)
-        if not inspect.isawaitable(call):
-            raise TypeError(f"Effect {effect.name} ran synchronously and blocked the event loop. Use `async def`.")
+            await self._record_refusal(step, refusal, earlier)
+        except BaseException:
+            self._record_doubt(effect, step)
+            raise
+        else:
+            self._record_done(effect, step, result, "performed", started)
+            if not inspect.isawaitable(call):
+                raise TypeError(f"Effect {effect.name} ran synchronously and blocked the event loop. Use `async def`.")
 
-    def is_repeatable(self, step: str) -> bool:
+    def _record_doubt(self, effect: Effect, step: str) -> None:
+        if effect.repeatable:
+            self.forget(step)
+            return
+        clock = self._config.clock
+        self.records[step] = replace(self.records[step], in_flight_until=clock.now() + effect.deadline)
+        self._own_calls_end[step] = clock.monotonic() + effect.deadline.total_seconds()
+
+    async def _record_refusal(self, step: str, refusal: Rejection, earlier: EffectRecord | None) -> None:
+        refused = replace(self.records[step], refusal=refusal)
+        if earlier:  # The earlier call may have succeeded despite this refusal.
+            self.records[step] = earlier
+            if not await self.look_up(step):
+                raise self.uncertain(step) from refusal
+        if step not in self.done():
+            self.records[step] = refused
+
+    def is_honoured(self, step: str) -> bool:
         """Return whether the provider would still recognise the step's idempotency key."""
         config, record = self._config, self.records[step]
         effect = effect_of(config.effects, step, record)
@@ -104,12 +188,12 @@ class Steps[M]:
         return [step for step, record in self.records.items() if record.in_doubt]
 
     def done(self) -> set[str]:
-        """Return the steps that are known to have completed."""
-        return {step for step, record in self.records.items() if record.done}
+        """Return the completed steps that a commit or an operator must account for."""
+        return {step for step, record in self.records.items() if record.done and not record.repeatable}
 
     def uncertain(self, step: str) -> Uncertain:
         """Build the rejection for a step that stays in doubt."""
-        return uncertain(step, self.records[step], self._key(step))
+        return uncertain(step, self.records[step], self.key(step))
 
     def _record_done(self, effect: Effect, step: str, result: object, how: str, started: float) -> None:
         config, message = self._config, self._message.key.digest
@@ -117,5 +201,8 @@ class Steps[M]:
         seconds = config.clock.monotonic() - started
         config.hook(EffectDone(consumer=config.name, key=message, effect=effect.name, how=how, seconds=seconds))
 
-    def _key(self, step: str) -> str:
+    def key(self, step: str) -> str:
+        """Return a recorded step's idempotency key. A repeatable step has a different one for each request."""
+        if (record := self.records[step]).repeatable:
+            step = json.dumps([step, record.request, record.bound], sort_keys=True)
         return idempotency_key(self._message.partition, self._message.key.digest, step)

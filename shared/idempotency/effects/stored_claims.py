@@ -66,7 +66,7 @@ class StoredClaim:
 
     @property
     def steps(self) -> list[Step]:
-        """The recorded calls, oldest first."""
+        """The recorded calls, oldest first. Repeatable calls are left out, because they need no operator."""
         return [
             Step(
                 id=step,
@@ -79,6 +79,7 @@ class StoredClaim:
                 detail=record.refusal.description if record.refusal else record.invalid,
             )
             for step, record in sorted(self.marker.effects.items(), key=lambda each: each[1].begun_at)
+            if not record.repeatable
         ]
 
     def taken_over(
