@@ -2,15 +2,17 @@
 
 import json
 from collections.abc import Callable, Iterator, Mapping
-from decimal import Decimal
 from functools import cache
-from typing import Any, Self, get_args
+from typing import Any, get_args
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 from pydantic_core.core_schema import ErrorType
 
 from ..idempotency import Malformed
+from ..idempotency.mistakes import current_mistakes
 from ..idempotency.serialization import to_json
+from .core_schemas import Schema
+from .exact_decimals import DecimalQuoter, Number
 from .json_reader import InvalidJson, finite_float, read_json, read_text
 
 _MAX_ERRORS = 10
@@ -29,24 +31,6 @@ _SAFE_MESSAGES = {
 """Error texts to use instead of pydantic's own, which could reveal the content of the message."""
 
 
-class _Number(float):
-    """A float whose `str()` keeps all the digits that the number had in the JSON text.
-
-    pydantic builds a `Decimal` from `str(value)`, so an ordinary float would lose digits.
-    """
-
-    text: str
-
-    @classmethod
-    def parse(cls, text: str) -> Self:
-        number = cls(finite_float(text))
-        number.text = str(Decimal(text))
-        return number
-
-    def __str__(self) -> str:
-        return self.text
-
-
 @cache
 def body_parser(message_type: Any) -> Callable[[bytes], Any]:
     """Return a function that parses a message body as `message_type`, and raises `Malformed` if the body is invalid.
@@ -59,21 +43,29 @@ def body_parser(message_type: Any) -> Callable[[bytes], Any]:
         return _text
     adapter = TypeAdapter(message_type)
     adapter.rebuild()  # Fail now if the type has an unresolved forward reference.
-    nodes = list(_nodes(adapter.core_schema))
-    exact = any(node.get("type") == "decimal" for node in nodes)
-    strict = any(node.get("strict") is True for node in nodes)
+    validate = json_validator(adapter)
 
     def parse(body: bytes) -> Any:
-        content = json_body(body, _Number.parse if exact else finite_float)
         try:
-            # A strict model accepts dates, UUIDs and decimals as strings only in pydantic's JSON mode.
-            return adapter.validate_json(json.dumps(_lossless(content))) if strict else adapter.validate_python(content)
+            return validate(body)
         except ValidationError as error:
             raise Malformed(describe(error, message_type)) from None
         except RecursionError:
             raise Malformed("The body is nested too deeply.") from None
 
     return parse
+
+
+def json_validator(adapter: TypeAdapter[Any]) -> Callable[[bytes], Any]:
+    """Return a function that validates a JSON body. It raises `Malformed` or pydantic's `ValidationError`."""
+    nodes = list(_nodes(adapter.core_schema))
+    exact = any(node.get("type") == "decimal" for node in nodes)
+    parse_float = Number.parse if exact else finite_float
+    if not any(node.get("strict") is True for node in nodes):
+        return lambda body: adapter.validate_python(json_body(body, parse_float))
+    # A strict model accepts dates, UUIDs and decimals as strings only in pydantic's JSON mode.
+    quote = DecimalQuoter(Schema(adapter.core_schema)).quote if exact else lambda content: content
+    return lambda body: adapter.validate_json(json.dumps(quote(json_body(body, parse_float))))
 
 
 def json_body(body: bytes, parse_float: Callable[[str], object] = finite_float) -> Any:
@@ -85,12 +77,17 @@ def json_body(body: bytes, parse_float: Callable[[str], object] = finite_float) 
 
 
 def encode_body(value: object) -> tuple[bytes, str | None]:
-    """Return a body and its content type: `bytes` unchanged, `str` as UTF-8, anything else as JSON."""
+    """Return a body and its content type: `bytes` unchanged, `str` as UTF-8, anything else as JSON in UTF-8."""
     if isinstance(value, bytes):
         return value, None
     if isinstance(value, str):
         return value.encode(), "text/plain; charset=utf-8"
-    return json.dumps(to_json(value), separators=(",", ":"), allow_nan=False).encode(), "application/json"
+    content = to_json(value, current_mistakes().check_model)
+    try:
+        text = json.dumps(content, separators=(",", ":"), allow_nan=False, ensure_ascii=False).encode()
+    except UnicodeEncodeError:  # UTF-8 cannot hold half of a surrogate pair, but a JSON escape can.
+        text = json.dumps(content, separators=(",", ":"), allow_nan=False).encode()
+    return text, "application/json"
 
 
 def describe(error: ValidationError, message_type: Any) -> str:
@@ -132,18 +129,6 @@ def _nodes(schema: object) -> Iterator[dict[str, Any]]:
     if isinstance(schema, list | tuple):
         for child in schema:
             yield from _nodes(child)
-
-
-def _lossless(value: object) -> object:
-    """Convert a number to a string if a float would round it, because pydantic's JSON mode reads numbers as floats."""
-    match value:
-        case _Number() if Decimal(value.text) != Decimal(repr(value)):
-            return value.text
-        case dict():
-            return {name: _lossless(item) for name, item in value.items()}
-        case list():
-            return [_lossless(item) for item in value]
-    return value
 
 
 def _text(body: bytes) -> str:

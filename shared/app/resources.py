@@ -1,6 +1,7 @@
 """Converts stored documents to GET responses, and PUT bodies to documents, for routes declared with `app.resource`."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from pydantic import BaseModel
 
@@ -29,18 +30,24 @@ def projection(model: type[BaseModel]) -> Callable[[Body], Json]:
 
 def document_reader(model: type[BaseModel], container: Container) -> Callable[[str, bytes], Body]:
     """Return a function that takes the id from the URL and the body of a PUT, and returns the document to store."""
-    key = PartitionKey.parse(container.partition_key)
+    return ModelReader(model, PartitionKey.parse(container.partition_key))
 
-    def read(name: str, body: bytes) -> Body:
-        document = dict(to_json(body_parser(model)(body)))
+
+@dataclass(frozen=True, slots=True)
+class ModelReader:
+    """Reads the body of a PUT as `model`, which is then stored."""
+
+    model: type[BaseModel]
+    key: PartitionKey
+
+    def __call__(self, name: str, body: bytes) -> Body:
+        document = dict(to_json(body_parser(self.model)(body)))
         # If the client omitted an optional id or partition key, remove its None value so that the URL's id is used.
-        own = {"id", *(level.names[0] for level in key.levels)}
+        own = {"id", *(level.names[0] for level in self.key.levels)}
         document = {field: value for field, value in document.items() if value is not None or field not in own}
         if document.setdefault("id", name) != name:
             raise Malformed("id: Input should equal the id in the URL")
         try:
-            return key.fill(document, name)
+            return self.key.fill(document, name)
         except ValueError:
-            raise Malformed(f"{'.'.join(key.levels[0].names)}: Input should equal the id in the URL") from None
-
-    return read
+            raise Malformed(f"{'.'.join(self.key.levels[0].names)}: Input should equal the id in the URL") from None

@@ -10,7 +10,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 from ..idempotency import Clock, Destination, Hook, IdempotentConsumer, SystemClock, TransientFailure, reconcile
-from ..idempotency.mistakes import Mistakes
+from ..idempotency.mistakes import LikelyMistake, Mistakes
 from ..idempotency.partition_key import PartitionKey
 from ..parking.table import TableParkingLot
 from ..relay.outlet import Outlet
@@ -29,6 +29,8 @@ from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
 from .handles import Container, Dependency, Table
 from .host_settings import invocation_limit
+from .resources import ModelReader
+from .round_trip import problems_of, problems_of_class
 
 if TYPE_CHECKING:
     from ..stores.table import TableStore
@@ -76,7 +78,7 @@ class Runtime:
         self.declarations = declarations = declarations_of(app)
         self.topology = declarations.topology
         self.environment = environment
-        self.mistakes = Mistakes(strict=declarations.strict)
+        self.mistakes = Mistakes(strict=declarations.strict, problems_of=problems_of)
         self._adapters = adapters = adapters or Adapters()
         self._telemetry = adapters.telemetry or _process_telemetry()
         self._hook = adapters.hook or self._telemetry.hook
@@ -112,17 +114,7 @@ class Runtime:
             if declarations.hand_wired
             else {name: self._consumer(each) for name, each in declarations.consumers.items()}
         )
-        self.resources = {
-            name: HttpResource(
-                each.route,
-                self.stores[each.container.name],
-                each.is_name,
-                each.show,
-                each.read,
-                created_by=self._creating_consumer(each),
-            )
-            for name, each in declarations.resources.items()
-        }
+        self.resources = {name: self._resource(each) for name, each in declarations.resources.items()}
 
     @property
     def stores(self) -> Mapping[str, SearchedStore]:
@@ -139,6 +131,15 @@ class Runtime:
     def container_of(self, declared: Declared) -> str:
         """Return the name of a consumer's container."""
         return self.declarations.consumers[declared.consumer.name].container.name
+
+    def _resource(self, declared: ResourceDeclaration) -> HttpResource:
+        try:
+            for problem in problems_of_class(declared.model) if isinstance(declared.read, ModelReader) else ():
+                self.mistakes.report(problem)
+        except LikelyMistake as error:
+            raise DeclarationError(f"Resource {declared.name!r}: {error}") from error
+        store, creator = self.stores[declared.container.name], self._creating_consumer(declared)
+        return HttpResource(declared.route, store, declared.is_name, declared.show, declared.read, created_by=creator)
 
     def _creating_consumer(self, resource: ResourceDeclaration) -> Subscribed[Any] | None:
         if resource.created_by is None:

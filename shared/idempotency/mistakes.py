@@ -3,6 +3,7 @@
 Each report is one warning by default, and an error under `IdempotentApp(strict=True)`.
 """
 
+from collections.abc import Callable, Iterable
 from contextvars import ContextVar, Token
 
 from .warn_once import warn_once
@@ -15,8 +16,12 @@ class LikelyMistake(ValueError):
 class Mistakes:
     """Collects the reports of one app."""
 
-    def __init__(self, *, strict: bool = False) -> None:
+    def __init__(
+        self, *, strict: bool = False, problems_of: Callable[[object, bool], Iterable[str]] = lambda *_: ()
+    ) -> None:
+        """`problems_of` finds the faults of a model. The app supplies it, because the core does not import pydantic."""
         self.strict = strict
+        self._problems_of = problems_of
         self.reported: dict[str, None] = {}
         """Every distinct report, in order. `verify` mentions them."""
 
@@ -26,6 +31,16 @@ class Mistakes:
         if self.strict:
             raise LikelyMistake(problem)
         warn_once("%s", problem)
+
+    def check_model(self, model: object) -> None:
+        """Report each field of a stored or published model that does not come back equal through the same model."""
+        for problem in self._problems_of(model, True):
+            self.report(problem)
+
+    def check_result(self, model: object) -> None:
+        """Report each field of a handler's result that is not written. A result is only ever returned as JSON."""
+        for problem in self._problems_of(model, False):
+            self.report(problem)
 
 
 _of_handler: ContextVar[Mistakes] = ContextVar("mistakes")

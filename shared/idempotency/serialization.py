@@ -1,6 +1,6 @@
 """Converts models to JSON values for documents, results and published messages."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import date, time
 from decimal import Decimal
@@ -15,11 +15,11 @@ _MAX_EXPONENT = 100
 """A decimal with a larger exponent keeps its notation, because `1E+999999` would become a million characters."""
 
 
-def to_json(value: Any) -> Any:
+def to_json(value: Any, check: Callable[[object], None] | None = None) -> Any:
     """Return a deep copy of `value` made of JSON types. Unknown types are left for the store or encoder to reject.
 
     Pydantic models use their aliases. A `Decimal` becomes a string, because Cosmos DB stores numbers as doubles.
-    A time in UTC ends in `Z`, as pydantic writes it.
+    A time in UTC ends in `Z`, as pydantic writes it. `check` receives each model and dataclass that is converted.
     """
     if type(value) in _PLAIN:
         return value
@@ -27,8 +27,8 @@ def to_json(value: Any) -> Any:
         case dict() | list() | tuple() | Mapping():  # the check for `Mapping` is slow, so it comes last
             try:
                 if isinstance(value, list | tuple):
-                    return [to_json(item) for item in value]
-                return {name: item if type(item) in _PLAIN else to_json(item) for name, item in value.items()}
+                    return [to_json(item, check) for item in value]
+                return {name: item if type(item) in _PLAIN else to_json(item, check) for name, item in value.items()}
             except RecursionError:
                 raise Unstorable("A value is nested too deeply, or contains itself.") from None
         case Enum():
@@ -47,7 +47,11 @@ def to_json(value: Any) -> Any:
         case type():
             return value
     if hasattr(value, "model_dump"):  # The check uses an attribute, because the core does not import pydantic.
-        return value.model_dump(mode="json", by_alias=True)
-    if is_dataclass(value):
-        return {field.name: to_json(getattr(value, field.name)) for field in fields(value)}
-    return value
+        converted = value.model_dump(mode="json", by_alias=True)
+    elif is_dataclass(value):
+        converted = {field.name: to_json(getattr(value, field.name), check) for field in fields(value)}
+    else:
+        return value
+    if check:
+        check(value)
+    return converted

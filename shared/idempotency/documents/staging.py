@@ -9,6 +9,7 @@ from typing import Any
 from ..errors import TooLarge, TransientFailure, Unresolved
 from ..markers.marker import FIELD
 from ..markers.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
+from ..mistakes import current_mistakes
 from ..partition_key import partition_key_of
 from ..serialization import to_json
 from ..store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
@@ -264,7 +265,7 @@ class Documents:
 
 def _body_of(document: object) -> tuple[str, dict[str, Any]]:
     """The id and a deep copy as JSON: what a handler changes after staging it is not committed."""
-    body = to_json(document)
+    body = to_json(document, current_mistakes().check_model)
     if not isinstance(body, dict):
         raise TypeError(f"A document is a dict, a dataclass or a pydantic model, not {type(document).__name__}.")
     if FIELD in body:
