@@ -25,7 +25,7 @@ command = click.Group(
 @click.argument("effect")
 @click.option("--done", metavar="RESULT", help="The call happened. RESULT is JSON in the shape that `list` shows.")
 @click.option("--not-done", is_flag=True, help="The call did not happen, and may be made again.")
-@click.option("--correct", is_flag=True, help="Change an earlier resolution. Possible until the message commits.")
+@click.option("--correct", is_flag=True, help="Change an earlier resolution, or accept a result for a changed request.")
 @change_options
 @operator_command
 async def _resolve(

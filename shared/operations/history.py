@@ -152,6 +152,8 @@ def _processing(processing: Processing) -> Iterator[Event]:
     yield Event(marker.processed_at, who, state, ", ".join(parts), id, failed=failed)
     for name, effect in marker.effects.items():
         text = f"completed: {json.dumps(effect.result, ensure_ascii=False)}" if effect.done else "outcome unknown"
+        if effect.repeatable and effect.done:  # its result is not kept after the commit
+            text = "completed"
         yield Event(effect.begun_at, who, f"effect {name}", text, id, failed=failed and not effect.done)
     for stored in processing.published:
         at, state, failed = _sending(stored)

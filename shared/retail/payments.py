@@ -39,7 +39,7 @@ class PaymentProvider(Protocol):
         ...
 
     async def find(self, key: str) -> Receipt | None:
-        """Return the receipt for an idempotency key, or None if no charge with that key was ever started.
+        """Return the receipt for an idempotency key, or None if the provider knows no charge with that key.
 
         Raises `CannotSay` if the provider offers no look-up, and `TransientFailure` if the look-up failed.
         """
@@ -58,7 +58,8 @@ class Till:
         async def charge(key: str) -> Json:
             return (await self._provider.charge(placed, key, work.origin)).to_json()
 
-        receipt = Receipt.from_json(await work.effect(CHARGE, charge))
+        request = {"orderId": placed.order_id, "amount": placed.total, "currency": placed.currency}
+        receipt = Receipt.from_json(await work.effect(CHARGE, charge, request=request))
         work.create(_payment_document(placed, receipt))
         result_event = payment_taken if receipt.is_taken else payment_declined
         work.publish(result_event(placed.order_id, receipt.charge_id))

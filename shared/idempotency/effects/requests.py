@@ -58,6 +58,8 @@ def _canonical(dumped: Any, original: Any) -> object:
     """
     if getattr(original, "__pydantic_root_model__", False):
         original = original.root
+    if hasattr(original, "get_secret_value"):  # Pydantic writes every secret as the same asterisks.
+        return str(original.get_secret_value())
     if isinstance(dumped, float) and dumped.is_integer():
         return int(dumped)
     if isinstance(dumped, list):
