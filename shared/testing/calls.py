@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ from ..idempotency import Outcome
 from .messages import Response
 
 _PACKAGE = Path(__file__).parents[1]
-_LIBRARY = [_PACKAGE / name for name in ("app", "idempotency", "testing", "transports")]
+_LIBRARY = [_PACKAGE / name for name in ("app", "idempotency", "stores", "testing", "transports")]
 
 type Partition = tuple[str, str | None]
 """A container and a partition key value; None stands for a query across all partitions."""
@@ -67,9 +68,14 @@ class Invocation:
 INVOCATION: ContextVar[Invocation] = ContextVar("invocation")
 
 
+@cache
+def is_library_code(file: str) -> bool:
+    return any(map(Path(file).is_relative_to, _LIBRARY))
+
+
 def from_user_code(error: Exception) -> Exception:
     """Return the exception with the library's leading frames removed, so its traceback starts in the user's code."""
     traceback = error.__traceback__
-    while traceback and any(map(Path(traceback.tb_frame.f_code.co_filename).is_relative_to, _LIBRARY)):
+    while traceback and is_library_code(traceback.tb_frame.f_code.co_filename):
         traceback = traceback.tb_next
     return error.with_traceback(traceback or error.__traceback__)

@@ -16,7 +16,8 @@ class Choices:
     It first replays the indexes in `given`. After that it picks at random, or always picks 0 if `random` is None.
     """
 
-    def __init__(self, given: Sequence[int] = (), random: Random | None = None) -> None:
+    def __init__(self, given: Sequence[int] = (), random: Random | None = None, fault_rate: float = FAULT_RATE) -> None:
+        self._fault_rate = fault_rate
         self._given = given
         self._random = random
         self.picked: list[int] = []
@@ -36,7 +37,7 @@ class Choices:
             choice = self._given[position] if self._given[position] < count else 0
         elif self._random is None:
             choice = 0
-        elif faults and (faults == count or self._random.random() < FAULT_RATE):
+        elif faults and (faults == count or self._random.random() < self._fault_rate):
             choice = self._random.randrange(count - faults, count)
         else:
             choice = self._random.randrange(count - faults)

@@ -27,7 +27,7 @@ class Fact:
 
     @classmethod
     def of(cls, place: str, subject: str, value: object, ignore: Collection[str]) -> "Fact":
-        value = _without(value, ignore)
+        value = without(value, ignore)
         return cls(place, json.dumps(value, sort_keys=True, default=repr), value, subject)
 
 
@@ -60,17 +60,17 @@ def message_fact(message: PublishedMessage, ignore: Collection[str]) -> Fact:
     return Fact.of(message.destination, f"A message published to {message.destination}", value, ignore)
 
 
-def _without(value: object, ignore: Collection[str], path: str = "") -> object:
+def without(value: object, ignore: Collection[str], path: str = "") -> object:
     """Drop each field whose dotted path ends with one of the ignored names."""
     if not ignore:
         return value
     if isinstance(value, Mapping):
         return {
-            name: _without(each, ignore, f"{path}.{name}")
+            name: without(each, ignore, f"{path}.{name}")
             for name, each in value.items()
             if not any(f"{path}.{name}".endswith(f".{ignored}") for ignored in ignore)
         }
-    return [_without(each, ignore, path) for each in value] if isinstance(value, list) else value
+    return [without(each, ignore, path) for each in value] if isinstance(value, list) else value
 
 
 def differences(actual: Facts, expected: Facts) -> list[str]:

@@ -1,7 +1,7 @@
 """Fakes the external services that an app's handlers call through `work.effect`."""
 
 import inspect
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Hashable, Mapping
 from copy import deepcopy
 from dataclasses import replace
 from functools import partial
@@ -17,28 +17,35 @@ from .messages import EffectCall
 class FakeEffects:
     """Simulates external services: responds to calls and to queries about earlier calls, and records what succeeded."""
 
-    def __init__(self, fakes: Mapping[str, object], *, real: bool = False, repeatable: bool = False) -> None:
+    def __init__(self, fakes: Mapping[str, object], *, real: bool = False, deterministic: bool = False) -> None:
         """`fakes` maps the names of effects (external calls) to their fake responses.
 
         * `real`: if true, an effect without a fake runs the handler's own callable.
-        * `repeatable`: if true, an idempotency key gets the same response in every run. Every effect also gets a fake
-          `look_up` function, which says whether an earlier call succeeded. In production, an operator would have to
-          check that for an effect that has no `look_up`.
+        * `deterministic`: if true, an idempotency key and request get the same response in every run. Every effect that
+          is not repeatable also gets a fake `look_up` function, which says whether an earlier call succeeded. In
+          production, an operator would have to check that for an effect that has no `look_up`.
         """
         self.fakes = fakes
         self.calls: list[EffectCall] = []
         self._real = real
-        self._repeatable = repeatable
-        self._performed: list[tuple[Invocation, EffectCall]] = []
+        self._deterministic = deterministic
+        self._performed: list[tuple[Invocation, EffectCall, Effect]] = []
         self._results: dict[str, Any] = {}
-        self._responses: dict[str, object] = {}
+        self._responses: dict[Hashable, object] = {}
 
     def reset(self) -> None:
         self.calls, self._performed, self._results = [], [], {}
 
-    def performed_by(self, invocations: Collection[Invocation]) -> list[EffectCall]:
-        """Return the successful calls of these invocations, except repeats that the fake service deduplicated."""
-        return [call for invocation, call in self._performed if invocation in invocations]
+    def performed_by(self, invocations: Collection[Invocation], *, with_repeatable: bool = False) -> list[EffectCall]:
+        """Return the successful calls of these invocations, except repeats that the fake service deduplicated.
+
+        Calls of repeatable effects are left out by default, because nothing has to account for them.
+        """
+        return [
+            call
+            for invocation, call, effect in self._performed
+            if invocation in invocations and (with_repeatable or not effect.repeatable)
+        ]
 
     def install(self, consumer: IdempotentConsumer[Any], gate: Gate) -> IdempotentConsumer[Any]:
         """Return a copy of the consumer that uses these fakes to make external calls and look up their results."""
@@ -52,19 +59,20 @@ class FakeEffects:
                 given = EffectCallable.of(perform)
 
                 async def call(idempotency_key: str) -> Any:
-                    made = EffectCall(name, key, idempotency_key, message, *unwrap(given.original)[1:])
-                    execute = partial(self._perform, declared[name], made, given.original)
+                    made = EffectCall(name, key, idempotency_key, message, *unwrap(given.original)[1:], given.request)
+                    execute = partial(self._perform, declared[name], made, given)
                     return await gate(Call(CallKind.EFFECT, execute, lambda: f"calls effect {made.step!r}"))
 
                 result = await UnitOfWork._effect(work, name, replace(given, call=call), key)
-                if invocation.skipped_steps:
+                if invocation.skipped_steps and not declared[name].repeatable:
                     invocation.compensating_steps.add(step_id(name, key))
                 if name not in self.fakes and not self._real:
                     placeholders[name] = None
                 return result
 
             async def completed_effect(name: str, key: str | int | None) -> Done | None:
-                if done := await UnitOfWork._completed_effect(work, name, key):
+                done = await UnitOfWork._completed_effect(work, name, key)
+                if done and not declared[name].repeatable:
                     invocation.skipped_steps.add(step_id(name, key))
                 return done
 
@@ -90,21 +98,23 @@ class FakeEffects:
             return await gate(Call(CallKind.LOOK_UP, partial(find, key), lambda: f"looks up effect {effect.name!r}"))
 
         is_real = self._real and effect.name not in self.fakes
-        return replace(effect, look_up=look_up) if self._repeatable or (effect.look_up and not is_real) else effect
+        is_faked = not effect.repeatable if self._deterministic else effect.look_up and not is_real
+        return replace(effect, look_up=look_up) if is_faked else effect
 
-    async def _perform(self, effect: Effect, call: EffectCall, perform: Perform) -> Any:
+    async def _perform(self, effect: Effect, call: EffectCall, given: EffectCallable) -> Any:
         self.calls.append(call)
         key = call.idempotency_key
+        asked = key, given.digest, tuple(given.bound.values()) if effect.repeatable else ()
         if not (effect.keys_honoured_for and key in self._results):
-            if not (self._repeatable and key in self._responses):
+            if not (self._deterministic and asked in self._responses):
                 try:
-                    self._responses[key] = await self._respond(effect, call, perform)
+                    self._responses[asked] = await self._respond(effect, call, given.original)
                 except Rejection as refusal:
-                    self._responses[key] = refusal
-            if isinstance(response := self._responses[key], Rejection):
+                    self._responses[asked] = refusal
+            if isinstance(response := self._responses[asked], Rejection):
                 raise response.with_traceback(None)
             self._results[key] = response
-            self._performed.append((INVOCATION.get(), call))
+            self._performed.append((INVOCATION.get(), call, effect))
         return self._results[key]
 
     async def _respond(self, effect: Effect, call: EffectCall, perform: Perform) -> object:

@@ -13,7 +13,7 @@ from enum import StrEnum
 from functools import partial
 from typing import Any
 
-from ..idempotency import Busy, Doubtful, Outcome, Reason, Rejected, TransientFailure
+from ..idempotency import Busy, Doubtful, Duplicate, Outcome, Processed, Reason, Rejected, TransientFailure
 from .calls import INVOCATION, Call, CallKind, Invocation, Partition
 from .choices import Choices
 from .messages import PublishedMessage
@@ -93,6 +93,11 @@ class Job:
         return [outcome for each in self.deliveries for outcome in each.outcomes]
 
     @property
+    def results(self) -> list[Any]:
+        """The handler's committed result, once for each delivery that returned it."""
+        return [each.result for each in self.outcomes if isinstance(each, Processed | Duplicate)]
+
+    @property
     def partitions(self) -> set[Partition]:
         return {partition for each in self.deliveries for partition in each.partitions}
 
@@ -133,12 +138,15 @@ class Execution:
         self._violation: Violation | None = None
         sandbox.gate = self._gate
 
-    def run(self, jobs: Sequence[Job]) -> None:
-        """Deliver the messages until all are settled. Raises `Violation` if a handler fails or never finishes."""
+    def run(self, jobs: Sequence[Job], count: int = 1) -> None:
+        """Deliver the messages until all are settled. Raises `Violation` if a handler fails or never finishes.
+
+        `count` is the delivery count with which they first arrive.
+        """
         self._phase_start = len(self.jobs)
         for job in jobs:
             self._sandbox.clock.advance_to(job.envelope.sent_at)
-            self._enqueue(job)
+            self._enqueue(job, count)
         try:
             for _ in range(_MAX_STEPS):
                 if not self._step():
@@ -199,12 +207,12 @@ class Execution:
             if job.deliveries and job.envelope.lane not in busy
         ]
 
-    def _enqueue(self, job: Job) -> None:
+    def _enqueue(self, job: Job, count: int = 1) -> None:
         if len(self.jobs) == MAX_JOBS:
             detail = f"There were over {MAX_JOBS}. Look for a handler that receives the messages it causes."
             raise Violation("The handlers keep publishing messages to each other.", [detail])
         self.jobs.append(job)
-        self._queued.append((job, 1))
+        self._queued.append((job, count))
 
     def _collect_published(self) -> None:
         for attempt, message in self._sandbox.take_published():

@@ -7,8 +7,10 @@ from typing import Any, TypedDict, Unpack
 
 from ..idempotency import Outcome, Property, Rejected, TransientFailure
 from .calls import Invocation, from_user_code
+from .duplicate_detection import ADVICE, DuplicateDetection
 from .effects import FakeEffects
 from .messages import EffectCall, Input, Message, PublishedMessage, RejectedMessage, Request, Response, Tick
+from .report import mention
 from .routing import Envelope, known
 from .sandbox import START, Sandbox
 
@@ -68,6 +70,7 @@ class Harness:
         fakes = FakeEffects(effects or {}, real=real_effects)
         self._sandbox = Sandbox(app, fakes, dependencies, settings, now)
         self._route = route
+        self._detection = DuplicateDetection(self._sandbox.topology)
         self._published: list[PublishedMessage] = []
         self._unrouted: list[PublishedMessage] = []
         self._sent: dict[str | None, tuple[Sequence[Envelope], int]] = {}
@@ -147,12 +150,13 @@ class Harness:
 
     async def documents(self, container: str, partition: object = None) -> list[dict[str, Any]]:
         """Return the documents of a container or of one partition. Markers and other internal ones are left out."""
-        store = self._sandbox.store(container)
-        partitions = store.partitions if partition is None else [partition]
-        return [document for each in partitions for document in store.documents(each)]
+        return self._sandbox.documents(container, partition)
 
     def published(self, destination: str | None = None) -> list[PublishedMessage]:
-        """Return the messages that handlers published and committed, in order, including any scheduled for later."""
+        """Return the messages that handlers published and committed, in order.
+
+        The list includes messages that are scheduled for later, and those that duplicate detection then drops.
+        """
         if destination is not None:
             known("destination", destination, self._sandbox.destinations)
         return [each for each in self._published if destination in (None, each.destination)]
@@ -172,7 +176,11 @@ class Harness:
         self._sandbox.close()
 
     async def _submit(self, sent: Input) -> list[Invocation]:
-        invocations = await self._deliver(self._sandbox.router.address(sent, self.now), 1)
+        envelopes = self._sandbox.router.address(sent, self.now)
+        if isinstance(sent, Message) and sent.message_id:
+            # A test's own copy is always delivered, because it stands for one that the broker did not recognise.
+            self._detection.accepts(envelopes[0].target.source, sent.message_id, self.now)
+        invocations = await self._deliver(envelopes, 1)
         await self._route_published()
         return invocations
 
@@ -195,14 +203,23 @@ class Harness:
             for task in tasks:
                 task.cancel()
             self._sandbox.loop.run_until_idle()
+            self._sandbox.unawaited.reset()  # only `verify` examines what is left
             published = [message for _, message in self._sandbox.take_published()]
             self._published += published
-            self._unrouted += published if self._route else []
+            accepted = list(filter(self._is_accepted, published))
+            self._unrouted += accepted if self._route else []
         invocations = [task.result() for task in tasks]
         for each in invocations:
             if each.error and not (each.response and isinstance(each.error, TransientFailure)):
                 raise from_user_code(each.error)
         return invocations
+
+    def _is_accepted(self, message: PublishedMessage) -> bool:
+        if self._detection.accepts(message.destination, message.message_id, self.now, message):
+            return True
+        if loss := self._detection.loss(message):
+            mention(f"{loss} {ADVICE}")
+        return False
 
     async def _invoke(self, envelope: Envelope, count: int) -> Invocation:
         invocation = Invocation()

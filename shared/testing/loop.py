@@ -44,6 +44,8 @@ class Loop(asyncio.AbstractEventLoop):
     """
 
     def __init__(self) -> None:
+        self.on_task: Callable[[asyncio.Task[Any]], None] | None = None
+        """Is called with each new task, in the context of the code that creates it."""
         self._ready: deque[_Callback] = deque()
         self._timers: list[tuple[float, int, _Callback]] = []
         self._sequence = itertools.count()
@@ -103,7 +105,10 @@ class Loop(asyncio.AbstractEventLoop):
         return asyncio.Future(loop=self)
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        return asyncio.Task(coro, loop=self, **options)
+        task = asyncio.Task(coro, loop=self, **options)
+        if self.on_task:
+            self.on_task(task)
+        return task
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]  # noqa: ARG002
         """Call the function on the current thread, because another thread would make the order of events vary."""

@@ -134,6 +134,8 @@ class EffectCall:
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
     """If the handler passed a `functools.partial` to `work.effect`, `args` and `kwargs` hold its bound arguments."""
+    request: Any = None
+    """The `request` that the handler passed to `work.effect`."""
 
     @property
     def step(self) -> str:

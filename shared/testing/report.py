@@ -1,10 +1,14 @@
 """Formats the report that `verify` gives when a handler fails its tests with duplicates, races and crashes."""
 
 import json
+import os
 import textwrap
+import warnings
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import groupby
+from pathlib import Path
 
 from ..idempotency import CommitConflict, Document
 from .calls import Call, CallKind, from_user_code
@@ -38,6 +42,22 @@ class Violation(Exception):
         return cls(f"A handler raised {type(error).__name__}.", details, advice, cause=from_user_code(error))
 
 
+class Suspicion(Violation):
+    """A likely mistake that a correct app could also show. It is a warning, and a failure only for a strict app."""
+
+
+class LikelyMistakeWarning(UserWarning):
+    """`verify` or `Harness` noticed a likely mistake. It is shown, but never raised, even with `-W error`."""
+
+
+def mention(text: str) -> None:
+    """Warn at the test's own line. pytest lists the warning in its summary."""
+    try:
+        warnings.warn(text, LikelyMistakeWarning, skip_file_prefixes=(str(Path(__file__).parent) + os.sep,))
+    except LikelyMistakeWarning as warning:
+        warnings.showwarning(warning, LikelyMistakeWarning, __file__, 0, line="")
+
+
 @dataclass(slots=True)
 class Step:
     """One line in a report's list of steps. Its text is built lazily, because only a failing run is reported."""
@@ -68,13 +88,15 @@ class Step:
         return ""
 
 
-def report(violation: Violation, inputs: Mapping[str, Input], steps: Sequence[Step], seed: int) -> str:
+def report(violation: Violation, inputs: Mapping[str, Input], steps: Sequence[Step], title: str) -> str:
     """Format a failure: what went wrong, the messages and sequence of steps that reproduce it, and the likely fix."""
-    schedule = [f"{number:2}. {step}" for number, step in enumerate(steps, 1)]
+    repeated = ((text, len(list(group))) for text, group in groupby(map(str, steps)))
+    lines = (text if count == 1 else f"{text} ({count} times)" for text, count in repeated)
+    schedule = [f"{number:2}. {line}" for number, line in enumerate(lines, 1)]
     sections = [
         _section(violation.headline, _shortened(violation.details, _MAX_DETAILS)),
         _section("Messages:", [f"{label}: {_describe(each)}" for label, each in inputs.items()]),
-        _section(f"Shortest failing schedule found (seed={seed}):", _shortened(schedule, _MAX_STEPS)),
+        _section(title, _shortened(schedule, _MAX_STEPS)),
         textwrap.fill(violation.advice, _WIDTH),
     ]
     return "\n\n".join(filter(None, sections))

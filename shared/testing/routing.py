@@ -12,6 +12,7 @@ from azure.functions.timer import TimerRequest
 from ..app.declarations import ROUTE_PARAMETER, SOURCE_KINDS, Declarations, Trigger
 from ..transports.timer import Every, due_in
 from .messages import Input, Message, Request, Tick, encode
+from .route_constraints import satisfies
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,12 +103,13 @@ class Router:
         headers["content-length"] = str(len(body))
         headers |= {name.lower(): value for name, value in request.headers.items()}
         routes = [each for each in self._targets if method in each.methods]
-        # Try routes in the same order as the Functions host: literal segments, then parameters, then catch-alls.
-        routes.sort(key=lambda each: [("{*" in part, "{" in part) for part in each.source.split("/")])
+        # Try routes in the same order as the Functions host: literals, constrained and plain parameters, catch-alls.
+        routes.sort(key=lambda each: [("{*" in part, "{" in part, ":" not in part) for part in each.source.split("/")])
         given = url.path.strip("/")
         for path, target in itertools.product((given.removeprefix("api/"), given), routes):
-            if match := re.fullmatch(_pattern(target.source), f"/{path}", re.IGNORECASE):
-                params = {name: unquote(value) for name, value in match.groupdict().items() if value}
+            match = re.fullmatch(_pattern(target.source), f"/{path}", re.IGNORECASE)
+            params = {name: unquote(value) for name, value in match.groupdict().items() if value} if match else {}
+            if match and satisfies(target.source, params):
                 full = url._replace(scheme="http", netloc="localhost", path=f"/api/{path}").geturl()
                 return Envelope(target, Request(method, full, body, headers=headers), now, route_params=params)
         declared = [f"{method} {each.source}" for each in self._targets for method in each.methods]
@@ -134,7 +136,7 @@ def _envelopes(targets: Sequence[Target], message: Message, now: datetime, numbe
 
 
 def _pattern(route: str) -> str:
-    """Convert a route template to a regular expression. Constraints such as `:int` are not checked."""
+    """Convert a route template to a regular expression."""
     pattern, end, route = "", 0, "/" + route.strip("/")
     for parameter in ROUTE_PARAMETER.finditer(route):
         pattern += re.escape(route[end : parameter.start()])

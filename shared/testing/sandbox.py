@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
@@ -34,6 +34,7 @@ from .messages import PublishedMessage, RejectedMessage, Response
 from .routing import Envelope, Router, known
 from .store import GatedStore, GatedTable
 from .triggers import http_request, trigger
+from .unawaited import UnawaitedWork
 
 START = datetime(2026, 1, 1, 12, tzinfo=UTC)
 """The default start time of the simulated clock. It is fixed so that tests give the same result every day."""
@@ -71,10 +72,13 @@ class Sandbox:
         for name in effects.fakes:
             known("effect", name, self.effect_names)
         self.effects = effects
+        self.dependencies = dependencies or {}
+        self.topology = declarations.topology
         self.router = Router(declarations)
         self.loop = Loop()  # type: ignore[abstract]  # it has no I/O methods
         self.clock = VirtualClock(self.loop, now.astimezone(UTC))
         self.gate: Gate = _in_turn
+        self.unawaited = UnawaitedWork(self.loop)
         store_clock = self.clock if expire else replace(self.clock, loop=Loop())  # type: ignore[abstract]
         self.stores = {
             name: (GatedTable if name in declarations.tables else GatedStore)(
@@ -92,11 +96,12 @@ class Sandbox:
             hook=self._observe,
             clock=self.clock,
             random=self._jitter.random,
-            dependencies=dependencies or {},
+            dependencies=self.dependencies,
             settings_advice="Pass settings={name: value} to Harness or verify.",
             customize=lambda _, consumer: self._customize(consumer),
         )
         self._runtime = Runtime(declarations, settings or {}, adapters)
+        self.mistakes = self._runtime.mistakes
         http_answers._logger.addFilter(_capture_http_error)
         self.reset()
 
@@ -107,6 +112,7 @@ class Sandbox:
         self._jitter.seed(0)
         self.loop.reset()
         self.effects.reset()
+        self.unawaited.reset()
         for store in self.stores.values():
             store.reset()
         for container, partition, document in self._documents:
@@ -114,6 +120,11 @@ class Sandbox:
 
     def store(self, container: str) -> GatedStore:
         return self.stores[known("container", container, self.stores)]
+
+    def documents(self, container: str, partition: object = None) -> list[dict[str, Any]]:
+        store = self.store(container)
+        partitions = store.partitions if partition is None else [partition]
+        return [document for each in partitions for document in store.documents(each)]
 
     def take_published(self) -> list[tuple[Invocation, PublishedMessage]]:
         """Return the messages that were committed to the outbox since the last call of this method."""
@@ -146,13 +157,17 @@ class Sandbox:
     def close(self) -> None:
         """Close the dependencies that handlers created, on the loop that created them."""
         self.loop.reset()
-        closing = self.loop.create_task(self._runtime.close())
+        if (closing := self.run(self._runtime.close())).done():
+            closing.result()
+
+    def run[R](self, call: Awaitable[R]) -> asyncio.Future[R]:
+        """Run `call` in virtual time until it is done, or waits for something that is not on this loop."""
+        task = asyncio.ensure_future(call, loop=self.loop)
         self.loop.run_until_idle()
-        while not closing.done() and (timer := self.loop.next_timer()) is not None:
+        while not task.done() and (timer := self.loop.next_timer()) is not None:
             self.loop.advance_to(timer)
             self.loop.run_until_idle()
-        if closing.done():
-            closing.result()
+        return task
 
     @cached_property
     def _functions(self) -> Mapping[str, Callable[..., Any]]:
@@ -166,7 +181,8 @@ class Sandbox:
 
         async def handler(message: object, work: UnitOfWork) -> Any:
             INVOCATION.get().reached_handler = True
-            return await faked.handler(message, work)
+            with self.unawaited.watching(work):
+                return await faked.handler(message, work)
 
         return replace(
             faked,

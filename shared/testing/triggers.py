@@ -70,6 +70,7 @@ def http_request(envelope: Envelope) -> func.HttpRequest:
 
 
 def _service_bus_message(message: Message, envelope: Envelope, count: int) -> ServiceBusMessage:
+    properties = {name: _base64(each) if isinstance(each, bytes) else each for name, each in message.properties.items()}
     return ServiceBusMessage(
         body=encode(message.body)[0],
         message_id=message.message_id or "",
@@ -81,8 +82,8 @@ def _service_bus_message(message: Message, envelope: Envelope, count: int) -> Se
         partition_key=message.partition_key,
         correlation_id=message.correlation_id,
         content_type=message.content_type,
-        application_properties=dict(message.properties),
-        user_properties=dict(message.properties),
+        application_properties=properties,
+        user_properties=dict(properties),
     )
 
 

@@ -10,14 +10,17 @@ from typing import Any
 
 from ..idempotency import Reason, Rejected
 from .choices import Choices, seeded
+from .duplicate_detection import ADVICE, DuplicateDetection
 from .effects import FakeEffects
 from .execution import Execution, Job
+from .invariant import HEADLINE, Invariant, InvariantCheck
 from .messages import Input, Message, Request, Tick, unbatched
-from .oracle import Oracle
-from .report import Step, Violation, report
+from .oracle import Oracle, ResultMismatch, ValueMismatch
+from .report import Step, Suspicion, Violation, mention, report
 from .routing import Envelope
 from .sandbox import START, Sandbox
 from .shrink import Numbers, shortest
+from .unawaited import noticing_unawaited_coroutines
 
 _LABELS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 """The letters that identify the input messages in a failure report.
@@ -34,6 +37,8 @@ _SHRINK_RUNS = 1_000
 
 The first stage removes messages. The second removes races and faults.
 """
+_RACE_RUNS = 200
+"""How many random runs without faults may try to reproduce a failure that was found with a fault."""
 _UNUSABLE = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
 _REUSED_ID = (Reason.FINGERPRINT_MISMATCH, Reason.IDENTITY_MISMATCH)
 
@@ -54,6 +59,8 @@ class Verification:
     """How often each kind of fault was injected."""
     outcomes: Mapping[str, int]
     """Delivery counts across all runs, by outcome (such as `Processed`) or rejection reason (such as `Refused`)."""
+    warnings: Sequence[str] = ()
+    """The likely mistakes that were noticed. Each is also shown as a `LikelyMistakeWarning`."""
 
 
 async def verify(
@@ -62,6 +69,7 @@ async def verify(
     *,
     documents: Iterable[tuple[str, object, object]] = (),
     ignore: Collection[str] = (),
+    invariant: Invariant | None = None,
     effects: Mapping[str, object] | None = None,
     dependencies: Mapping[Any, object] | None = None,
     settings: Mapping[str, str] | None = None,
@@ -79,12 +87,20 @@ async def verify(
     * A handler raises an exception.
     * An effect is repeated, or is made without a matching commit.
     * The documents and published messages could not have resulted from processing each message once, one at a time.
+    * An effect was called with arguments that do not fit those documents.
+    * Two different published messages have the same id.
+    * A task or helper that was not awaited uses the unit of work.
+    * The invariant does not hold.
+
+    Likely mistakes, such as a result that no serial order gives, are warnings. They fail a strict app.
 
     Arguments:
 
     * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
     * `documents`: a `(container, partition, document)` tuple for each document that exists at the start.
     * `ignore`: names or dotted paths of fields that may differ between runs, such as timestamps.
+    * `invariant`: a function or coroutine function that receives the `Run` of each schedule. It fails by raising, or by
+      returning a false value other than None.
     * `schedules`: the number of random schedules to run after those with a single race or fault.
     * `seed`: the seed for the random schedules.
 
@@ -98,19 +114,32 @@ async def verify(
         raise TypeError(f"ignore takes a list of field names. Pass ignore=[{ignore!r}].")
     if schedules < 0:
         raise ValueError(f"schedules must be 0 or more, but is {schedules}.")
-    fakes = FakeEffects(effects or {}, repeatable=True)
+    if invariant is not None and not callable(invariant):
+        raise TypeError(f"invariant takes a function of a Run, not {type(invariant).__name__}.")
+    fakes = FakeEffects(effects or {}, deterministic=True)
     sandbox = Sandbox(app, fakes, dependencies, settings, now, documents=list(documents), expire=False)
     labelled = dict(zip(_LABELS, inputs, strict=False))
     plan = {label: dict(_address(sandbox, label, each, now)) for label, each in labelled.items()}
-    search = _Search(sandbox, ignore, seed)
+    search = _Search(sandbox, ignore, seed, invariant, plan)
+
+    def describe(failure: _Failure, title: str) -> str:
+        messages = {label: labelled[label] for label in failure.plan}
+        return report(failure.violation, messages, failure.steps, f"{title} (seed={seed}):")
+
+    def warnings() -> tuple[str, ...]:
+        return (*search.reports, *(describe(each, "Schedule") for each in search.suspicions.values()))
+
     with closing(sandbox):
         for failure in search.explore(plan, schedules):
             if failure:
                 short = await search.shorten(failure)
-                text = report(short.violation, {label: labelled[label] for label in short.plan}, short.steps, seed)
+                also = [f"Also noticed: {each}" for each in warnings() if each not in short.violation.details]
+                text = "\n\n".join([describe(short, "Shortest failing schedule found"), *also])
                 raise AssertionError(text) from short.violation.cause
             await asyncio.sleep(0)  # Yield to the event loop, so that the caller's timeout can cancel the search.
-    return Verification(search.runs, dict(search.faults), dict(search.outcomes))
+    for warning in warnings():
+        mention(warning)
+    return Verification(search.runs, dict(search.faults), dict(search.outcomes), warnings())
 
 
 def _input(given: object) -> Input:
@@ -160,13 +189,22 @@ class _Failure:
 
 
 class _Search:
-    def __init__(self, sandbox: Sandbox, ignore: Collection[str], seed: int) -> None:
+    def __init__(
+        self, sandbox: Sandbox, ignore: Collection[str], seed: int, invariant: Invariant | None, plan: _Plan
+    ) -> None:
+        self.reports = dict(sandbox.mistakes.reported)
+        """What the library has reported, at import or in any run."""
+        self.suspicions: dict[str, _Failure] = {}
+        """The first run that showed each kind of likely mistake, by headline."""
         self.runs = 0
         self.faults: Counter[str] = Counter()
         self.outcomes: Counter[str] = Counter()
         self._sandbox = sandbox
         self._oracle = Oracle(sandbox, ignore)
         self._seed = seed
+        self._ignore = ignore
+        self._invariant = invariant
+        self._whole_plan = plan
 
     def explore(self, plan: _Plan, schedules: int) -> Iterator[_Failure | None]:
         """Run the messages with no races or faults, then once for each single race or fault, then with random ones.
@@ -188,7 +226,8 @@ class _Search:
     async def shorten(self, best: _Failure) -> _Failure:
         """Simplify a failure by removing messages, and then races and faults, while it still fails in the same way."""
         limit = self._spent + _SHRINK_RUNS
-        for left_out in [*reversed(list(best.plan)), None]:
+        removable = () if best.violation.headline == HEADLINE else best.plan  # an invariant is about all the messages
+        for left_out in [*reversed(list(removable)), None]:
             plan = {label: each for label, each in best.plan.items() if label != left_out}
             for failure in self.explore(plan, 0) if plan else ():
                 improved = failure is not None and failure.improves_on(best)
@@ -197,6 +236,13 @@ class _Search:
                 if (improved and left_out) or not best.schedule or self._spent > limit:
                     break
                 await asyncio.sleep(0)
+        for number in range(_RACE_RUNS):
+            if not best.faults:
+                break
+            failure = self._run(best.plan, Choices(random=seeded(self._seed, "race", number), fault_rate=0))
+            if failure and failure.improves_on(best):
+                best = failure
+            await asyncio.sleep(0)
         limit = self._spent + _SHRINK_RUNS
 
         def fails(_: Numbers, schedule: Numbers) -> bool:
@@ -214,25 +260,55 @@ class _Search:
         return self.runs + self._oracle.runs
 
     def _run(self, plan: _Plan, choices: Choices) -> _Failure | None:
+        """Run one schedule and return its failure. A suspicion is only noted, unless the app is strict."""
+        failure = self._run_once(plan, choices)
+        if failure and isinstance(failure.violation, ValueMismatch):
+            failure = self._run_once(plan, Choices(choices.short))
+        if failure and isinstance(failure.violation, Suspicion) and not self._sandbox.mistakes.strict:
+            self.suspicions[failure.violation.headline] = failure
+            self._oracle.compares_results &= not isinstance(failure.violation, ResultMismatch)
+            return self._run(plan, Choices(choices.short))  # The suspicion has interrupted the other checks.
+        return failure
+
+    def _run_once(self, plan: _Plan, choices: Choices) -> _Failure | None:
         self._sandbox.reset()
-        execution = Execution(self._sandbox, choices)
+        execution, mistakes = Execution(self._sandbox, choices), self._sandbox.mistakes
+        found: Violation | None = None
         try:
-            for phase in _phases(plan):
-                execution.run(phase)
-            _check_published(execution.jobs)
-            _check_usable(execution.jobs)
-            self._oracle.check(execution, undisturbed=not choices.short)
+            self._check(plan, execution, choices)
         except Violation as violation:
-            return _Failure(violation, plan, choices.short, execution.steps, execution.faults.total())
-        finally:
-            self.runs += 1
-            self.faults += execution.faults
+            found = violation
+        self.runs += 1
+        self.faults += execution.faults
+        reported, mistakes.reported = mistakes.reported, {}
+        self.reports |= reported
+        if reported and mistakes.strict:  # The handler may have caught the error.
+            found = Violation("The app makes a likely mistake.", list(reported), cause=found and found.cause)
+        if found:
+            return _Failure(found, plan, choices.short, execution.steps, execution.faults.total())
         self.outcomes.update(
             each.reason.value if isinstance(each, Rejected) else type(each).__name__
             for job in execution.jobs
             for each in job.outcomes
         )
         return None
+
+    def _check(self, plan: _Plan, execution: Execution, choices: Choices) -> None:
+        sandbox, jobs = self._sandbox, execution.jobs
+        is_whole = len(plan) == len(self._whole_plan)
+        invariant = InvariantCheck(sandbox, self._invariant) if self._invariant and is_whole else None
+        with noticing_unawaited_coroutines():
+            for phase in _phases(plan):
+                execution.run(phase)
+        late_task = sandbox.unawaited.check()
+        _check_published(jobs)
+        _check_ids(jobs, DuplicateDetection(sandbox.topology, self._ignore))
+        _check_usable(jobs)
+        if invariant:
+            invariant.check(jobs)
+        self._oracle.check(execution, undisturbed=not choices.short)
+        if late_task and late_task.headline not in self.suspicions:
+            raise late_task
 
 
 def _phases(plan: _Plan) -> Iterator[list[Job]]:
@@ -270,6 +346,20 @@ def _check_published(jobs: Sequence[Job]) -> None:
                 )
                 detail = f"{job.label} ends as {each.reason}: {each.description}"
                 raise Violation("The app rejects a message that it published.", [detail], advice)
+
+
+def _check_ids(jobs: Sequence[Job], detection: DuplicateDetection) -> None:
+    """Fail if the broker would drop a published message as a duplicate of a different one.
+
+    A run delivers timers and delayed messages early, so the window is measured between their real times.
+    """
+    for job in jobs:
+        first = (job, *job.ancestors)[-1].envelope
+        at = first.input.due if isinstance(first.input, Tick) and first.input.due else first.sent_at
+        for message in () if job.delayed else job.published:
+            is_dropped = not detection.accepts(message.destination, message.message_id, at, message)
+            if is_dropped and (loss := detection.loss(message)):
+                raise Violation("A published message is lost.", [loss], ADVICE)
 
 
 def _check_usable(jobs: Sequence[Job]) -> None:

@@ -1,6 +1,8 @@
 """Small apps for the tests of `Harness` and `verify`."""
 
+import pytest
 from idempotent_consumers.app import IdempotentApp
+from idempotent_consumers.testing import verify
 
 
 def bank(**options):
@@ -18,6 +20,19 @@ def queue_app(handler, **options):
 
 def body(cents=5, account="a", **more):
     return {"account": account, "cents": cents, **more}
+
+
+TWO = [("in", body(5)), ("in", body(7))]
+
+
+async def failure(app, messages=TWO, **options):
+    """Run `verify`, expect it to fail, and return its error message.
+
+    `schedules`, the number of runs with random interleaving, defaults to 0 so that the result is deterministic.
+    """
+    with pytest.raises(AssertionError) as raised:
+        await verify(app, messages, **{"schedules": 0} | options)
+    return str(raised.value)
 
 
 def cloud_event(id, data):

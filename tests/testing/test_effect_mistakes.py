@@ -47,7 +47,7 @@ async def mutates(message: dict, work):
 
 @pytest.mark.parametrize("handler", [rebinds, gathers, mutates])
 async def test_changed_captured_values_need_a_key(harness_of, handler):
-    with pytest.raises(ValueError, match=r"captured values.*key=item"):
+    with pytest.raises(ValueError, match=r"function or values.*key=item"):
         await harness_of(handler).send("in", body())
 
 

@@ -11,20 +11,9 @@ from idempotent_consumers.testing import Request, verify
 from idempotent_consumers import Create, Effect, OutboxMessage, Refused, TransientFailure
 from shared.idempotency.effects.steps import Steps
 
-from .apps import add, bank, body, deposit, queue_app, real_call
+from .apps import TWO, add, bank, body, deposit, failure, queue_app, real_call
 
-TWO = [("in", body(5)), ("in", body(7))]
 CHARGE = [Effect(name="charge", look_up=real_call)]
-
-
-async def failure(app, messages=TWO, **options):
-    """Run `verify`, expect it to fail, and return its error message.
-
-    `schedules`, the number of runs with random interleaving, defaults to 0 so that the result is deterministic.
-    """
-    with pytest.raises(AssertionError) as raised:
-        await verify(app, messages, **{"schedules": 0} | options)
-    return str(raised.value)
 
 
 async def skewed(message: dict, work):

@@ -31,6 +31,7 @@ NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 async def passes(app, messages=TWO, **options):
     result = await verify(app, messages, schedules=SCHEDULES, **options)
     assert len(result.faults) == 5, "every kind of fault was injected"
+    assert not result.warnings
     return result
 
 
@@ -157,7 +158,9 @@ async def test_a_handler_may_rely_on_the_order_of_a_session():
 
 @pytest.mark.parametrize("strict", [False, True])
 async def test_versioned_messages_sent_out_of_order_pass(strict):
-    app = queue_app(deposit, versions=Versions(lambda delivery: int(delivery.message_id), strict=strict))
+    app = queue_app(
+        deposit, versions=Versions(lambda delivery: int(delivery.message_id), strict=strict, entity="account")
+    )
     await passes(app, [Message("in", body(n), message_id=str(n)) for n in (2, 3, 1)])
 
 
