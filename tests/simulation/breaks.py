@@ -273,8 +273,8 @@ def _reading_markers(change: Callable[[dict[str, Any]], None]) -> Any:
     return read
 
 
-def _released(marker: dict[str, Any]) -> None:
-    marker["claim"]["released"] = True
+def _expired(marker: dict[str, Any]) -> None:
+    marker["claim"]["until"] = datetime(2000, 1, 1, tzinfo=UTC).isoformat()
 
 
 def _without_results(marker: dict[str, Any]) -> None:
@@ -426,7 +426,7 @@ BREAKS = {
     "messages of a commit sent in any order": Break("outbox", Unsent, "read", _without_place),
     "a page passed although it failed": Break("outbox", OutboxRelay, "relay", _passed_unsent),
     "a claim that does not check what it replaces": Break("effects", Process, "commit", _committing(_claim_unchecked)),
-    "a claim taken over while it is live": Break("effects", Process, "read", _reading_markers(_released), seed=2),
+    "a claim taken over while it is live": Break("effects", Process, "read", _reading_markers(_expired), seed=2),
     "a charge repeated without asking": Break("effects", Process, "look_up", _not_asked, seed=5),
     "a charge repeated although keys are ignored": Break("effects", Effect, "is_honoured", lambda *_: True),
     "a charge with another key at each attempt": Break("effects", Process, "charge", _charge_anew),

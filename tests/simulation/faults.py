@@ -91,10 +91,6 @@ def _declined(world: "World", point: Point) -> None:
     world.go(point)
 
 
-def _may_land_late(world: "World", point: Point) -> bool:
-    return world.payments.takes_late_ones
-
-
 def _after(seconds: float) -> Callable[["World", Point], None]:
     """The event loop's time passes, and the response arrives in the same iteration as the timers that are due."""
 
@@ -141,8 +137,8 @@ FAULTS = (
     Fault("settlement lost", ("settle",), _settlement_lost),
     Fault("lock lost", ("read", "commit", "sleep", "charge", "ask"), _lock_lost, _has_its_lock),
     Fault("declined", ("charge",), _declined),
-    Fault("charge lands late", ("charge",), _lands_late, _may_land_late),
-    Fault("crash in the charge, which lands late", ("charge",), _crash_on_the_way, _may_land_late),
+    Fault("charge lands late", ("charge",), _lands_late),
+    Fault("crash in the charge, which lands late", ("charge",), _crash_on_the_way),
     Fault("crash after the charge", ("charge",), _crash_after),
     Fault("slow response", ("read", "hang"), _after(0.15), _is_contended),
     Fault("very slow response", ("read", "commit", "hang"), _after(1.0), _is_contended),

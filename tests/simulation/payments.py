@@ -1,9 +1,10 @@
 """The other side of a payment: outside the database, with books of its own, and what must hold of them."""
 
+import math
 from collections import defaultdict
 from typing import Any
 
-from shared.idempotency import Done, Marker, Refused
+from shared.idempotency import Done, Effect, Marker, Refused
 from shared.idempotency.effects.declaration import idempotency_key
 
 from .database import MARKER, Commit, Database
@@ -16,9 +17,8 @@ class Payments:
 
     def __init__(self, provider: Provider, database: Database) -> None:
         self._provider = provider
-        self.takes_late_ones = provider.honours_keys or not provider.can_be_asked
-        """Whether a request may arrive long after its caller has given it up. Who can be asked, and has no keys to tell
-        a repetition by, must know by then of all that will ever arrive: nobody else could."""
+        self.longest_call = Effect(name="charge").deadline.total_seconds() if provider.can_be_asked else math.inf
+        """The seconds within which a request takes effect, or never. The library assumes this only for look-ups."""
         self.declined: set[str] = set()
         """Orders that it will not charge."""
         self._database = database
@@ -61,7 +61,7 @@ class Payments:
 
     def _keeps_results(self, id: str, marker: Marker, before: Marker | None) -> None:
         for name, record in before.effects.items() if before else ():
-            if record.done and marker.effects.get(name) != record:
+            if record.done and not ((kept := marker.effects.get(name)) and kept.done and kept.result == record.result):
                 raise Violation(f"{id} has lost what {name} had answered")
         result: Any = marker.result or {"did": []}
         for verb, receipt, _ in result["did"]:

@@ -1,5 +1,6 @@
 """What was found is told in a few steps and can be replayed."""
 
+from shared.idempotency.effects.steps import Steps
 from shared.testing.shrink import shortest
 
 from .breaks import broken
@@ -27,6 +28,13 @@ def test_the_same_numbers_are_the_same_run():
     assert len(set(runs[0])) > 30
     scripts = [[again(Run.from_text(text))[0].script for text in runs[0][-5:]] for _ in range(2)]
     assert scripts[0] == scripts[1]
+
+
+def test_a_charge_that_lands_during_the_next_delivery_is_not_forgotten(monkeypatch):
+    run = Run.from_text("effects|0,0,0,0,0,1,1,31,0,6,0,18|0,0,0,0,0,0,0,0,0,22")
+    assert again(run)[1] is None
+    monkeypatch.setattr(Steps, "_seconds_in_flight", lambda *_: 0)
+    assert "nobody knows of it" in str(again(run)[1])
 
 
 def test_shrinking_keeps_what_is_needed():

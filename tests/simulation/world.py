@@ -209,7 +209,7 @@ class World:
         """Nobody waits at these any more; a charge or a commit may be on its way all the same."""
         if cancelled := [point for point in self._points if point.future.cancelled()]:
             self._points = [point for point in self._points if point not in cancelled]
-            self.late += [each for each in cancelled if each.kind == "charge" and self.payments.takes_late_ones]
+            self.late += [each for each in cancelled if each.kind == "charge"]
             for point in cancelled:
                 if point.kind == "commit" and self.plan.is_contended:
                     if not point.call.is_cancelled or calls_in(point.operations) - {point.call.number}:
@@ -373,7 +373,7 @@ class World:
         return commit.etags
 
     def _charge(self, point: Point) -> str:
-        if self.time.seconds > point.since and not self.payments.takes_late_ones:
+        if self.time.seconds >= point.since + self.payments.longest_call:
             raise TransientFailure("given up")
         return self.payments.charge(*point.ids, point.order)
 

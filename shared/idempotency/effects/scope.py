@@ -126,7 +126,7 @@ class EffectScope[M]:
             self._callables[step] = given
             return given
         problem = f"Effect {effect.name} was called twice with the same key and another request, function or values."
-        retry = "If this is a retry, keep the key and pass the same request, or the same function with the same values."
+        retry = "If this is a retry, keep the key and pass the same request, or the same function and captured values."
         raise self._fail(ValueError(f"{problem} {retry} {_USE_KEYS}"))
 
     def _is_answered(self, effect: Effect, step: str, given: EffectCallable) -> bool:

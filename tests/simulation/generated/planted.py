@@ -5,6 +5,7 @@ from dataclasses import replace
 from shared.idempotency import Claims, IdempotentConsumer, InboxMarker, Upsert
 from shared.idempotency.documents.staging import Documents
 from shared.idempotency.effects.claiming import Claiming
+from shared.idempotency.effects.declaration import idempotency_key
 from shared.idempotency.effects.scope import EffectScope
 from shared.idempotency.effects.steps import Steps
 from shared.idempotency.markers.claims import Claim
@@ -19,20 +20,21 @@ def _reads_are_not_guarded(*_):
     return None
 
 
-def _items_share_an_idempotency_key(original, steps, step):
-    return original(steps, step.partition("[")[0])
+def _items_share_an_idempotency_key(_, steps, step):
+    return idempotency_key(steps._message.partition, steps._message.key.digest, step.partition("[")[0])
 
 
-def _every_call_is_repeatable(*_):
+def _every_key_is_honoured(*_):
     return True
 
 
-def _a_takeover_forgets_the_steps(original, steps, _):
-    original(steps, {})
+def _a_takeover_forgets_the_steps(original, steps, marker):
+    original(steps, replace(marker, effects={}))
 
 
-def _a_takeover_ignores_clock_skew(original, claim, passed):
-    return original(claim, passed + Claims().skew)
+def _a_takeover_ignores_clock_skew(original, stored):
+    claim = original(stored)
+    return replace(claim, until=claim.until - Claims().skew)
 
 
 async def _effects_outlive_the_handler(*_):
@@ -66,10 +68,10 @@ async def _the_relay_sends_backwards(original, relay, entries, **options):
 PLANTED = [
     (_upsert_ignores_the_read, Documents, "upsert", "lost update"),
     (_reads_are_not_guarded, Documents, "_guard", "not serial"),
-    (_items_share_an_idempotency_key, Steps, "_key", "skipped call"),
-    (_every_call_is_repeatable, Steps, "is_repeatable", "called twice"),
+    (_items_share_an_idempotency_key, Steps, "key", "skipped call"),
+    (_every_key_is_honoured, Steps, "is_honoured", "called twice"),
     (_a_takeover_forgets_the_steps, Steps, "adopt", "called twice"),
-    (_a_takeover_ignores_clock_skew, Claim, "is_live", "called twice"),
+    (_a_takeover_ignores_clock_skew, Claim, "from_json", "called twice"),
     (_effects_outlive_the_handler, EffectScope, "__aexit__", "outlived its handler"),
     (_unused_results_are_committed, Claiming, "_unused_results", "forgotten call"),
     (_a_rejection_ignores_calls, Claiming, "rejected", "harmless rejection"),

@@ -35,7 +35,7 @@ class Services:
         self.versions = [{}]
         """The partition after each commit; a lagging replica serves an older one."""
         self.feed = asyncio.Queue()
-        self.receipts, self.in_flight = {}, Counter()
+        self.receipts = {}
 
     def start(self, coroutine):
         self.tasks.append(asyncio.create_task(coroutine))
@@ -81,9 +81,7 @@ class Services:
         return self.receipts[key]
 
     async def look_up(self, key):
-        # A provider that ignores keys does not know what is on its way: the library's waits have to cover that.
-        if self.scenario.honours_keys and self.in_flight[key]:
-            raise TransientFailure("in progress")
+        # The provider does not know what is on its way: the library's waits have to cover that.
         return Done(self.receipts[key]) if key in self.receipts else None
 
 
@@ -160,7 +158,7 @@ class Connection:
             raise refusal("throttled") if fate == "unavailable" else lost
         late, slow = (CALL_TIMEOUT + 3, CALL_TIMEOUT - 3) if kind == "call" else (0.5, 4)
         there = fate if fate in _LATENCIES else late if fate == "lands late" else _LATENCIES[0]
-        arriving = services.start(self._arrive(there, subject if kind == "call" else None, serve))
+        arriving = services.start(self._arrive(there, serve))
         if fate == "crash":
             self.crashed = True
             self.task.cancel()
@@ -173,8 +171,6 @@ class Connection:
             raise lost
         return arriving.result()
 
-    async def _arrive(self, delay, key, serve):
-        self._services.in_flight[key] += 1
+    async def _arrive(self, delay, serve):
         await asyncio.sleep(delay)
-        self._services.in_flight[key] -= 1
         return await serve()

@@ -7,8 +7,8 @@ from .planted import PLANTED
 from .search import explain, run_seed, summarize
 from .world import World
 
-# Seed 591 exposes a takeover that ignores clock skew. The last two have commits that start and end simultaneously.
-SEEDS = (*range(400), 591, 56887, 61355)
+# Seed 686 exposes a takeover that ignores clock skew. The last two have commits that start and end simultaneously.
+SEEDS = (*range(400), 686, 56887, 61355)
 FAULTS = {
     "unavailable",
     "slow",
