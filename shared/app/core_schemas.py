@@ -64,7 +64,8 @@ def input_paths(name: str, field: Node, config: Node) -> list[list[str | int]]:
     alias = field.get("validation_alias")
     if alias is None or config.get("validate_by_alias") is False:
         return [[name]]
-    paths = [[alias]] if isinstance(alias, str) else alias if isinstance(alias[0], list) else [alias]
+    path_or_choices: list[Any] = [alias] if isinstance(alias, str) else alias
+    paths = path_or_choices if isinstance(path_or_choices[0], list) else [path_or_choices]
     return [*paths, [name]] if config.get("validate_by_name") else paths
 
 

@@ -56,7 +56,10 @@ class Fault(Enum):
         "is read from a JSON string, but written as the parsed value. Declare it as Json[T] | T, "
         "or in a BaseModel add a @field_serializer that returns the string."
     )
-    BYTES = "holds bytes that are written in one encoding and read in another. Set val_json_bytes to ser_json_bytes."
+    BYTES = (
+        "holds bytes that are written in one encoding and read in another. "
+        "Use the same ser_json_bytes and val_json_bytes in every class."
+    )
     INIT_VAR = "is a required InitVar, which is not written. Give it a default, or make it a field."
     NOT_INIT = "has init=False, so its written value is not read back. Remove init=False."
     UNION = (
@@ -105,6 +108,7 @@ class Inspection:
         self._schema = schema
         self._classes: dict[tuple[int, bool, bool], Class] = {}
         self._visited: set[tuple[int, Field, bool]] = set()
+        self._has_bytes_encoding = False
         self.faults: dict[str, Fault] = {}
         """The faults that are certain, by their reports."""
         holder = Field(object, "", set())
@@ -135,7 +139,7 @@ class Inspection:
         else:
             place.field.is_untyped |= kind == "any" and place.is_dumped
             if suspect := self._suspect(node, place):
-                self._found(suspect, place, is_certain=suspect is Fault.BYTES)
+                self._found(suspect, place, is_certain=False)
             # PlainValidator and SkipValidation keep the declared type only for serialization.
             for child in self._schema.children(node) or filter(None, [serialization.get("schema")]):
                 in_union = kind == "union" and child["type"] == "json"  # Another member may accept the parsed value.
@@ -144,8 +148,8 @@ class Inspection:
     def _suspect(self, node: Node, place: "_Place") -> Fault | None:
         match node.get("type"):
             case "bytes" if place.is_dumped:
-                written, read = (place.config.get(name, "utf8") for name in ("ser_json_bytes", "val_json_bytes"))
-                return Fault.BYTES if written != read else None
+                # In some types, such as a `Sequence`, pydantic uses the encoding of an enclosing class instead.
+                return Fault.BYTES if self._has_bytes_encoding else None
             case "union" if not self._kinds(node) <= _JSON_TYPES | {"union", "nullable"}:
                 return Fault.UNION
             case "dict" if "keys_schema" in node and not self._kinds(node["keys_schema"]) <= _KEY_TYPES:
@@ -180,6 +184,7 @@ class Inspection:
     def _visit_fields(self, node: Node, outer: "_Place", found: Class | None) -> None:
         """Visit the fields of a class. Those of a `TypedDict` count as part of the field that holds it."""
         config, extra = node.get("config", outer.config), extra_behavior(node)
+        self._has_bytes_encoding |= not config.keys().isdisjoint(("ser_json_bytes", "val_json_bytes"))
         is_dumped = found.is_dumped if found else outer.is_dumped
         declared = {name: each for name, each in fields_of(node).items() if not each.get("serialization_exclude")}
         written = {

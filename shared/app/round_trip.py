@@ -29,6 +29,7 @@ _ERRORS = {
     Fault.NOT_INIT: {"unexpected_keyword_argument"},
     Fault.INIT_VAR: {"missing"},
     Fault.JSON: {"json_type", "json_invalid"},
+    Fault.BYTES: {"bytes_invalid_encoding", "base64_decode"},
     Fault.KEYS: {"[key]"},
     Fault.LITERAL: {"literal_error"},
 }

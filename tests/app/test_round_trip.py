@@ -394,6 +394,14 @@ def test_behind_a_validator_a_default_or_empty_value_does_not_settle_the_questio
     assert reported(Prepared(Fee=250, scan=b"ab")) == {"Prepared.fee", "Prepared.scan"}
 
 
+def test_bytes_are_judged_by_the_encoding_that_pydantic_really_uses():
+    class Scans(BaseModel, ser_json_bytes="hex", val_json_bytes="hex"):
+        pages: Sequence[bytes]
+
+    for model in (Scans(pages=[b"ab"]), Box[Scans](item=Scans(pages=[b"ab"]))):
+        assert reported(model) == (set() if comes_back(model) else {"Scans.pages"})
+
+
 def test_a_subclass_is_found_although_it_is_defined_after_the_first_message():
     class Line(BaseModel):
         pass
