@@ -24,7 +24,7 @@ def lands_after(bench, seconds, failure, *, fails_after=0):
         asyncio.get_running_loop().call_later(seconds, bench.by_key.update, {key: "ch"})
         raise failure
 
-    return lambda _, work: work.effect("charge", charge)
+    return lambda _, work: work.effect("charge", charge, request=1)
 
 
 async def sold_out(_, work):
