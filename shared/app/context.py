@@ -7,10 +7,11 @@ import functools
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing
 from contextvars import ContextVar
-from dataclasses import dataclass, field
-from typing import Any
+from dataclasses import dataclass, field, replace
+from typing import Any, cast
 
 from ..stores.late import SearchedStore
+from ..stores.without_tombstones import WithoutTombstones
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,24 +28,26 @@ class Scope:
     dependencies: dict[Any, Any] = field(default_factory=dict)
 
     def bind[**P, R](self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
-        """Wrap an async function so that `current_scope()` returns this object while the function runs."""
+        """Wrap an async function so that `current_scope()` returns this scope, without tombstones, while it runs."""
+        stores = {name: cast(SearchedStore, WithoutTombstones(store)) for name, store in self.stores.items()}
+        scope = replace(self, stores=stores)
 
         @functools.wraps(function)
         async def bound(*args: P.args, **kwargs: P.kwargs) -> R:
             outer = _current.get()
-            _current.set(self)
+            _current.set(scope)
             try:
                 return await function(*args, **kwargs)
             finally:
                 # Restore the previous value with `set`, not `reset`. `reset` would raise if this coroutine were closed
                 # from another context before it finished.
-                if _current.get() is self:
+                if _current.get() is scope:
                     _current.set(outer)
 
         return bound
 
     def bind_generator[**P, R](self, function: Callable[P, AsyncGenerator[R]]) -> Callable[P, AsyncGenerator[R]]:
-        """Wrap an async generator function so that `current_scope()` returns this object while the generator runs."""
+        """Wrap an async generator function so that `current_scope()` returns this scope while the generator runs."""
 
         @self.bind
         async def start(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[R]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import chain, product
 
 from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Marker
-from ..idempotency.documents.ids import OUTBOX_PREFIX
+from ..idempotency.documents.ids import is_reserved
 from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.outbox.stored_messages import field_of, message_id_of
 from .cosmos_queries import MESSAGE_ID_PATH, Stored
@@ -27,8 +27,8 @@ _MAX_UNINDEXED = 1_000
 _MAX_DEPTH = 4
 """How many levels the search follows: a message, the messages that its handler published, and so on."""
 _SHOWN_DOCUMENTS = 20
-_INTERNAL_ID = re.compile(rf"{MARKER_PREFIX}|{OUTBOX_PREFIX}|(line|version)-[0-9a-f]{{40}}$")
-"""Matches the ids of the library's own documents.
+_BOOKKEEPING_ID = re.compile(r"(line|version)-[0-9a-f]{40}$")
+"""Matches the ids of the library's documents for sessions and versions.
 
 Apps may also use the prefixes `line-` and `version-`, as in `line-1`, so these match only if a 40-digit hash follows.
 """
@@ -137,7 +137,7 @@ class MarkerSearch:
         return [each for stored in newest[:_MAX_DOCUMENTS] for each in stored.by_marker() if each.marker]
 
     def _list_documents(self, newest: Sequence[Stored]) -> None:
-        business = [each for each in newest if not _INTERNAL_ID.match(each.id)]
+        business = [each for each in newest if not (is_reserved(each.id) or _BOOKKEEPING_ID.match(each.id))]
         if names := [f"{each.body.get('type', '')} {each.id}".strip() for each in business[:_SHOWN_DOCUMENTS]]:
             more = ", ..." if len(newest) > _SHOWN_DOCUMENTS else ""
             self.documents.append(f"{newest[0].container} {newest[0].partition}: {', '.join(names)}{more}")

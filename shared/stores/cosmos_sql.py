@@ -4,12 +4,14 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from ..idempotency.documents.filters import LIBRARY_PREFIXES
+from ..idempotency.documents.ids import OUTBOX_DIGITS, OUTBOX_PREFIX
+from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.partition_key import PartitionKey
 from ..idempotency.store import Place, Where
 
 type Sql = tuple[str, dict[str, Any]]
 _SELECT = "SELECT * FROM c WHERE "
+_OUTBOX_ID_LENGTH = len(OUTBOX_PREFIX) + OUTBOX_DIGITS
 
 
 def field(names: Sequence[str]) -> str:
@@ -41,8 +43,12 @@ def by_fields(where: Where) -> Sql:
     """
     values: dict[str, Any] = {}
     conditions = [f"{field(name.split('.'))} = {_bind(value, values)}" for name, value in where.items()]
-    conditions += [f"NOT STARTSWITH(c.id, {_bind(prefix, values)})" for prefix in LIBRARY_PREFIXES]
-    return _SELECT + " AND ".join([*conditions, "NOT IS_DEFINED(c.marker.tombstone)"]), values
+    conditions += [
+        f"NOT STARTSWITH(c.id, {_bind(MARKER_PREFIX, values)})",
+        f"NOT (STARTSWITH(c.id, {_bind(OUTBOX_PREFIX, values)}) AND LENGTH(c.id) = {_OUTBOX_ID_LENGTH})",
+        "NOT IS_DEFINED(c.marker.tombstone)",
+    ]
+    return _SELECT + " AND ".join(conditions), values
 
 
 def _in(partitions: Sequence[str], key: PartitionKey, values: dict[str, Any]) -> str:

@@ -1,8 +1,8 @@
 """Extracts the CloudEvents from a message in structured, batched or binary mode. Other messages pass through whole.
 
-A message is treated as a CloudEvent if its content type says so, or if it has `specversion` as a property or top-level
-field. Such a message is rejected if it cannot be read. Falling back to the broker's message id would be unsafe, because
-a copy of the event can have another message id and would be processed again.
+A message is treated as a CloudEvent if its content type says so, if it has `specversion` as a property, or if its body
+looks like one. Such a message is rejected if it cannot be read. Falling back to the broker's message id would be
+unsafe, because a copy of the event can have another message id and would be processed again.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -12,7 +12,17 @@ from typing import Any
 
 from ..idempotency import Delivery, Malformed, Rejection, TooLarge
 from ..idempotency.identity.fields import json_problem
-from .event_format import BATCH, PREFIXES, REQUIRED, STRUCTURED, attributes_in, check, media_type_of, structured_event
+from .event_format import (
+    BATCH,
+    PREFIXES,
+    REQUIRED,
+    STRUCTURED,
+    attributes_in,
+    check,
+    looks_like_event,
+    media_type_of,
+    structured_event,
+)
 from .event_format import CloudEvent as CloudEvent
 from .json_slices import Element, taken_apart
 from .legacy_readings import LegacyReadings
@@ -51,7 +61,7 @@ def deliveries_in(carrier: Delivery, max_body_bytes: int | None = None) -> tuple
     legacy = LegacyReadings(carrier, attributes, elements)
     # If the properties hold all required CloudEvents attributes, the message is in binary mode, and its body is data
     # even if it looks like an event. So an event forwarded inside another is identified by the outer one.
-    by_shape = not attributes.keys() >= REQUIRED and any("specversion" in each.values for each in elements)
+    by_shape = not attributes.keys() >= REQUIRED and any(looks_like_event(each.values) for each in elements)
     try:
         if declared or by_shape:
             if problem or not (elements or media_type.startswith(BATCH)):

@@ -15,7 +15,9 @@ DOCUMENTS = {
     "line-2": {"type": "line", "consumer": "c"},
     "version-1": {"type": "version", "consumer": "c"},
     "marker-1": {"status": "open"},
-    "outbox-1": {"status": "open"},
+    "outbox-1": {"type": "outbox"},
+    "outbox-" + "a" * 40: {"status": "open"},
+    "outbox-waits-" + "a" * 40: {"status": "open"},
     "deleted": {"marker": {"attemptId": "1", "tombstone": 1}},
 }
 
@@ -33,7 +35,7 @@ async def test_find_compares_type_and_value_of_business_documents_in_the_partiti
     await seeded(subject)
     await subject.store.commit(subject.partition + "-other", [Create("z", {"status": "open"})])
     for where, expected in [
-        ({}, ["a", "b", "c", "line-1"]),
+        ({}, ["a", "b", "c", "line-1", "outbox-1"]),
         ({"status": "open"}, ["a", "b"]),
         ({"status": "open", "value": 1.0}, ["a"]),
         ({"value": True}, ["b"]),

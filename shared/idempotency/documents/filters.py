@@ -4,7 +4,7 @@ from ..markers.marker import MARKER_PREFIX
 from ..markers.tombstones import is_tombstone
 from ..partition_key import MAX_EXACT_INTEGER, field_at
 from ..store import Body, Where
-from .ids import OUTBOX_PREFIX
+from .ids import OUTBOX_PREFIX, is_reserved
 
 MAX_FOUND = 1000
 """The maximum number of documents that one `find` returns. They all stay in memory until the commit."""
@@ -44,4 +44,4 @@ def matches(body: Body, where: Where) -> bool:
 def _belongs_to_library(body: Body) -> bool:
     id, kind = str(body["id"]), body.get("type")
     bookkeeping = kind in LIBRARY_TYPES and id.startswith(f"{kind}-") and "consumer" in body
-    return bookkeeping or id.startswith(LIBRARY_PREFIXES) or is_tombstone(body)
+    return bookkeeping or is_reserved(id) or is_tombstone(body)

@@ -1,10 +1,14 @@
 """Checks that a document id is valid in every store and is not reserved for the library."""
 
+import re
+
 from ..errors import Unstorable
 from ..markers.marker import MARKER_PREFIX
 
 OUTBOX_PREFIX = "outbox-"
-"""Document ids with this prefix are reserved for outgoing messages. Handlers cannot use them."""
+"""The prefix of the outbox's documents. Handlers can use it too, except in the ids that `is_outbox_id` accepts."""
+OUTBOX_DIGITS = 40
+_OUTBOX_ID = re.compile(rf"{OUTBOX_PREFIX}(waits-)?.{{{OUTBOX_DIGITS}}}", re.DOTALL)
 _FORBIDDEN = "/\\#?"
 """A document with one of these characters in its id can be created, but cannot be read back.
 
@@ -29,6 +33,18 @@ def document_id(id: object) -> str:
         raise Unstorable(f"Document id {id[:40]!r} is not valid Unicode.") from None
     if size > _MAX_BYTES:
         raise Unstorable(f"Document id {id[:40]!r}… is longer than {_MAX_BYTES} bytes: use a digest.")
-    if id.startswith((MARKER_PREFIX, OUTBOX_PREFIX)):
-        raise ValueError(f"Document ids that begin with {MARKER_PREFIX!r} or {OUTBOX_PREFIX!r} belong to the library.")
+    if is_reserved(id):
+        raise ValueError(
+            f"Document ids that begin with {MARKER_PREFIX!r}, or have {OUTBOX_DIGITS} characters after "
+            f"{OUTBOX_PREFIX!r} or 'outbox-waits-', belong to the library. Use another prefix."
+        )
     return id
+
+
+def is_reserved(id: str) -> bool:
+    return id.startswith(MARKER_PREFIX) or is_outbox_id(id)
+
+
+def is_outbox_id(id: str) -> bool:
+    """Return whether the id is that of an outgoing message, or of the record that holds later messages back."""
+    return id.startswith(OUTBOX_PREFIX) and _OUTBOX_ID.fullmatch(id) is not None

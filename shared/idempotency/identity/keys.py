@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from uuid import UUID
 
 from ..errors import NoStableKey
-from .placeholders import MISSING, is_placeholder
+from .placeholders import MISSING, is_placeholder, is_word_in
 
 type KeyPart = str | int | bytes | UUID
 """One part of an identity. The number 7 and the string "7" are different."""
@@ -59,7 +59,7 @@ class DeduplicationKey:
         if all(part in (None, "", b"") for part in parts):
             raise NoStableKey("The message has no id. Set one in the producer, or declare identity=.")
         try:
-            return cls(consumer, source, tuple(_part(part, position, legacy) for position, part in enumerate(parts, 1)))
+            return cls(consumer, source, tuple(_part(part, n, parts, legacy) for n, part in enumerate(parts, 1)))
         except UnicodeEncodeError:
             raise NoStableKey("The message's source or id is not valid Unicode.") from None
 
@@ -73,10 +73,10 @@ class DeduplicationKey:
         return text if len(text) <= _MAX_TEXT_LENGTH else text[: _MAX_TEXT_LENGTH - 1] + "…"
 
 
-def _part(value: object, position: int, legacy: bool) -> KeyPart:
+def _part(value: object, position: int, parts: Sequence[object], legacy: bool) -> KeyPart:
     """Validate one part of an identity. Raises `NoStableKey` with the reason if the part is unusable."""
     match value:
-        case str() if not (MISSING.fullmatch(value) if legacy else is_placeholder(value)):
+        case str() if not (MISSING.fullmatch(value) if legacy else is_placeholder(value)) or is_word_in(parts, value):
             return value
         case None | "" | b"":
             raise NoStableKey(f"Part {position} of the message's identity is missing.")

@@ -1,6 +1,6 @@
 """Stops an `upsert` without a read from erasing the marker that an entity or its tombstone holds."""
 
-from ..documents.ids import OUTBOX_PREFIX
+from ..documents.ids import is_outbox_id
 from ..documents.reads import Reads
 from ..store import Create, Document, Operation, Replace, Upsert
 from .tombstones import marker_field, recreate
@@ -8,7 +8,7 @@ from .tombstones import marker_field, recreate
 
 async def keeping_markers(operations: list[Operation], reads: Reads) -> list[Operation]:
     """Read the documents that would be overwritten unseen, and make those writes conditional on what is stored."""
-    blind = {each.id: each for each in operations if isinstance(each, Upsert) and not each.id.startswith(OUTBOX_PREFIX)}
+    blind = {each.id: each for each in operations if isinstance(each, Upsert) and not is_outbox_id(each.id)}
     if not blind:
         return operations
     await reads.load_all(list(blind))

@@ -212,6 +212,15 @@ async def test_an_id_that_a_store_cannot_keep_is_refused_before_anything_is_sent
         work_on(store).create({"id": id})
 
 
+async def test_only_the_ids_that_the_outbox_generates_are_reserved(store):
+    work = work_on(store)
+    work.create({"id": "outbox-1"})
+    assert [each["id"] for each in await work.find({"id": "outbox-1"})] == ["outbox-1"]
+    for prefix in ("outbox-", "outbox-waits-"):
+        with pytest.raises(ValueError, match="belong to the library"):
+            work.create({"id": prefix + "a" * 40})
+
+
 class Cart(BaseModel, extra="allow"):
     id: str
 

@@ -10,17 +10,21 @@ from shared.idempotency import (
     ApplicationProperty,
     BodyField,
     Delivery,
+    Duplicate,
     Header,
     Ignore,
     Include,
     Malformed,
     NoStableKey,
+    Processed,
+    Rejected,
     SystemProperty,
     TransientFailure,
 )
+from shared.transports import http
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent, producer_properties, sent_again
-from tests.receiver import STRUCTURED, Receiver, encoded, event
+from tests.receiver import STRUCTURED, Receiver, encoded, event, request
 
 BINARY = {f"ce-{name}": value for name, value in event().items()}
 REPLY = {"originalMessageId": "request"}
@@ -122,6 +126,36 @@ async def test_an_event_has_the_same_data_in_both_modes(fields, data):
 )
 async def test_an_unreadable_event_is_never_a_plain_message(body, more):
     assert await Receiver().send(body, **more) == "Malformed"
+
+
+@pytest.mark.parametrize(
+    "body", [{"specversion": "1.0", "title": "a"}, {"specversion": "2.1", "id": "manual"}, [{"specversion": 3}]]
+)
+async def test_a_body_with_a_specversion_of_its_own_is_a_plain_message(body):
+    receiver = Receiver()
+    assert [await receiver.send(body), await receiver.send(body)] == ["Processed", "Duplicate"]
+    assert (receiver.processed[0].message_id, receiver.processed[0].body) == ("m", encoded(body))
+
+
+@pytest.mark.parametrize(
+    ("identity", "outcome"),
+    [
+        (("nan", 7), "Processed"),
+        (("nan",), "NoStableKey"),
+        (("nan", "nan"), "NoStableKey"),
+        (("NaN", 7), "NoStableKey"),
+    ],
+)
+async def test_nan_is_a_word_only_beside_another_part(identity, outcome):
+    assert await Receiver(identity=lambda _: identity).send({}) == outcome
+
+
+@pytest.mark.parametrize(("ignored", "second"), [((), Rejected), (("attempt",), Duplicate)])
+async def test_a_query_parameter_that_changes_on_a_retry_can_be_left_out(ignored, second):
+    consumer = Receiver().consumer
+    for attempt, outcome in enumerate([Processed, second]):
+        sent = request({}, {"Idempotency-Key": "k"}, f"attempt={attempt}")
+        assert isinstance(await consumer.consume(http.delivery(sent, "r", credential_parameters=ignored)), outcome)
 
 
 @pytest.mark.parametrize(
