@@ -104,8 +104,8 @@ async def test_a_message_resubmitted_by_the_released_tool_is_a_duplicate(later):
     sent = later.sent["resubmitted"]
     message = sent["messageId"], messages()["json"][0], sent["properties"], None
     assert await later.program.through_queue("inbox", *message) == DUPLICATE
-    # The message was resubmitted only for the "inbox" consumer, so the "entity" consumer ignores it.
-    assert await later.program.through_queue("entity", *message) == set()
+    # The message names the "inbox" consumer, but a queue's consumer checks every message against its own markers.
+    assert await later.program.through_queue("entity", *message) == DUPLICATE
 
 
 async def test_a_retried_request_gets_the_recorded_response(later):

@@ -90,6 +90,7 @@ async def test_the_declared_tier_limits_the_size(kind, topology, fits, limit):
     ("kind", "size", "setting", "tier"),
     [("queue", 300, "serviceBusTier", "Premium"), ("event_hub", 1100, "eventHubsTier", "Dedicated")],
 )
+@pytest.mark.filterwarnings("ignore:A message to .out. exceeds")
 async def test_without_a_declared_tier_a_large_message_is_only_reported(kind, size, setting, tier, caplog):
     assert await publish(kind, size * KB) == Processed(None)
     assert f"set {setting} in topology.json" in caplog.text
@@ -103,19 +104,23 @@ async def test_a_hand_wired_consumer_still_publishes_a_large_message(bench):
 
 
 @pytest.mark.parametrize("kind", ["queue", "event_hub"])
-async def test_the_largest_accepted_message_fits_as_the_sdk_encodes_it(kind, bench):
+@pytest.mark.parametrize("count", [0, 50])
+async def test_the_largest_accepted_message_fits_as_the_sdk_encodes_it(kind, count, inbox):
     options = dict.fromkeys(["subject", "reply_to", "content_type"], "t" * 300)
-    options |= {"partition_key": "д" * 128, "properties": {f"{n:0300}": "v" * 300 if n % 2 else n for n in range(50)}}
+    options |= {
+        "partition_key": "д" * 128,
+        "properties": {f"{n:0300}": "v" * 300 if n % 2 else n for n in range(count)},
+    }
     if kind == "queue":
         options |= {"session_id": "д" * 128, "delay": timedelta(days=1), "time_to_live": timedelta(days=1)}
     tiers = {"serviceBusTier": "Basic", "eventHubsTier": "Basic"}
-    fits, too_large = 230 * KB, 234 * KB
+    fits, too_large = 230 * KB, 256 * KB
     while too_large - fits > 8:
         size = (fits + too_large) // 2
         is_accepted = isinstance(await publish(kind, size, topology=tiers, **options), Processed)
         fits, too_large = (size, too_large) if is_accepted else (fits, size)
-    await publishing(bench, message("x" * fits, **options)).consume(delivery())
-    sent = await outgoing(bench)
+    await publishing(inbox, message("x" * fits, **options)).consume(delivery())
+    sent = await outgoing(inbox)
     if kind == "queue":
         encoded = PyamqpTransport.to_outgoing_amqp_message(message_of(sent).raw_amqp_message)
     else:

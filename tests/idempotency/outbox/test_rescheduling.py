@@ -27,6 +27,7 @@ def polling(*, strict=True, then=JOB, delay=timedelta(minutes=15), hub=False, se
     return Harness(app), runs
 
 
+@pytest.mark.filterwarnings("ignore:Consumer .checks. published")
 async def test_by_default_it_stays_a_duplicate_with_a_warning(caplog):
     harness, _ = polling(strict=False)
     await harness.send("checks", JOB)
