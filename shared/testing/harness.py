@@ -70,6 +70,7 @@ class Harness:
         fakes = FakeEffects(effects or {}, real=real_effects)
         self._sandbox = Sandbox(app, fakes, dependencies, settings, now)
         self._route = route
+        self._mentioned: set[str] = set()
         self._detection = DuplicateDetection(self._sandbox.topology)
         self._published: list[PublishedMessage] = []
         self._unrouted: list[PublishedMessage] = []
@@ -208,6 +209,10 @@ class Harness:
             self._published += published
             accepted = list(filter(self._is_accepted, published))
             self._unrouted += accepted if self._route else []
+        for problem in self._sandbox.take_reports():
+            if problem not in self._mentioned and not self._sandbox.mistakes.strict:
+                self._mentioned.add(problem)
+                mention(problem)
         invocations = [task.result() for task in tasks]
         for each in invocations:
             if each.error and not (each.response and isinstance(each.error, TransientFailure)):

@@ -131,6 +131,11 @@ class Sandbox:
         taken, self._published = self._published, []
         return taken
 
+    def take_reports(self) -> dict[str, None]:
+        """Return the likely mistakes that the library has reported since the last call of this method."""
+        taken, self.mistakes.reported = self.mistakes.reported, {}
+        return taken
+
     async def invoke(self, envelope: Envelope, count: int, invocation: Invocation) -> None:
         """Deliver a test message or request (`envelope`) to its function, and record the result in `invocation`.
 

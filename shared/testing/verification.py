@@ -192,7 +192,7 @@ class _Search:
     def __init__(
         self, sandbox: Sandbox, ignore: Collection[str], seed: int, invariant: Invariant | None, plan: _Plan
     ) -> None:
-        self.reports = dict(sandbox.mistakes.reported)
+        self.reports: dict[str, None] = {}
         """What the library has reported, at import or in any run."""
         self.suspicions: dict[str, _Failure] = {}
         """The first run that showed each kind of likely mistake, by headline."""
@@ -272,7 +272,7 @@ class _Search:
 
     def _run_once(self, plan: _Plan, choices: Choices) -> _Failure | None:
         self._sandbox.reset()
-        execution, mistakes = Execution(self._sandbox, choices), self._sandbox.mistakes
+        execution = Execution(self._sandbox, choices)
         found: Violation | None = None
         try:
             self._check(plan, execution, choices)
@@ -280,9 +280,9 @@ class _Search:
             found = violation
         self.runs += 1
         self.faults += execution.faults
-        reported, mistakes.reported = mistakes.reported, {}
+        reported = self._sandbox.take_reports()
         self.reports |= reported
-        if reported and mistakes.strict:  # The handler may have caught the error.
+        if reported and self._sandbox.mistakes.strict:  # The handler may have caught the error.
             found = Violation("The app makes a likely mistake.", list(reported), cause=found and found.cause)
         if found:
             return _Failure(found, plan, choices.short, execution.steps, execution.faults.total())

@@ -5,7 +5,7 @@ from datetime import timedelta
 from decimal import Decimal
 
 import pytest
-from idempotent_consumers.testing import Harness
+from idempotent_consumers.testing import Harness, LikelyMistakeWarning
 from pydantic import BaseModel
 
 from idempotent_consumers import Duplicate, Effect, Occurrence, Processed, Reason, Refused, TransientFailure
@@ -247,3 +247,53 @@ async def test_hierarchical_and_numeric_partition_keys_are_supported():
     await harness.seed("users", ("a", 7), {"id": "balance", "cents": 1})
     await harness.send("in", body())
     assert (await harness.get("users", ("a", 7), "balance"))["cents"] == 6
+
+
+def forwarding_app(**options):
+    app, required_options = bank()
+    out = app.queue("out")
+    app.on_queue(out, **required_options)(deposit)
+
+    @app.on_queue("in", **required_options, publishes=[out])
+    async def forward(message: dict, work):
+        work.publish(out.message(message, **options))
+
+    return app
+
+
+async def test_a_message_that_duplicate_detection_drops_is_listed_and_mentioned():
+    harness = Harness(forwarding_app(message_id="one"))
+    await harness.send("in", body(5))
+    await harness.advance(timedelta(minutes=9))
+    with pytest.warns(LikelyMistakeWarning, match="drops the second"):
+        await harness.send("in", body(7))
+    assert ((await harness.get("accounts", "a", "balance"))["cents"], len(harness.published())) == (5, 2)
+
+
+async def test_a_message_that_only_a_higher_tier_accepts_is_mentioned_once(recwarn):
+    harness = Harness(forwarding_app())
+    for _ in range(2):
+        await harness.send("in", body(text="x" * 300_000))
+    assert ["serviceBusTier" in str(each.message) for each in recwarn] == [True]
+
+
+@pytest.mark.parametrize(
+    ("constraint", "accepted", "refused"),
+    [
+        ("int", "2147483647", "2147483648"),
+        ("long", "2147483648", "1e3"),
+        ("int:min(1)", "1", "0"),
+        ("max(5)", "-1", "6"),
+        ("range(-2,2)?", "-2", "3"),
+        ("length(2)", "ab", "abc"),
+        ("minlength(2):maxlength(3)", "abc", "a"),
+        ("bool", "True", "1"),
+        ("regex(^(a|b){{2}}$)", "aB", "abb"),
+    ],
+)
+async def test_a_value_that_fails_a_route_constraint_goes_to_the_next_route(constraint, accepted, refused):
+    app, required_options = bank()
+    app.on_http("items/{value}", **required_options, function_name="plain", status=200)(deposit)
+    app.on_http(f"items/{{value:{constraint}}}", **required_options, function_name="constrained", status=201)(deposit)
+    responses = [await Harness(app).request("POST", f"items/{each}", body()) for each in (accepted, refused)]
+    assert [each.status_code for each in responses] == [201, 200]
