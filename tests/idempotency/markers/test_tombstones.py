@@ -177,11 +177,11 @@ async def test_a_keyless_event_of_a_recreated_hub_is_found_among_the_earlier_mar
     def event(position, day):
         return replace(message(f"e/{position}"), position_enqueued_at=datetime(2020, 1, day, tzinfo=UTC))
 
-    events = [event(1, day=1), event(1, day=2), event(2, day=2)]
+    events = [event(1, day=1), event(2, day=1), event(1, day=2), event(2, day=2)]
     for each in events:
         assert isinstance(await creating(bench).consume(each), Processed)
         await release(bench)
-    assert kinds([await creating(bench).consume(each) for each in events]) == [Duplicate] * 3
+    assert kinds([await creating(bench).consume(each) for each in events]) == [Duplicate] * 4
 
 
 async def test_a_short_lived_document_that_inherits_a_marker_is_reported():
