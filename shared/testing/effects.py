@@ -17,18 +17,18 @@ from .messages import EffectCall
 class FakeEffects:
     """Simulates external services: responds to calls and to queries about earlier calls, and records what succeeded."""
 
-    def __init__(self, fakes: Mapping[str, object], *, real: bool = False, deterministic: bool = False) -> None:
+    def __init__(self, fakes: Mapping[str, object], *, real: bool = False, repeatable: bool = False) -> None:
         """`fakes` maps the names of effects (external calls) to their fake responses.
 
         * `real`: if true, an effect without a fake runs the handler's own callable.
-        * `deterministic`: if true, an idempotency key and request get the same response in every run. Every effect that
-          is not repeatable also gets a fake `look_up` function, which says whether an earlier call succeeded. In
+        * `repeatable`: if true, an idempotency key and request get the same response in every run. Every effect without
+          `Effect.repeatable` also gets a fake `look_up` function, which says whether an earlier call succeeded. In
           production, an operator would have to check that for an effect that has no `look_up`.
         """
         self.fakes = fakes
         self.calls: list[EffectCall] = []
         self._real = real
-        self._deterministic = deterministic
+        self._deterministic = repeatable
         self._performed: list[tuple[Invocation, EffectCall, Effect]] = []
         self._results: dict[str, Any] = {}
         self._responses: dict[Hashable, object] = {}

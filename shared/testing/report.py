@@ -88,15 +88,18 @@ class Step:
         return ""
 
 
-def report(violation: Violation, inputs: Mapping[str, Input], steps: Sequence[Step], title: str) -> str:
+def report(
+    violation: Violation, inputs: Mapping[str, Input], steps: Sequence[Step], seed: int, *, is_shortest: bool = True
+) -> str:
     """Format a failure: what went wrong, the messages and sequence of steps that reproduce it, and the likely fix."""
     repeated = ((text, len(list(group))) for text, group in groupby(map(str, steps)))
     lines = (text if count == 1 else f"{text} ({count} times)" for text, count in repeated)
     schedule = [f"{number:2}. {line}" for number, line in enumerate(lines, 1)]
+    title = "Shortest failing schedule found" if is_shortest else "Schedule"
     sections = [
         _section(violation.headline, _shortened(violation.details, _MAX_DETAILS)),
         _section("Messages:", [f"{label}: {_describe(each)}" for label, each in inputs.items()]),
-        _section(title, _shortened(schedule, _MAX_STEPS)),
+        _section(f"{title} (seed={seed}):", _shortened(schedule, _MAX_STEPS)),
         textwrap.fill(violation.advice, _WIDTH),
     ]
     return "\n\n".join(filter(None, sections))

@@ -116,25 +116,25 @@ async def verify(
         raise ValueError(f"schedules must be 0 or more, but is {schedules}.")
     if invariant is not None and not callable(invariant):
         raise TypeError(f"invariant takes a function of a Run, not {type(invariant).__name__}.")
-    fakes = FakeEffects(effects or {}, deterministic=True)
+    fakes = FakeEffects(effects or {}, repeatable=True)
     sandbox = Sandbox(app, fakes, dependencies, settings, now, documents=list(documents), expire=False)
     labelled = dict(zip(_LABELS, inputs, strict=False))
     plan = {label: dict(_address(sandbox, label, each, now)) for label, each in labelled.items()}
     search = _Search(sandbox, ignore, seed, invariant, plan)
 
-    def describe(failure: _Failure, title: str) -> str:
+    def describe(failure: _Failure, *, is_shortest: bool) -> str:
         messages = {label: labelled[label] for label in failure.plan}
-        return report(failure.violation, messages, failure.steps, f"{title} (seed={seed}):")
+        return report(failure.violation, messages, failure.steps, seed, is_shortest=is_shortest)
 
     def warnings() -> tuple[str, ...]:
-        return (*search.reports, *(describe(each, "Schedule") for each in search.suspicions.values()))
+        return (*search.reports, *(describe(each, is_shortest=False) for each in search.suspicions.values()))
 
     with closing(sandbox):
         for failure in search.explore(plan, schedules):
             if failure:
                 short = await search.shorten(failure)
                 also = [f"Also noticed: {each}" for each in warnings() if each not in short.violation.details]
-                text = "\n\n".join([describe(short, "Shortest failing schedule found"), *also])
+                text = "\n\n".join([describe(short, is_shortest=True), *also])
                 raise AssertionError(text) from short.violation.cause
             await asyncio.sleep(0)  # Yield to the event loop, so that the caller's timeout can cancel the search.
     for warning in warnings():

@@ -94,9 +94,10 @@ async def test_a_repeatable_effect_is_called_again_and_answers_the_new_request(c
     assert counts >= {1, 2}
 
 
-def coarse_clock(every):
+def ticking_after_the_first_run():
+    """Return a clock that changes between the first schedule, in which it is read four times, and its replay."""
     readings = itertools.count()
-    return lambda work: next(readings) // every
+    return lambda work: int(next(readings) >= 4)
 
 
 @pytest.mark.parametrize(
@@ -108,7 +109,8 @@ def coarse_clock(every):
         lambda work: random.choice("ab"),  # noqa: S311
         lambda work: work.origin.at.timestamp(),
         lambda work: work.origin.delivery.attempt,
-        coarse_clock(every=97),
+        lambda work: work.origin.at.minute,
+        ticking_after_the_first_run(),
     ],
 )
 async def test_times_and_random_values_in_requests_and_results_pass(value):
