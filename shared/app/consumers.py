@@ -117,7 +117,7 @@ class ConsumerFactory:
         return _construct(
             IdempotentConsumer,
             values,
-            handler=self.scope.bind(_returning_json(declaration.handler)),
+            handler=self.scope.bind(_returning_json(declaration.handler, self.mistakes)),
             placement=EntityAsMarker(select(entity_id), retention) if entity_id else InboxMarker(retention),
             entity_markers=declaration.container.name in self.entity_containers,
             publishes=tuple(map(self.destination, declaration.publishes)),
@@ -289,10 +289,10 @@ def _partition(select: Callable[[Selector], _Select], given: Selector | tuple[Se
     return levels[0] if len(levels) == 1 else lambda delivery: tuple(level(delivery) for level in levels)
 
 
-def _returning_json(handler: Callable[..., Any]) -> Callable[..., Any]:
+def _returning_json(handler: Callable[..., Any], mistakes: Mistakes) -> Callable[..., Any]:
     @functools.wraps(handler)
     async def handle(message: object, work: UnitOfWork) -> Any:
-        return to_json(await handler(message, work))
+        return to_json(await handler(message, work), mistakes.check_result)
 
     return handle
 

@@ -47,7 +47,7 @@ from shared.app import DeclarationError, IdempotentApp
 from shared.app.parsing import body_parser, encode_body
 from shared.app.round_trip import problems_of
 from shared.app.runtime import Runtime
-from shared.idempotency import LikelyMistake, Processed
+from shared.idempotency import LikelyMistake, Processed, State
 from shared.testing import Harness
 
 
@@ -476,6 +476,32 @@ async def test_by_default_the_message_succeeds_as_before_with_one_warning(caplog
 async def test_a_model_that_is_only_received_is_not_reported():
     harness = Harness(shop(lambda voucher, work, mail: work.upsert({"id": voucher.id}), strict=True))
     assert await harness.send("in", {"id": "a", "pin": "4711"}) == Processed(None)
+
+
+async def test_a_result_is_checked():
+    app = IdempotentApp(database="shop", strict=True)
+
+    @app.on_queue("in", container=app.container("vouchers", partition_key="/shop"), partition="id")
+    async def echo(message: dict, work):
+        return Voucher(id="a") if message["id"] == "secret" else Swapped()
+
+    harness = Harness(app)
+    assert await harness.send("in", {"id": "alias"}) == Processed({"a": 1, "b": 2})
+    with pytest.raises(LikelyMistake, match=r"Voucher\.pin"):
+        await harness.send("in", {"id": "secret"})
+
+
+async def test_a_latest_state_is_checked():
+    app = IdempotentApp(database="shop", strict=True)
+
+    @app.on_event_hub(
+        "in", container=app.container("vouchers", partition_key="/shop"), partition="id", latest_state=True
+    )
+    def state(voucher: Voucher):
+        return State(voucher, version=1)
+
+    with pytest.raises(LikelyMistake, match=r"Voucher\.pin"):
+        await Harness(app).send("in", {"id": "a"})
 
 
 def with_resource(strict=False, **options):

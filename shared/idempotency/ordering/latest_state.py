@@ -20,6 +20,7 @@ from ..hooks import Hook, silent
 from ..identity.delivery import Delivery
 from ..identity.named import named_partition
 from ..identity.resend import identified
+from ..mistakes import Mistakes
 from ..outcome import Outcome, Processed, Stale
 from ..retries.backoff import Backoff
 from ..retries.loop import Retries
@@ -109,6 +110,8 @@ class LatestStateConsumer[M]:
     """Receives telemetry events."""
     random: Callable[[], float] = random.random
     """Returns a uniform random number in [0, 1), which adds jitter to retries."""
+    mistakes: Mistakes = field(default_factory=Mistakes, repr=False, compare=False)
+    """Receives likely mistakes. With `Mistakes(strict=True)`, they are errors instead of warnings."""
     crashes: Crashes | None = field(init=False, repr=False, compare=False)
     _retries: Retries = field(init=False, repr=False, compare=False)
     _known: OrderedDict[_Place, _StoredVersion] = field(
@@ -192,7 +195,7 @@ class LatestStateConsumer[M]:
                 )
             partition = named_partition(self.partition(delivery), self.store)
             state = self.state(self.parse(delivery))
-            state = State(to_json(state.document), state.order)
+            state = State(to_json(state.document, self.mistakes.check_model), state.order)
             return _Candidate(delivery_state, (partition, document_id(state.document["id"])), state)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the error fails only this event
             delivery_state.fail(ordinary(error))
