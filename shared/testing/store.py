@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, cast
 
 from ..idempotency import Clock, Delete, Document, Operation, Place, Unsent, Upsert
-from ..idempotency.documents.ids import OUTBOX_PREFIX, document_id
+from ..idempotency.documents.ids import document_id, is_reserved
 from ..idempotency.markers.claims import CLAIMED_UNTIL
 from ..idempotency.markers.marker import FIELD, MARKER_PREFIX
 from ..idempotency.markers.tombstones import is_tombstone
@@ -154,7 +154,7 @@ def business_fields(document: Document) -> dict[str, Any] | None:
     """Return the document as a handler sees it, or None if it is one of the library's own, such as a marker."""
     body = document.whole
     is_bookkeeping = body.get("type") in _BOOKKEEPING and "consumer" in body
-    if is_bookkeeping or is_tombstone(body) or document.id.startswith((MARKER_PREFIX, OUTBOX_PREFIX)):
+    if is_bookkeeping or is_tombstone(body) or is_reserved(document.id):
         return None
     return {name: value for name, value in body.items() if name != FIELD}
 

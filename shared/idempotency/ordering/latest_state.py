@@ -20,6 +20,8 @@ from ..hooks import Hook, silent
 from ..identity.delivery import Delivery
 from ..identity.named import named_partition
 from ..identity.resend import identified
+from ..markers.marker import FIELD
+from ..markers.tombstones import marker_field
 from ..mistakes import Mistakes
 from ..outcome import Outcome, Processed, Stale
 from ..retries.backoff import Backoff
@@ -74,6 +76,8 @@ class _StoredVersion:
     order: float
     """The version is an int, unless an earlier release stored a fraction."""
     etag: str
+    marker: Body
+    """The marker that the document holds if a consumer with `entity_id=` created it. Otherwise it is empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -211,11 +215,12 @@ class LatestStateConsumer[M]:
         while True:
             if known and known.order >= state.order:
                 return Processed(None) if in_doubt and known.order == state.order else _not_newer(state, known.order)
-            body = {**state.document, **version_fields(state.order)}
+            marker = known.marker if known else {}
+            body = {**state.document, **version_fields(state.order), **({FIELD: marker} if marker else {})}
             write = Replace(place[1], body, known.etag) if known else Create(place[1], body)
             try:
                 if etags := await self.store.commit(place[0], [write]):  # A custom store may return no ETags.
-                    self._remember(place, _StoredVersion(state.order, etags[0]))
+                    self._remember(place, _StoredVersion(state.order, etags[0], marker))
                 return Processed(None)
             except CommitConflict as conflict:
                 known = await self._read_version(place, conflict.bookmark, backoff)
@@ -244,7 +249,7 @@ class LatestStateConsumer[M]:
             raise IdentityMismatch(
                 f"Document {place[1]} exists but has no version. Add one, or use another document id."
             )
-        self._remember(place, _StoredVersion(order, document.etag))
+        self._remember(place, _StoredVersion(order, document.etag, marker_field(document.body)))
         return self._known[place]
 
     def _remember(self, place: _Place, known: _StoredVersion) -> None:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from ..documents.ids import OUTBOX_PREFIX
+from ..documents.ids import OUTBOX_PREFIX, is_outbox_id
 from ..errors import SendRefusal
 from ..identity.delivery import Property
 from ..partition_key import PartitionKey
@@ -189,7 +189,7 @@ def ready_to_commit(operations: Sequence[Operation], now: datetime, partition_pr
     taken = [level.names[0] for level in PartitionKey.parse(partition_property).levels]
     return [
         replace(each, body=_with_aliases(taken, {**each.body, "sequence": next(sequence)}) | {UNSENT: now.timestamp()})
-        if isinstance(each, Upsert) and each.id.startswith(OUTBOX_PREFIX)
+        if isinstance(each, Upsert) and is_outbox_id(each.id)
         else each
         for each in operations
     ]

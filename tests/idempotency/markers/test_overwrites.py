@@ -3,9 +3,9 @@
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import Duplicate, EntityAsMarker, Processed
+from shared.idempotency import Duplicate, EntityAsMarker, LatestStateConsumer, Processed, State
 from shared.testing import Harness
-from tests.counter import Bench, delivery, kinds, many
+from tests.counter import Bench, delivery, kinds, many, parse
 
 
 def lockers():
@@ -59,3 +59,31 @@ async def test_only_a_store_with_entity_markers_is_read(entity_markers, calls):
     bench = Bench(handler=overwrite)
     assert kinds(await bench.consumer(entity_markers=entity_markers).consume_all(many(3))) == [Processed] * 3
     assert bench.store.calls == calls
+
+
+async def test_a_latest_state_keeps_the_marker_of_the_entity_that_it_overwrites():
+    bench = Bench(EntityAsMarker(lambda _: "e"), overwrite)
+    await bench.consumer().consume(delivery({"version": 1}))
+    latest = LatestStateConsumer(
+        name="latest",
+        parse=parse,
+        partition=lambda _: "1",
+        state=lambda message: State({"id": "e"}, message["version"]),
+        store=bench.store,
+    )
+    for version in (2, 3):
+        assert await latest.consume_all([delivery({"version": version})]) == [Processed(None)]
+        assert isinstance(await bench.consumer().consume(delivery({"version": 1})), Duplicate)
+
+
+async def test_a_handlers_document_with_the_outbox_prefix_is_stored_as_written():
+    app = IdempotentApp(database="mail", strict=True)
+    folders, sent = app.container("folders", partition_key="/user"), app.queue("sent")
+
+    @app.on_queue("drafts", container=folders, partition="user", publishes=[sent])
+    async def save(message: dict, work):
+        work.upsert(message)
+
+    harness, draft = Harness(app), {"id": "outbox-1", "user": "ada", "sequence": 7}
+    await harness.send("drafts", draft)
+    assert await harness.documents("folders") == [draft]
