@@ -42,9 +42,11 @@ from .context import Scope
 from .declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
 from .fields import MessageReader
+from .model_fields import valid_part
 from .options import Selector
-from .parsing import body_parser, describe
+from .parsing import body_parser, describe, json_body
 from .producers import consumer_values, transport_values
+from .renaming import renaming
 from .topology import Queue, Subscription, Topology
 
 type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
@@ -127,6 +129,8 @@ class ConsumerFactory:
             ),
             versions=self._versions(declaration, select),
             line=self._line(declaration),
+            renamed=renaming(declaration),
+            salvage=functools.partial(_salvage, reader, declaration.message_type),
             cache=CompletedMarkers(cache_size, retention.duration) if cache_size else None,
             traceparent=self.telemetry.traceparent,
             invocation_limit=self.invocation_limit,
@@ -274,6 +278,10 @@ def _parse_with(parse: Callable[[Delivery], Any], message_type: Any, delivery: D
         raise Malformed(f"The body is not valid {error.encoding} at byte {error.start}.") from None
     except RecursionError:
         raise Malformed("The body is nested too deeply.") from None
+
+
+def _salvage(reader: MessageReader, message_type: Any, delivery: Delivery) -> Delivery:
+    return reader.copy_with_fields(delivery, valid_part(message_type, json_body(delivery.body)))
 
 
 def _entity_in(field: str, read: _Select, delivery: Delivery) -> str:

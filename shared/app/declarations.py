@@ -45,6 +45,10 @@ _PARKING_TRIGGERS = frozenset({Trigger.EVENT_HUB, Trigger.WEBHOOK})
 """These triggers have no dead-letter queue, so rejected messages are saved (parked) in Azure Storage instead."""
 
 
+def default_name(source: str, group: str) -> str:
+    return f"{source}/{group}" if group else source
+
+
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class ConsumerDeclaration:
     """A handler, together with the arguments of its `on_*` decorator."""
@@ -64,6 +68,11 @@ class ConsumerDeclaration:
     """The decorator's keyword arguments; see `options.py`."""
     likely_mistakes: Sequence[str] = ()
     """The problems to report when the consumer is built. Only then is it known whether the app is strict."""
+
+    @property
+    def key_source(self) -> str:
+        """The source as it appears in deduplication keys, which is the earlier name if it has been renamed."""
+        return str(self.options.get("renamed_from", self.source))
 
     @property
     def publishes(self) -> Sequence[Destination]:

@@ -46,12 +46,18 @@ class MessageReader:
         unused = self._read(delivery).unused if self._paths else None
         return unused.pop() if unused else self._parse(delivery)
 
+    def copy_with_fields(self, delivery: Delivery, message: object) -> Delivery:
+        """Return a copy of a delivery whose fields are read from `message`. `parse` still parses the copy's body."""
+        copy = dataclasses.replace(delivery)
+        self._remember(copy, message).unused.clear()
+        return copy
+
     def _read(self, delivery: Delivery) -> _Parsed:
-        key = id(delivery)
-        if key not in self._parsed:
-            message = self._parse(delivery)
-            fields = {path: _value(message, path) for path in self._paths}
-            self._parsed[key] = _Parsed(fields, [message], weakref.ref(delivery, lambda _: self._parsed.pop(key, None)))
+        return self._parsed.get(id(delivery)) or self._remember(delivery, self._parse(delivery))
+
+    def _remember(self, delivery: Delivery, message: object) -> _Parsed:
+        key, fields = id(delivery), {path: _value(message, path) for path in self._paths}
+        self._parsed[key] = _Parsed(fields, [message], weakref.ref(delivery, lambda _: self._parsed.pop(key, None)))
         return self._parsed[key]
 
 

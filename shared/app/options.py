@@ -94,6 +94,9 @@ class BrokerOptions(ConsumerOptions, total=False):
     latest_state: bool
     """Pass True if each message holds the complete state of one document. The document is replaced only by a higher
     version, so no markers are needed. Define the handler as `def handler(message) -> State`."""
+    renamed_from: str
+    """The first name of the queue, topic or event hub, if it has been renamed. Keys and the default `name` keep using
+    that name, so earlier markers, versions and claims stay valid."""
     trust_original_message_id: bool
     """Pass True if a tool resends messages with a new id, and puts the old id and source in the application properties
     `originalMessageId` and `originalSource`. Such a message is then deduplicated by its old id. By default these
@@ -131,6 +134,9 @@ class EventHubOptions(BrokerOptions, total=False):
 class RouteOptions(ConsumerOptions, total=False):
     """Options shared by HTTP routes and webhooks."""
 
+    renamed_from: str
+    """The first form of the route, if its text or a parameter's name has changed. Keys and the default `name` keep
+    using that form, so a retry of an earlier request is still recognised."""
     auth_level: func.AuthLevel
     """The route's authorization level, such as `func.AuthLevel.ANONYMOUS`. Defaults to the app's `http_auth_level`."""
     headers: Collection[str]

@@ -222,7 +222,7 @@ class Topology:
     event_hubs_tier: Literal["Basic", "Standard", "Premium", "Dedicated"] | None = None
     """The tier that each namespace has. It sets the size limit in `publish`, and the Bicep templates ignore it."""
     deployment: dict[str, Any] = field(default_factory=dict)
-    """Input for the Bicep templates. The app ignores it."""
+    """Input for the Bicep templates, and the record of the consumers' keys. The app ignores it."""
 
     def __post_init__(self) -> None:
         queues = {name.casefold() for name in self.queues}

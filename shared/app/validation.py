@@ -14,7 +14,7 @@ from pydantic import PydanticUserError
 
 from ..idempotency import Delivery, Destination, Effect, Include, Occurrence, UnitOfWork
 from . import options as accepted
-from .declarations import ROUTE_PARAMETER, SOURCE_KINDS, ConsumerDeclaration, Trigger
+from .declarations import ROUTE_PARAMETER, SOURCE_KINDS, ConsumerDeclaration, Trigger, default_name
 from .errors import DeclarationError
 from .fields import FieldType, alternatives
 from .fingerprints import check_included
@@ -59,7 +59,7 @@ def declare(
         source = source.name
     message_type, result_type = _handler_types(handler, options)
     declaration = ConsumerDeclaration(
-        name=options.get("name", f"{source}/{group}" if group else source),
+        name=options.get("name", default_name(options.get("renamed_from", source), group)),
         function_name=options.get("function_name", getattr(handler, "__name__", "")),
         trigger=trigger,
         source=source,
@@ -131,6 +131,8 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
     for name in ("parse", "fingerprint", "meaning", "respond"):
         _require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
     _require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
+    earlier = options.get("renamed_from", "none")
+    _require(earlier and isinstance(earlier, str), "Pass renamed_from= as the earlier name or route, in a string.")
     _require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")
     _require(
         not (options.get("effects") and "entity_id" in options),

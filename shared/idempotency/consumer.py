@@ -81,6 +81,11 @@ class IdempotentConsumer[M]:
     """Returns the values to compare in addition to the body. The default is the subject, where both have one."""
     fingerprint: Callable[[Delivery], bytes] | None = None
     """The part of the body in which copies must agree: `Ignore(...)`, `Include(...)` or a function. None is all."""
+    renamed: Callable[[Delivery], Delivery] | None = None
+    """If the source has been renamed, converts a delivery to the one that the earlier source would have produced."""
+    salvage: Callable[[Delivery], Delivery] | None = None
+    """If `identity` or `partition` raises `Malformed`, returns a copy of the delivery for which they work. It is only
+    used to find the marker of a message that was committed while its body was still valid. It may raise."""
     legacy_markers: bool = True
     """Whether to spend a read on a message that an earlier release gave another key. Turn off once those expired."""
     trust_original_message_id: bool | None = None
@@ -162,6 +167,10 @@ class IdempotentConsumer[M]:
         """Whether the consumer has its own rule for which messages are copies of each other."""
         return self.identity is not message_id or self.fingerprint is not None
 
+    def as_keyed(self, delivery: Delivery) -> Delivery:
+        """Return the delivery with the source that appears in its key."""
+        return self.renamed(delivery) if self.renamed else delivery
+
     async def consume(
         self, delivery: Delivery, *, patience: float = _PATIENCE, started: float | None = None
     ) -> Outcome:
@@ -190,7 +199,7 @@ class IdempotentConsumer[M]:
         self, deliveries: Sequence[Delivery], patience: float, queue: QueueLimits | None, started: float | None
     ) -> list[Outcome]:
         trusted, deadlines = self.trust_original_message_id, deadlines_of(self, patience, started)
-        states = [DeliveryState(identified(each, self.name, trusted), each) for each in deliveries]
+        states = [DeliveryState(self.as_keyed(identified(each, self.name, trusted)), each) for each in deliveries]
         if self.line or (self.versions and self.versions.strict):
             queue = None  # a message that waits for an earlier one would use up its deliveries
 

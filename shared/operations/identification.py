@@ -56,7 +56,8 @@ def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
 def key_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> DeduplicationKey | None:
     """The deduplication key, or None if the app's `identity` function raises or returns no usable id."""
     with suppress(Exception):
-        return DeduplicationKey.of(consumer.name, delivery.source, consumer.identity(delivery))
+        keyed = consumer.as_keyed(delivery)
+        return DeduplicationKey.of(consumer.name, keyed.source, consumer.identity(keyed))
     return None
 
 

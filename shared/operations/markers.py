@@ -106,9 +106,10 @@ class MarkerSearch:
             route = f"http/{getattr(declared, 'route', '')}"
             entity = source or entity_of(declared)
             for each_source, id in product([entity] if entity else [route, f"{route}/anonymous"], ids):
+                delivery = Delivery(source=each_source, message_id=id, body=b"")
                 # A consumer may identify messages by a body field or property, so also try `id` as that value.
-                yield MARKER_PREFIX + DeduplicationKey(consumer.name, each_source, (id,)).digest
-                if marker_id := marker_id_of(consumer, Delivery(source=each_source, message_id=id, body=b"")):
+                yield MARKER_PREFIX + DeduplicationKey(consumer.name, consumer.as_keyed(delivery).source, (id,)).digest
+                if marker_id := marker_id_of(consumer, delivery):
                     yield marker_id
 
     async def _from_any_source(self, id: str, *, scan: bool) -> list[Stored]:

@@ -161,6 +161,7 @@ async def _unused_source(consumer: IdempotentConsumer[Any], delivery: Delivery) 
     The source is part of the deduplication key, so each creation gets its own ids for outgoing messages and calls.
     It is derived from the previous creation's marker, so concurrent and repeated requests agree on it.
     """
+    delivery = consumer.as_keyed(delivery)
     source, stored, deadline = delivery.source, None, consumer.clock.monotonic() + PATIENCE
     while True:
         candidate = replace(delivery, source=source)

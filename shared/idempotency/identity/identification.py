@@ -9,14 +9,16 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from secrets import token_hex
 
 from ..config import ConsumerConfig
 from ..delivery_state import DeliveryState
-from ..errors import IdentityMismatch, Rejection, TooLarge, TransientFailure
+from ..errors import IdentityMismatch, Malformed, Rejection, TooLarge, TransientFailure
 from ..markers.marker import LEGACY_IDENTITY, Marker
 from ..markers.placement import marker_for
 from ..retries.backoff import Backoff
+from ..store_features import read_latest
 from .delivery import Delivery
 from .fields import without_boundary
 from .fingerprint import INLINE_BYTES, Fingerprint
@@ -62,11 +64,14 @@ class Identifier[M]:
                 raise delivery.rejection
             state.key = DeduplicationKey.of(config.name, delivery.source, config.identity(delivery))
             message = await self._message(delivery, state.key)
-        except Rejection:
+        except Rejection as rejection:
             # Earlier releases accepted more placeholder ids. If only the id was rejected, one of those releases may
             # have processed this same delivery.
             own_variant = () if delivery.rejection or state.key else ((delivery,),)
-            if not (old := await self._with_legacy(None, (*delivery.legacy, *own_variant))):
+            old = await self._with_legacy(None, (*delivery.legacy, *own_variant))
+            if not old and isinstance(rejection, Malformed) and not delivery.rejection:
+                old = await self._processed_while_valid(delivery)
+            if not old:
                 raise
             message = old
         else:
@@ -99,21 +104,33 @@ class Identifier[M]:
             if old and message and len(variant) == 1 and _marker_location(old) == _marker_location(message):
                 message = replace(message, legacy=(*message.legacy, old))
             elif old and self._config.legacy_markers and await self._all_recorded(variant):
-                # The message is marked as a redelivery, so that the pipeline reads the marker before it runs the
-                # handler.
-                return replace(old, delivery=replace(old.delivery, attempt=max(old.delivery.attempt, 2)))
+                return _as_redelivery(old)
         return message
+
+    async def _processed_while_valid(self, delivery: Delivery) -> IdentifiedMessage | None:
+        """Identify a message with an invalid body, if a marker proves that it was valid when it first arrived.
+
+        The model may have become stricter since then, or one of its rules may depend on the time.
+        """
+        config = self._config
+        try:
+            if config.salvage is None:
+                return None
+            readable = config.salvage(delivery)
+            key = DeduplicationKey.of(config.name, readable.source, config.identity(readable))
+            message = await self._message(readable, key)
+        except Exception:  # noqa: BLE001 - the reason for the rejection stays the invalid body
+            return None
+        marker = await self._read(message, latest=True)
+        return _as_redelivery(message) if marker and message.is_copy_of(marker) else None
 
     async def _legacy_message(self, delivery: Delivery) -> IdentifiedMessage | None:
         if id(delivery) not in self._legacy:
             self._legacy[id(delivery)] = None
             with suppress(Exception):  # The earlier release failed in the same way, so it wrote no marker.
-                key = DeduplicationKey.of(
-                    self._config.name, delivery.source, self._config.identity(delivery), legacy=True
-                )
-                self._legacy[id(delivery)] = replace(
-                    await self._message(delivery, key), identity_version=LEGACY_IDENTITY
-                )
+                config, keyed = self._config, self._config.as_keyed(delivery)
+                key = DeduplicationKey.of(config.name, keyed.source, config.identity(keyed), legacy=True)
+                self._legacy[id(delivery)] = replace(await self._message(keyed, key), identity_version=LEGACY_IDENTITY)
         return self._legacy[id(delivery)]
 
     async def _all_recorded(self, variant: Sequence[Delivery]) -> bool:
@@ -126,19 +143,24 @@ class Identifier[M]:
                 return False
         return True
 
-    async def _read(self, message: IdentifiedMessage) -> Marker | None:
+    async def _read(self, message: IdentifiedMessage, *, latest: bool = False) -> Marker | None:
         config = self._config
         backoff = Backoff(self._deadline, config.clock, config.random)
+        read = partial(read_latest, config.store) if latest else config.store.read
         while True:
             try:
-                document = await config.store.read(message.partition, message.marker_id)
-                return marker_for(message.key, document, config.clock.now())
+                return marker_for(message.key, await read(message.partition, message.marker_id), config.clock.now())
             except IdentityMismatch:
                 return None
             except TransientFailure as failure:
                 self._outage = failure
                 await config.clock.sleep(backoff.delay_after(failure))
                 self._outage = None
+
+
+def _as_redelivery(message: IdentifiedMessage) -> IdentifiedMessage:
+    """The pipeline reads the marker of a redelivery before it runs the handler."""
+    return replace(message, delivery=replace(message.delivery, attempt=max(message.delivery.attempt, 2)))
 
 
 def _marker_location(message: IdentifiedMessage) -> tuple[str, str, str]:

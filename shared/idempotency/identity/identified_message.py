@@ -97,9 +97,11 @@ class IdentifiedMessage:
         # A resent message also has this key under the current rules, until its consumer sets
         # `trust_original_message_id`.
         is_legacy = marker.identity_version == LEGACY_IDENTITY or self.delivery.resend_of is not None
-        return (
-            is_legacy and marker.key == self.key.digest and self._comparable_fingerprint(marker) == marker.fingerprint
-        )
+        return is_legacy and self.is_copy_of(marker)
+
+    def is_copy_of(self, marker: Marker) -> bool:
+        """Return whether the marker was written for this key and content."""
+        return marker.key == self.key.digest and self._comparable_fingerprint(marker) == marker.fingerprint
 
     def _comparable_fingerprint(self, marker: Marker | None) -> Fingerprint | None:
         """Return this delivery's fingerprint as the marker's writer would have computed it, or None if unknown."""
