@@ -18,6 +18,8 @@ class Plan:
     """One line for each consumer, to show at start-up."""
     required_settings: Sequence[str]
     """The app's own settings."""
+    warnings: Sequence[str] = ()
+    """Lines to show at start-up, about changed keys and likely mistakes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

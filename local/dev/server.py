@@ -103,6 +103,8 @@ class _Server:
             show(f"Ignoring Azure connections in your settings: {', '.join(ignored)}")
         if missing := [name for name in plan.required_settings if name not in settings]:
             show(missing_settings_advice(missing, options.app / settings_file.NAME))
+        for warning in plan.warnings:
+            show(warning)
         console = await Part.start(Command("console", options.console, r"http://\S+\n", options.app, {}), options.state)
         self._version.push_async_callback(console.stop)
         await (self._start_host(settings) if options.host else self._prepare_core_tools(provided))

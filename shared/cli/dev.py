@@ -41,7 +41,7 @@ def command(invocation: Invocation, no_host: bool, free_ports: bool, data: Path 
         dev.Options(
             app=folder,
             settings_file=folder / DEV_SETTINGS,
-            describe=_python("dev_plan"),
+            describe=(*_python("dev_plan"), invocation.program),
             console=(*_python("__main__"), "console"),
             settings=_SETTINGS,
             host=not no_host,

@@ -1,33 +1,58 @@
 """The `topology` command adds the Azure resources that the code declares to topology.json."""
 
+from dataclasses import asdict
+
 import click
 
+from ..app import declarations_of
+from ..operations.errors import InvalidRequest
 from ..operations.topology_file import FILE_NAME, plan_update
 from .invocation import ExitCode, Invocation, common_options
 
 
 @click.command("topology")
 @click.option("--check", is_flag=True, help="Write nothing, and exit with 1 if the file is out of date.")
+@click.option(
+    "--accept-keys", is_flag=True, help="Record the consumers' deduplication keys although they have changed."
+)
 @common_options
 @click.pass_obj
-def command(invocation: Invocation, check: bool) -> ExitCode:
+def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> ExitCode:
     """Add the app's Azure resources and Cosmos DB index paths to topology.json, which the Bicep templates read.
 
-    Values that are already in the file are kept, and no resource is removed.
+    Values that are already in the file are kept, and no resource is removed. The file also records what each
+    consumer's deduplication key depends on. If the code has changed a key, the command says so and exits with 1.
     """
-    output = invocation.output
-    update = plan_update(invocation.load_app(), invocation.folder)
-    if not update.changes:
-        output.line(f"{FILE_NAME} is up to date.")
-    elif check:
-        output.line(f"{FILE_NAME} is out of date. Run `{invocation.command_line(['topology'])}` to:")
-    else:
+    if check and accept_keys:
+        raise InvalidRequest("--check writes nothing, so it cannot be combined with --accept-keys.")
+    output, app, run = invocation.output, invocation.load_app(), invocation.command_line(["topology"])
+    update = plan_update(app, invocation.folder, accept_keys=accept_keys)
+    # An app that has never recorded its keys still passes the check, unless it is strict.
+    changes = update.changes + (update.key_updates if not check or declarations_of(app).strict else [])
+    key_changes = [] if accept_keys else update.keys.changes
+    if check and changes:
+        output.line(f"{FILE_NAME} is out of date. Run `{run}` to:")
+    elif changes:
         update.write()
-        output.line(f"Updated {FILE_NAME}. Run `azd provision` to apply these changes in Azure:")
-    for change in update.changes:
+        provision = ". Run `azd provision` to apply these changes in Azure" if update.changes else ""
+        output.line(f"Updated {FILE_NAME}{provision}:")
+    elif not key_changes:
+        output.line(f"{FILE_NAME} is up to date.")
+    for change in changes:
         output.line(f"  {change}")
+    if update.key_updates and not changes:
+        output.line(f"Run `{run}` to record the consumers' keys, so that a later change to one is noticed.")
     if update.undeclared:
         output.line(f"Not declared by the app, but provisioned until you remove them: {', '.join(update.undeclared)}")
-    written = bool(update.changes) and not check
-    output.json({"file": update.path, "changes": update.changes, "written": written, "undeclared": update.undeclared})
-    return ExitCode.ATTENTION if check and update.changes else ExitCode.OK
+    for line in update.keys.lines(invocation.program) if key_changes else ():
+        output.line(line)
+    output.json(
+        {
+            "file": update.path,
+            "changes": changes,
+            "written": bool(changes) and not check,
+            "undeclared": update.undeclared,
+            "key_changes": [asdict(each) for each in key_changes],
+        }
+    )
+    return ExitCode.ATTENTION if key_changes or (check and changes) else ExitCode.OK

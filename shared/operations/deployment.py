@@ -34,6 +34,8 @@ class _SmokeTest(_Section):
 class _UserEntries(_Section):
     app_settings: dict[str, _AppSetting] = {}
     smoke_test: _SmokeTest | None = None
+    keys: Any = None
+    """`key_changes.py` checks and maintains this entry."""
 
 
 def deployment_section(declarations: Declarations, written: dict[str, Any] | None = None) -> dict[str, Any]:

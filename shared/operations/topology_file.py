@@ -14,6 +14,7 @@ from ..app.old_topology import OLD_FILE, old_file_conflict
 from ..app.topology import Topology
 from .deployment import deployment_section
 from .errors import InvalidRequest
+from .key_changes import KEYS, KeyComparison, compare_keys
 from .sample_deployment import SAMPLE_ENTRIES
 
 FILE_NAME = "topology.json"
@@ -35,6 +36,9 @@ class TopologyUpdate:
     """A description of each change. The list is empty if the file is up to date."""
     undeclared: list[str]
     """Entities in the file that the app does not declare. They are kept because other code may use them."""
+    keys: KeyComparison
+    key_updates: list[str]
+    """A description of each change to the key records. None of them needs provisioning."""
 
     def write(self) -> None:
         """Replace the file atomically, so that an interruption loses none of the user's values."""
@@ -49,9 +53,10 @@ class TopologyUpdate:
             draft.unlink(missing_ok=True)
 
 
-def plan_update(app: object, folder: Path) -> TopologyUpdate:
+def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> TopologyUpdate:
     """Compute the update that topology.json in `folder` needs, without writing it.
 
+    If the consumers' keys differ from the recorded ones, the records stay as they are, unless `accept_keys` is set.
     Raises `InvalidRequest` if the file is invalid or conflicts with the app.
     """
     path = folder / FILE_NAME
@@ -72,11 +77,19 @@ def plan_update(app: object, folder: Path) -> TopologyUpdate:
         changes = _complete_content(content, _with_more_deliveries(declarations))
     content["deployment"] = deployment_section(declarations, kept)
     changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
+    keys, key_updates = compare_keys(declarations, written), []
+    if keys.current != keys.recorded and (accept_keys or not keys.changes):
+        content["deployment"][KEYS] = keys.current
+        key_updates = [
+            f"record the keys of {name}" for name, new in keys.current.items() if keys.recorded.get(name) != new
+        ]
+        key_updates += [f"forget the keys of {name}" for name in keys.recorded if name not in keys.current]
     if not encoding.startswith("utf-8"):
         changes.append("convert to UTF-8, which Bicep reads")
     declared = set(_entities(replace(declarations, configured=None).topology))
     undeclared = [entity for entity in _entities(declarations.topology) if entity not in declared]
-    return TopologyUpdate(path, _formatted_like(before.decode(encoding), content), changes, undeclared)
+    text = _formatted_like(before.decode(encoding), content)
+    return TopologyUpdate(path, text, changes, undeclared, keys, key_updates)
 
 
 def _with_more_deliveries(declarations: Declarations) -> Topology:

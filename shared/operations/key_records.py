@@ -1,0 +1,124 @@
+"""Describes what each consumer's key, partition and fingerprint depend on. `topology` keeps this in topology.json.
+
+Two descriptions should be equal if the code gives every message the same values. So constraints that only reject a
+value are left out, and a field is named as it is in the JSON body.
+"""
+
+import json
+from collections.abc import Iterable, Iterator
+from enum import Enum
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, NewType, TypeAliasType, Union, get_args, get_origin
+
+from pydantic_core import PydanticUndefined
+
+from ..app.declarations import ConsumerDeclaration, Declarations, Trigger
+from ..app.fields import alternatives
+from ..app.model_fields import ModelField, model_fields, model_validators
+from ..app.renaming import earlier_parameters
+from ..idempotency import Ignore, Include, Versions
+from ..idempotency.identity.selectors import Selector
+from ..idempotency.serialization import to_json
+from .code_digest import code_digest, source_parts
+
+type KeyRecord = dict[str, str]
+
+_OPTIONS = ("identity", "partition", "entity_id", "caller", "fingerprint", "meaning")
+_CONVERSIONS = ("strip_whitespace", "to_lower", "to_upper")
+"""The string constraints of pydantic that change a value. A model's configuration has them with the prefix `str_`."""
+
+
+def key_records(declarations: Declarations) -> dict[str, KeyRecord]:
+    return {name: _record(each) for name, each in declarations.consumers.items()}
+
+
+def _record(consumer: ConsumerDeclaration) -> KeyRecord:
+    options = consumer.options
+    record = {"container": consumer.container.name}
+    if not options.get("latest_state") and consumer.trigger is not Trigger.TIMER:
+        record |= {"source": consumer.key_source, "identity": "message id", "fingerprint": "whole body"}
+    if consumer.methods:  # The brokers build their keys alike, but each kind of route has its own form.
+        record["trigger"] = consumer.trigger.value
+    selectors = {name: options.get(name) for name in _OPTIONS}
+    versions = options.get("versions")
+    selectors["versions"] = versions.of if isinstance(versions, Versions) else versions
+    if isinstance(versions, Versions) and versions.entity not in (Versions(id).entity, options.get("partition")):
+        selectors["versions entity"] = versions.entity
+    return record | {name: _selector(consumer, given) for name, given in selectors.items() if given is not None}
+
+
+def _selector(consumer: ConsumerDeclaration, given: Any) -> str:
+    match given:
+        case tuple() | list():
+            return ", ".join(_selector(consumer, part) for part in given)
+        case str() if given in consumer.route_parameters:
+            return f"route parameter {earlier_parameters(consumer)[given]!r}"
+        case str():
+            described = " or ".join(dict.fromkeys(_field(consumer.message_type, given.split("."))))
+            parse = consumer.options.get("parse")
+            return f"field {described}" + (f" after parse= {code_digest(parse)}" if parse else "")
+        case Selector():
+            return str(given)
+        case Ignore() | Include():
+            return f"{type(given).__name__}({', '.join(sorted('.'.join(path) for path in given.paths))})"
+    return f"function {code_digest(given)}"
+
+
+def _field(annotation: Any, path: list[str]) -> Iterator[str]:
+    """Describe a field for each type that its owner can have, such as `order.ref: UUID`."""
+    name, rest = path[0], path[1:]
+    for owner in alternatives(annotation):
+        fields = model_fields(owner) or {}
+        if isinstance(member := getattr(owner, name, None), property):
+            source = "\n".join(source_parts(member.fget))
+            used = [each for field in fields if f"_0.{field}" in source for each in _field(owner, [field])]
+            yield f"{'.'.join(path)}: property {code_digest(member.fget)} of ({', '.join(used)})"
+        elif (field := fields.get(name)) is None:
+            yield f"{'.'.join(path)}: any JSON value"
+        else:
+            places = [".".join(map(str, each)) for each in field.json_paths]
+            steps = [*_conversions(field.metadata), *_model_conversions(owner, [name, *places])]
+            label = "|".join(places)
+            if rest:
+                below = (f"{label}.{each}" for each in _field(field.info.annotation, rest))
+                yield from ("; ".join([each, *steps]) for each in below)
+            else:
+                yield "; ".join([f"{label}: {_type(field.info.annotation)}", *steps, *_settings(field)])
+
+
+def _type(annotation: Any) -> str:
+    origin, arguments = get_origin(annotation), get_args(annotation)
+    if isinstance(annotation, TypeAliasType):
+        return _type(annotation.__value__)
+    if isinstance(annotation, NewType):
+        return _type(annotation.__supertype__)
+    if origin is Annotated:
+        return "; ".join([_type(arguments[0]), *_conversions(arguments[1:])])
+    if origin is Literal:
+        arguments = tuple(type(to_json(value)) for value in arguments)
+    elif isinstance(annotation, type) and issubclass(annotation, Enum):
+        arguments = tuple(type(member.value) for member in annotation)
+    elif origin not in (Union, UnionType):
+        return "any JSON value" if annotation is Any else str(getattr(annotation, "__name__", annotation))
+    return " | ".join(dict.fromkeys(_type(each) for each in arguments if each is not NoneType))
+
+
+def _conversions(metadata: Iterable[object]) -> Iterator[str]:
+    for each in metadata:
+        if type(each).__name__.endswith("Validator"):
+            yield f"validator {code_digest(getattr(each, 'func', each))}"
+        yield from (name for name in _CONVERSIONS if getattr(each, name, None))
+
+
+def _model_conversions(owner: Any, names: list[str]) -> Iterator[str]:
+    """A validator of the whole model counts only if its code mentions the field."""
+    for _, validator in model_validators(owner):
+        source = "\n".join(source_parts(validator))
+        if any(f".{name}" in source or repr(name) in source for name in names):
+            yield f"model validator {code_digest(validator)}"
+
+
+def _settings(field: ModelField) -> Iterator[str]:
+    yield from (name for name in _CONVERSIONS if field.config.get(f"str_{name}"))
+    if field.info.default not in (None, PydanticUndefined):
+        yield f"default {json.dumps(to_json(field.info.default), default=str)}"

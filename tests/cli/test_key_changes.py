@@ -1,0 +1,213 @@
+"""`topology` records what keys depend on, and notices a change."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.docs.pages import ROOT
+
+FILE = Path("topology.json")
+APP = """
+import enum, functools, json, os
+from typing import Annotated, Literal
+from uuid import UUID
+from idempotent_consumers import BodyField, Ignore, Versions
+from idempotent_consumers.app import IdempotentApp
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, field_validator, model_validator
+
+app = IdempotentApp(database="bank")
+accounts = app.container("accounts", partition_key="/account")
+PREFIX = "a-"
+Region = enum.StrEnum("Region", "eu us")
+
+class Payer(BaseModel):
+    account: str
+
+class Payment(BaseModel):
+    ref: str
+    payer: Payer
+    cents: int
+    order: str
+    revision: int
+
+    @property
+    def place(self):
+        return self.order[:2]
+
+def clean(text):
+    return text.strip()
+
+def rate_id(delivery):
+    return PREFIX + clean(delivery.message_id)
+
+def header(name):
+    return lambda delivery: delivery.properties[name]
+
+@app.on_queue("payments", container=accounts, partition="payer.account", identity="ref", fingerprint=Ignore("at"))
+async def pay(message: Payment, work): ...
+
+@app.on_subscription("orders", "ledger", container=accounts, partition="place", entity_id="order")
+async def book(message: Payment, work): ...
+
+@app.on_event_hub("rates", container=accounts, partition=lambda d: d.partition_key, meaning=lambda d: [d.subject])
+async def rate(message: dict, work): ...
+
+@app.on_queue("fees", name="fee", container=accounts, partition=header("bank"), identity=(rate_id, BodyField("n")))
+async def fee(message: dict, work): ...
+
+@app.on_http("accounts/{account}/payments", name="transfer", container=accounts, partition="account")
+async def transfer(message: dict, work): ...
+
+@app.on_timer("0 0 * * * *", name="hourly", container=accounts, parse=lambda d: d)
+async def close(message, work): ...
+"""
+VALIDATOR = """
+    @field_validator("%s")
+    @classmethod
+    def lower(cls, value):
+        return value.lower()
+
+    @property"""
+MODEL_VALIDATOR = """
+    @model_validator(mode="after")
+    def check(self):
+        %s
+        return self
+
+    @property"""
+NEW_PARAMETER = ("{account}/payments", "{account_id}/payments", 'partition="account")', 'partition="account_id")')
+
+
+def edit(*pairs):
+    source = Path("function_app.py").read_text()
+    for old, new in zip(pairs[::2], pairs[1::2], strict=True):
+        assert source.count(old) == 1
+        source = source.replace(old, new)
+    Path("function_app.py").write_text(source)
+
+
+@pytest.fixture(autouse=True)
+def recorded(cli):
+    Path("function_app.py").write_text(APP)
+    assert cli("topology")[0] == 0
+
+
+def changes_of(cli, *arguments):
+    code, result = cli("topology", *arguments)
+    return code, [f"{each['consumer']}: {each['part']}" for each in result["key_changes"]]
+
+
+CHANGES = [
+    (("ref: str", "ref: UUID"), ["pay: identity"]),
+    (("ref: str", "ref: int | None"), ["pay: identity"]),
+    (("ref: str", 'ref: str = Field(alias="id")'), ["pay: identity"]),
+    (("ref: str", 'ref: str = "none"'), ["pay: identity"]),
+    (("ref: str", "ref: Annotated[str, AfterValidator(str.lower)] | None"), ["pay: identity"]),
+    (("\n    @property", VALIDATOR % "ref"), ["pay: identity"]),
+    (("\n    @property", MODEL_VALIDATOR % "self.ref = self.ref.lower()"), ["pay: identity"]),
+    (("account: str", "account: UUID"), ["pay: partition"]),
+    (("account: str", "account: str\n    model_config = ConfigDict(str_to_lower=True)"), ["pay: partition"]),
+    ((', identity="ref"', ""), ["pay: identity"]),
+    (('Ignore("at")', 'Ignore("time")'), ["pay: fingerprint"]),
+    (("[:2]", "[:3]"), ["book: partition"]),
+    (("order: str", "order: Annotated[str, AfterValidator(lambda v: v[1:])]"), ["book: partition", "book: entity_id"]),
+    (("d.partition_key", "d.session_id"), ["rate: partition"]),
+    (("[d.subject]", "[]"), ["rate: meaning"]),
+    (("text.strip()", "text.lower()"), ["fee: identity"]),
+    (('"a-"', '"b-"'), ["fee: identity"]),
+    (('BodyField("n")', 'BodyField("m")'), ["fee: identity"]),
+    (('header("bank")', 'header("branch")'), ["fee: partition"]),
+    (('"fees"', '"charges"'), ["fee: source"]),
+    (('name="fee"', 'name="charge"'), ["fee: name"]),
+    (('name="hourly"', 'name="close"'), ["close: name"]),
+    (('"payments", c', '"payments-v2", c'), ["pay: source"]),
+    (('"ledger"', '"books"'), ["book: name"]),
+    (("on_http", "on_webhook"), ["transfer: trigger"]),
+    (NEW_PARAMETER, ["transfer: source"]),
+    (('name="transfer"', 'name="transfer", caller=lambda request: request.url'), ["transfer: caller"]),
+]
+
+
+@pytest.mark.parametrize(("edits", "expected"), CHANGES, ids=[edits[1][-50:] for edits, _ in CHANGES])
+def test_a_changed_key_fails_the_check(cli, edits, expected):
+    edit(*edits)
+    assert changes_of(cli, "--check") == (1, expected)
+
+
+HARMLESS = [
+    ("cents: int", "cents: float\n    note: str"),
+    ("ref: str", "ref: Annotated[str, Field(max_length=9)] | None = None"),
+    ("ref: str", "ref: Region"),
+    ("ref: str", 'ref: Literal["a", "b"]'),
+    ("ref: str", 'reference: str = Field(alias="ref")', 'identity="ref"', 'identity="reference"'),
+    ("\n    @property", VALIDATOR % "cents"),
+    ("\n    @property", MODEL_VALIDATOR % "assert self.cents > 0"),
+    (
+        "def clean(text):\n    return text.strip()",
+        'def clean(x: str) -> str:\n    "Trim."\n    return (x.strip())  # ok',
+    ),
+    ("lambda d: d.partition_key", "key", "def clean", "def key(event):\n    return event.partition_key\ndef clean"),
+    ("async def pay(message: Payment, work): ...", "async def debit(message: Payment, work):\n    return 1"),
+    ("0 0 * * * *", "0 30 * * * *"),
+    (*NEW_PARAMETER, 'name="transfer"', 'name="transfer", renamed_from="accounts/{account}/payments"'),
+]
+
+
+@pytest.mark.parametrize("edits", HARMLESS, ids=[edits[1][-50:] for edits in HARMLESS])
+def test_an_edit_that_keeps_the_keys_passes(cli, edits):
+    before = FILE.read_bytes()
+    edit(*edits)
+    assert (changes_of(cli), FILE.read_bytes()) == ((0, []), before)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [('"payments"', '"v2"'), ('"orders", "ledger"', '"sales", "books"'), ('"rates"', '"prices"')]
+)
+def test_following_the_advice_keeps_the_keys(cli, old, new):
+    edit(old, new)
+    options = [each["remedy"].removeprefix("pass ") for each in cli("topology")[1]["key_changes"]]
+    edit(new, ", ".join([new, *options]))
+    assert options
+    assert changes_of(cli) == (0, [])
+
+
+def test_a_change_is_recorded_only_when_it_is_accepted(cli):
+    edit('"payments", c', '"payments-v2", c')
+    assert changes_of(cli) == changes_of(cli, "--check") == (1, ["pay: source"])
+    assert "payments-v2" in json.loads(FILE.read_text())["queues"]
+    assert changes_of(cli, "--accept-keys") == changes_of(cli, "--check") == (0, [])
+
+
+def test_a_removed_consumer_is_forgotten(cli):
+    edit("@app.on_timer", "# ")
+    assert cli("topology")[1]["changes"] == ["forget the keys of hourly"]
+
+
+@pytest.mark.parametrize(("strict", "code"), [(False, 0), (True, 1)])
+def test_only_a_strict_app_must_record_its_keys(cli, strict, code):
+    content = json.loads(FILE.read_text())
+    del content["deployment"]["keys"]
+    FILE.write_text(json.dumps(content))
+    edit('database="bank"', f'database="bank", strict={strict}')
+    assert cli("topology", "--check")[0] == code
+
+
+@pytest.mark.parametrize("damaged", [[], {"fee": None}, {"fee": {"source": 1}}])
+def test_damaged_records_are_refused(cli, damaged):
+    content = json.loads(FILE.read_text())
+    content["deployment"]["keys"] = damaged
+    FILE.write_text(json.dumps(content))
+    code, result = cli("topology")
+    assert (code, "deployment.keys" in json.dumps(result)) == (2, True)
+
+
+def test_dev_is_told_of_the_change():
+    edit("ref: str", "ref: UUID")
+    command, environment = [sys.executable, "-m", "shared.cli.dev_plan", "ic"], os.environ | {"PYTHONPATH": str(ROOT)}
+    plan = subprocess.run(command, env=environment, capture_output=True, check=True, timeout=60)  # noqa: S603
+    expected = {"    recorded: field ref: str", "    now:      field ref: UUID", "  ic topology --accept-keys"}
+    assert expected < set(json.loads(plan.stdout)["warnings"])
