@@ -8,6 +8,7 @@ redelivered at the same time, the ETag condition keeps reconciliation from overw
 
 import asyncio
 from collections.abc import Iterable
+from datetime import timedelta
 
 from ..clock import Clock, until_done
 from ..config import ConsumerConfig, passed
@@ -23,6 +24,8 @@ __all__ = ["reconcile", "resolve"]
 
 _MOST_UPDATES = 1_000
 """One run updates at most this many claims. Unchanged claims do not count, so every run makes progress."""
+_ORPHANED_AFTER = timedelta(days=1)
+"""The claim of an unknown consumer may belong to another app that shares the container, so that app gets this long."""
 
 
 async def reconcile[M](store: ClaimStore, consumers: Iterable[ConsumerConfig[M]]) -> None:
@@ -41,6 +44,8 @@ async def reconcile[M](store: ClaimStore, consumers: Iterable[ConsumerConfig[M]]
             updates += await _reconcile_claim(store, config, stored, unavailable, errors)
             if updates >= _MOST_UPDATES:
                 break
+        elif config is None:
+            _report_orphan(next(iter(by_name.values())), stored)
     if errors:
         raise ExceptionGroup("Some claims could not be reconciled.", errors)
 
@@ -82,17 +87,27 @@ async def _reconcile_claim[M](
             return False  # Either the message was redelivered, or the next run repeats the look-up.
         except Rejection as error:
             errors.append(error)
+    _report(config, stored, needs_a_person=refusal is not None or any(record.invalid for record in effects.values()))
+    return needs_update
+
+
+def _report_orphan[M](config: ConsumerConfig[M], stored: StoredClaim) -> None:
+    """Report the claim of a consumer that has been renamed or removed, because no delivery will continue it."""
+    if config.clock.now() - stored.claim.until > _ORPHANED_AFTER:
+        _report(config, stored, needs_a_person=True)
+
+
+def _report[M](config: ConsumerConfig[M], stored: StoredClaim, *, needs_a_person: bool) -> None:
     config.hook(
         ClaimLeft(
-            consumer=marker.consumer,
-            source=marker.source,
-            message_id=marker.message_id,
-            key=marker.key,
+            consumer=stored.marker.consumer,
+            source=stored.marker.source,
+            message_id=stored.marker.message_id,
+            key=stored.marker.key,
             seconds=(config.clock.now() - stored.claim.until).total_seconds(),
-            needs_a_person=refusal is not None or any(record.invalid for record in effects.values()),
+            needs_a_person=needs_a_person,
         )
     )
-    return needs_update
 
 
 async def _look_up(effect: Effect | None, key: str, clock: Clock) -> Done | None:

@@ -199,3 +199,13 @@ async def test_what_is_known_needs_nobody_to_resolve_it() -> None:
     with pytest.raises(LookupError, match="has no step"):
         await resolve(bench.memory, "1", await marker_id(bench), "charge", Done("by phone"))
     assert isinstance(await consumer.consume(delivery()), Rejected)
+
+
+async def test_the_claim_of_a_renamed_consumer_is_reported_after_a_day() -> None:
+    bench, provider = Bench(), Provider()
+    await left_behind(bench, provider)
+    renamed = bench.consumer(name="renamed", effects=(Effect(name="charge"),), claims=LEASE)
+    for hours, expected in ((23, []), (2, [("m1", True)])):
+        await bench.clock.sleep(hours * 3600)
+        await reconcile(bench.memory, [renamed])
+        assert told(bench) == expected
