@@ -47,8 +47,8 @@ class ConsumerOptions(TypedDict, total=False):
     costs one extra read, but only for the few kinds of message whose key has changed. Defaults to True; pass False once
     the old markers have expired."""
     meaning: Callable[[Delivery], Sequence[Property]]
-    """A function that returns message properties, such as the subject, to compare along with the body when a message
-    has the id of an earlier one. If they differ, the message is rejected instead of skipped as a duplicate."""
+    """A function that returns message properties to compare along with the body when a message has the id of an earlier
+    one. If they differ, the message is rejected instead of skipped as a duplicate. Defaults to the subject."""
     publishes: Sequence[Destination]
     """The destinations that the handler may publish to, from `app.queue`, `app.topic` or `app.event_hub`. This adds
     a change feed function that sends the committed messages, and a timer that sends any that were missed."""
