@@ -96,7 +96,14 @@ class Recovery[M]:
         elif isinstance(failure, TransientFailure) and failure.is_outage:
             delay, state = self._backoff.delay_after(failure), message.state
             config.hook(
-                Retrying(consumer=config.name, delivery=state.delivery, key=state.digest, cause=failure, delay=delay)
+                Retrying(
+                    consumer=config.name,
+                    delivery=state.delivery,
+                    key=state.digest,
+                    identity=state.identity,
+                    cause=failure,
+                    delay=delay,
+                )
             )
             await config.clock.sleep(delay)
         else:

@@ -13,11 +13,11 @@ from typing import Annotated, Any, Literal, NewType, TypeAliasType, Union, get_a
 from pydantic_core import PydanticUndefined
 
 from ..app.declarations import ConsumerDeclaration, Declarations, Trigger
-from ..app.fields import alternatives
-from ..app.model_fields import ModelField, model_fields, model_validators
+from ..app.model_fields import ModelField, member_types, model_fields, model_validators
 from ..app.renaming import earlier_parameters
 from ..idempotency import Ignore, Include, Versions
 from ..idempotency.identity.selectors import Selector
+from ..idempotency.ordering.versions import whole_partition
 from ..idempotency.serialization import to_json
 from .code_digest import code_digest, source_parts
 
@@ -42,7 +42,9 @@ def _record(consumer: ConsumerDeclaration) -> KeyRecord:
     selectors = {name: options.get(name) for name in _OPTIONS}
     versions = options.get("versions")
     selectors["versions"] = versions.of if isinstance(versions, Versions) else versions
-    if isinstance(versions, Versions) and versions.entity not in (Versions(id).entity, options.get("partition")):
+    levels = partition if isinstance(partition := options.get("partition"), tuple | list) else [partition]
+    partition_fields = [each for each in levels if isinstance(each, str)]  # naming one of them keeps the counter
+    if isinstance(versions, Versions) and versions.entity not in (whole_partition, *partition_fields):
         selectors["versions entity"] = versions.entity
     return record | {name: _selector(consumer, given) for name, given in selectors.items() if given is not None}
 
@@ -67,7 +69,7 @@ def _selector(consumer: ConsumerDeclaration, given: Any) -> str:
 def _field(annotation: Any, path: list[str]) -> Iterator[str]:
     """Describe a field for each type that its owner can have, such as `order.ref: UUID`."""
     name, rest = path[0], path[1:]
-    for owner in alternatives(annotation):
+    for owner in member_types(annotation):
         fields = model_fields(owner) or {}
         if isinstance(member := getattr(owner, name, None), property):
             source = "\n".join(source_parts(member.fget))

@@ -50,7 +50,7 @@ def header(name):
 @app.on_queue("payments", container=accounts, partition="payer.account", identity="ref", fingerprint=Ignore("at"))
 async def pay(message: Payment, work): ...
 
-@app.on_subscription("orders", "ledger", container=accounts, partition="place", entity_id="order")
+@app.on_subscription("orders", "ledger", container=accounts, partition="place", entity_id="order", versions="revision")
 async def book(message: Payment, work): ...
 
 @app.on_event_hub("rates", container=accounts, partition=lambda d: d.partition_key, meaning=lambda d: [d.subject])
@@ -113,6 +113,7 @@ CHANGES = [
     (("account: str", "account: str\n    model_config = ConfigDict(str_to_lower=True)"), ["pay: partition"]),
     ((', identity="ref"', ""), ["pay: identity"]),
     (('Ignore("at")', 'Ignore("time")'), ["pay: fingerprint"]),
+    (('versions="revision"', 'versions=Versions("revision", entity="ref")'), ["book: versions entity"]),
     (("[:2]", "[:3]"), ["book: partition"]),
     (("order: str", "order: Annotated[str, AfterValidator(lambda v: v[1:])]"), ["book: partition", "book: entity_id"]),
     (("d.partition_key", "d.session_id"), ["rate: partition"]),
@@ -152,6 +153,7 @@ HARMLESS = [
     ),
     ("lambda d: d.partition_key", "key", "def clean", "def key(event):\n    return event.partition_key\ndef clean"),
     ("async def pay(message: Payment, work): ...", "async def debit(message: Payment, work):\n    return 1"),
+    ('versions="revision"', 'versions=Versions("revision", entity="place")'),
     ("0 0 * * * *", "0 30 * * * *"),
     (*NEW_PARAMETER, 'name="transfer"', 'name="transfer", renamed_from="accounts/{account}/payments"'),
 ]
@@ -192,7 +194,7 @@ def test_only_a_strict_app_must_record_its_keys(cli, strict, code):
     content = json.loads(FILE.read_text())
     del content["deployment"]["keys"]
     FILE.write_text(json.dumps(content))
-    edit('database="bank"', f'database="bank", strict={strict}')
+    edit('database="bank"', f'database="bank", strict={strict}', ', versions="revision"', "")
     assert cli("topology", "--check")[0] == code
 
 

@@ -18,7 +18,9 @@ def user_id(delivery):
     return delivery.message_id
 
 
-@pytest.fixture(params=[{"entity_id": user_id}, {}], ids=["entity as marker", "inbox marker"])
+@pytest.fixture(
+    params=[{"entity_id": user_id}, {}, {"renamed_from": "old"}], ids=["entity as marker", "inbox marker", "renamed"]
+)
 def harness(request):
     app = IdempotentApp(database="accounts", strict=True)
     users, events = app.container("users", partition_key="/userId"), app.topic("user-events")
