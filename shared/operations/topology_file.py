@@ -4,7 +4,7 @@ import json
 import re
 import shutil
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -36,8 +36,8 @@ class TopologyUpdate:
     """A description of each change. The list is empty if the file is up to date."""
     undeclared: list[str]
     """Entities in the file that the app does not declare. They are kept because other code may use them."""
-    keys: KeyComparison
-    key_updates: list[str]
+    keys: KeyComparison = field(default_factory=lambda: KeyComparison({}, {}, []))
+    key_updates: list[str] = field(default_factory=list)
     """A description of each change to the key records. None of them needs provisioning."""
 
     def write(self) -> None:

@@ -134,13 +134,14 @@ async def test_a_body_of_exactly_the_limit_is_read(bench, size, outcome):
 
 
 async def test_what_is_declared_as_meaning_counts(inbox):
-    """The same id and body under another subject is another message; by default only the body counts."""
+    """The same id and body under another subject is another message, unless `meaning` leaves the subject out."""
     consumer = inbox.consumer(meaning=lambda d: (d.subject,))
     placed, cancelled = (delivery_with(subject) for subject in ("placed", "cancelled"))
     await consumer.consume(placed)
     assert (await consumer.consume(cancelled)).reason is Reason.FINGERPRINT_MISMATCH
-    await inbox.consumer(name="other").consume(placed)
-    assert (await inbox.consumer(name="other").consume(cancelled)).result == {"total": 10}
+    other = inbox.consumer(name="other", meaning=lambda _: ())
+    await other.consume(placed)
+    assert (await other.consume(cancelled)).result == {"total": 10}
 
 
 def delivery_with(subject: str):

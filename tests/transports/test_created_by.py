@@ -19,7 +19,8 @@ def user_id(delivery):
 
 
 @pytest.fixture(
-    params=[{"entity_id": user_id}, {}, {"renamed_from": "old"}], ids=["entity as marker", "inbox marker", "renamed"]
+    params=[{"entity_id": user_id}, {}, {"renamed_from": "old", "name": "signups"}],
+    ids=["entity as marker", "inbox marker", "renamed"],
 )
 def harness(request):
     app = IdempotentApp(database="accounts", strict=True)
