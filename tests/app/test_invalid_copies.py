@@ -10,6 +10,7 @@ from pydantic import AliasPath, BaseModel, ConfigDict, Field, create_model, fiel
 from pydantic.alias_generators import to_camel
 
 from shared.idempotency import Duplicate, Processed, Reason, StoreCall, TransientFailure
+from shared.stores.memory import MemoryStore
 
 from .releases import Releases, deliver, post
 
@@ -152,3 +153,17 @@ async def test_it_is_not_rejected_while_its_marker_cannot_be_read(monkeypatch):
     monkeypatch.setattr(type(releases.store), "read", unavailable)
     with pytest.raises(TransientFailure):
         await deliver(releases.deploy("queue", "in", model=stricter(Plain)), "in")
+
+
+async def test_a_lagging_replica_does_not_hide_the_marker():
+    class Lagging(MemoryStore):
+        async def latest_bookmark(self, partition):
+            return "latest"
+
+        async def read(self, partition, id, *, bookmark=None):
+            return await super().read(partition, id) if bookmark else None
+
+    releases = Releases()
+    releases.store = Lagging("account")
+    await deliver(releases.deploy("queue", "in", model=Plain), "in")
+    assert isinstance(await deliver(releases.deploy("queue", "in", model=stricter(Plain)), "in"), Duplicate)
