@@ -116,7 +116,11 @@ def _check_identity(value: object, *, is_only_part: bool) -> None:
 def _check_field(declaration: ConsumerDeclaration, path: str, use: _Use) -> Iterator[str]:
     if path.startswith("/"):
         raise DeclarationError(f"{use.option}= names a field of the message. Remove the leading slash.")
-    named, types = f"{use.option}={path!r}", declared_types(declaration.message_type, path)
+    try:
+        named, types = f"{use.option}={path!r}", declared_types(declaration.message_type, path)
+    except DeclarationError as error:
+        parameters = ", ".join(declaration.route_parameters)
+        raise DeclarationError(f"{error} The route has: {parameters}." if parameters else str(error)) from None
     if any(each.is_generated for each in types):
         yield (
             f"{named} has a default factory, so each copy of a message that omits the field gets another value, and "

@@ -1,10 +1,10 @@
 """Implements `renamed_from=`: messages from a renamed queue, topic, hub or route keep the keys of its earlier name."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
-from ..idempotency import Delivery
+from ..idempotency import Delivery, DestinationKind
 from .declarations import ROUTE_PARAMETER, ConsumerDeclaration, Trigger
 
 
@@ -19,6 +19,18 @@ def renaming(declaration: ConsumerDeclaration) -> Callable[[Delivery], Delivery]
         new, old = f"http/{new}", f"http/{old}"
     # A CloudEvent names its own source, and a keyless event is numbered by its own hub. Both stay as they are.
     return lambda delivery: replace(delivery, source=old) if delivery.source == new else delivery
+
+
+def unread_queues(consumers: Collection[ConsumerDeclaration]) -> Iterator[str]:
+    """Describe each queue that the app has renamed for its consumer, but still publishes to under the earlier name."""
+    readers = [each for each in consumers if each.trigger is Trigger.QUEUE]
+    published = {to.name for each in consumers for to in each.publishes if to.kind is DestinationKind.QUEUE}
+    for each in readers:
+        if each.key_source in published - {reader.source for reader in readers}:
+            yield (
+                f"The app still publishes to queue {each.key_source!r}, but {each.function_name} now reads "
+                f"{each.source!r}, so those messages would wait unread. Rename the queue in app.queue(...) too."
+            )
 
 
 def earlier_parameters(declaration: ConsumerDeclaration) -> dict[str, str]:

@@ -29,6 +29,7 @@ from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
 from .handles import Container, Dependency, Table
 from .host_settings import invocation_limit
+from .renaming import unread_queues
 from .resources import ModelReader
 from .round_trip import problems_of, problems_of_class
 
@@ -114,6 +115,11 @@ class Runtime:
             if declarations.hand_wired
             else {name: self._consumer(each) for name, each in declarations.consumers.items()}
         )
+        try:
+            for problem in unread_queues(declarations.consumers.values()):
+                self.mistakes.report(problem)
+        except LikelyMistake as error:
+            raise DeclarationError(str(error)) from error
         self.resources = {name: self._resource(each) for name, each in declarations.resources.items()}
 
     @property

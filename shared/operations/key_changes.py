@@ -14,6 +14,7 @@ _REJECTED = "A copy of an earlier message can be rejected as a mismatch."
 _VERSIONS = "An old version can overwrite a newer one."
 _RISKS = {
     "name": f"{_PROCESSED_AGAIN} Versions, sessions and unfinished external calls start afresh.",
+    "effects": "An external call can be repeated for a message that has not committed yet.",
     "fingerprint": _REJECTED,
     "meaning": _REJECTED,
     "versions": _VERSIONS,
@@ -94,13 +95,15 @@ def _changes(
     # Unless `name=` is set, `renamed_from=` restores the name too.
     restored = name if "name" in consumer.options or not is_moved else default_name(old_source or "", consumer.group)
     if restored != old_name:
-        yield KeyChange(function, "name", old_name, name, f"pass name={old_name!r}")
+        yield KeyChange(function, "name", old_name, name, f"pass name={old_name!r} to the decorator")
     for part in dict.fromkeys([*old, *new]):
         before, after = old.get(part), new.get(part)
         if before == after or (is_moved and all("route parameter" in (each or "") for each in (before, after))):
             continue
+        if part == "effects" and (before is None or {*before.split(", ")} < {*(after or "").split(", ")}):
+            continue
         if part == "source" and is_moved:
-            remedy = f"pass renamed_from={before!r}"
+            remedy = f"pass renamed_from={before!r} to the decorator"
         elif part == "trigger":
             remedy = "restore the decorator"
         elif part == "container":

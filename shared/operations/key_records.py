@@ -46,6 +46,8 @@ def _record(consumer: ConsumerDeclaration) -> KeyRecord:
     partition_fields = [each for each in levels if isinstance(each, str)]  # naming one of them keeps the counter
     if isinstance(versions, Versions) and versions.entity not in (whole_partition, *partition_fields):
         selectors["versions entity"] = versions.entity
+    if effects := sorted(each.name for each in consumer.effects if not each.repeatable):
+        record["effects"] = ", ".join(effects)
     return record | {name: _selector(consumer, given) for name, given in selectors.items() if given is not None}
 
 
@@ -121,6 +123,7 @@ def _model_conversions(owner: Any, names: list[str]) -> Iterator[str]:
 
 
 def _settings(field: ModelField) -> Iterator[str]:
-    yield from (name for name in _CONVERSIONS if field.config.get(f"str_{name}"))
+    if "str" in _type(field.info.annotation):
+        yield from (name for name in _CONVERSIONS if field.config.get(f"str_{name}"))
     if field.info.default not in (None, PydanticUndefined):
         yield f"default {json.dumps(to_json(field.info.default), default=str)}"

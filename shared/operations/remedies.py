@@ -8,6 +8,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from ..app import Declared, Service
+from ..app.declarations import default_name
 from ..idempotency import Delivery, IdempotentConsumer, Reason, StoredClaim, read_claim
 from .edits import identity_options, options_for
 from .errors import InvalidRequest, ServiceUnavailable
@@ -102,10 +103,14 @@ async def _claim(
 
 
 def _successor(services: Services, source: FailedMessages, message: FailedMessage) -> Declared | None:
-    """Guess which consumer should now handle a rejected event whose original consumer was removed or renamed.
+    """Guess which consumer should now handle a rejected message whose original consumer was removed or renamed.
 
-    Returns the consumer that now reads the event's hub or HTTP route, or None if there is not exactly one.
+    Returns the consumer that names the message's entity in `renamed_from`, or else the one that now reads the event's
+    hub or HTTP route. Returns None if there is not exactly one.
     """
+    for name, each in services.runtime.declarations.consumers.items():
+        if "renamed_from" in each.options and default_name(each.key_source, each.group) == message.consumer.lstrip("/"):
+            return services.consumers[name]
     readers = [
         each
         for each in services.consumers.values()

@@ -11,7 +11,6 @@ from typing import Any, cast
 
 from ..idempotency import Clock, Delete, Document, Operation, Place, Unsent, Upsert
 from ..idempotency.documents.ids import document_id, is_reserved
-from ..idempotency.markers.claims import CLAIMED_UNTIL
 from ..idempotency.markers.marker import FIELD, MARKER_PREFIX
 from ..idempotency.markers.tombstones import is_tombstone
 from ..idempotency.partition_key import PartitionKey
@@ -141,7 +140,7 @@ class GatedStore:
             return f"a message to {message.destination}"
         if body := business_fields(Document(operation.id, operation.body, "")):
             return f"{operation.id!r} = {show({name: value for name, value in body.items() if name != 'id'})}"
-        return "its claim" if CLAIMED_UNTIL in operation.body else _name(operation.id)
+        return "its claim" if "claim" in operation.body.get(FIELD, ()) else _name(operation.id)
 
 
 class GatedTable(Unindexed, GatedStore):

@@ -1,10 +1,15 @@
 """With `renamed_from=`, a renamed source keeps its markers, versions and claims."""
 
-import pytest
+from datetime import UTC, datetime
+from types import SimpleNamespace
 
-from shared.app import DeclarationError
+import pytest
+from pydantic import create_model
+
+from shared.app import DeclarationError, IdempotentApp, Runtime
 from shared.idempotency import Delivery, Duplicate, Effect, Processed, Stale, TransientFailure, Versions
 from shared.operations.identification import key_of
+from shared.operations.remedies import next_step
 
 from .releases import Releases, deliver, post
 
@@ -106,3 +111,37 @@ def test_operator_commands_compute_the_same_key():
 def test_the_earlier_name_must_be_one_string(value):
     with pytest.raises(DeclarationError, match="renamed_from="):
         Releases().deploy("queue", "new", renamed_from=value)
+
+
+def test_publishing_to_the_earlier_queue_is_reported():
+    app = IdempotentApp(database="bank", strict=True)
+    options = {"container": app.container("accounts", partition_key="/account"), "partition": "account"}
+
+    async def handle(message: dict, work): ...
+
+    app.on_queue("approvals", function_name="approve", publishes=[app.queue("payouts")], **options)(handle)
+    with pytest.raises(DeclarationError, match="still publishes to queue 'payouts'"):
+        app.on_queue("payouts-v2", renamed_from="payouts", **options)(handle)
+
+
+def test_a_half_renamed_parameter_is_explained():
+    with pytest.raises(DeclarationError, match="The route has: account_id"):
+        Releases().deploy("http", "accounts/{account_id}", model=create_model("Payment", cents=int))
+
+
+async def test_a_dead_letter_of_the_earlier_queue_is_resubmitted_to_the_renamed_one():
+    app = IdempotentApp(database="bank")
+
+    @app.on_queue("new", renamed_from="old", container=app.container("a", partition_key="/a"), partition="a")
+    async def handle(message: dict, work): ...
+
+    runtime = Runtime(app, {})
+    message = SimpleNamespace(
+        name="/old:2", consumer="/old", source="old", reason="Refused", gap=None, since=datetime.now(UTC)
+    )
+    services, source = (
+        SimpleNamespace(runtime=runtime, consumers=runtime.consumers),
+        SimpleNamespace(command="dead-letters"),
+    )
+    step = await next_step(services, source, message)
+    assert step.arguments[:5] == ("dead-letters", "resubmit", "/old:2", "--to", "old")

@@ -15,13 +15,14 @@ APP = """
 import enum, functools, json, os
 from typing import Annotated, Literal
 from uuid import UUID
-from idempotent_consumers import BodyField, Ignore, Versions
+from idempotent_consumers import BodyField, Effect, Ignore, Versions
 from idempotent_consumers.app import IdempotentApp
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, field_validator, model_validator
 
 app = IdempotentApp(database="bank")
 accounts = app.container("accounts", partition_key="/account")
 PREFIX = "a-"
+EFFECTS = [Effect(name="pay")]
 Region = enum.StrEnum("Region", "eu us")
 
 class Payer(BaseModel):
@@ -59,7 +60,8 @@ async def rate(message: dict, work): ...
 @app.on_queue("fees", name="fee", container=accounts, partition=header("bank"), identity=(rate_id, BodyField("n")))
 async def fee(message: dict, work): ...
 
-@app.on_http("accounts/{account}/payments", name="transfer", container=accounts, partition="account")
+@app.on_http("accounts/{account}/payments", name="transfer", container=accounts, effects=EFFECTS,
+             partition="account")
 async def transfer(message: dict, work): ...
 
 @app.on_timer("0 0 * * * *", name="hourly", container=accounts, parse=lambda d: d)
@@ -123,6 +125,7 @@ CHANGES = [
     (('BodyField("n")', 'BodyField("m")'), ["fee: identity"]),
     (('header("bank")', 'header("branch")'), ["fee: partition"]),
     (('"fees"', '"charges"'), ["fee: source"]),
+    (('Effect(name="pay")', 'Effect(name="payout")'), ["transfer: effects"]),
     (('name="fee"', 'name="charge"'), ["fee: name"]),
     (('name="hourly"', 'name="close"'), ["close: name"]),
     (('"payments", c', '"payments-v2", c'), ["pay: source"]),
@@ -171,7 +174,7 @@ def test_an_edit_that_keeps_the_keys_passes(cli, edits):
 )
 def test_following_the_advice_keeps_the_keys(cli, old, new):
     edit(old, new)
-    options = [each["remedy"].removeprefix("pass ") for each in cli("topology")[1]["key_changes"]]
+    options = [each["remedy"].split()[1] for each in cli("topology")[1]["key_changes"]]
     edit(new, ", ".join([new, *options]))
     assert options
     assert changes_of(cli) == (0, [])
@@ -182,6 +185,12 @@ def test_a_change_is_recorded_only_when_it_is_accepted(cli):
     assert changes_of(cli) == changes_of(cli, "--check") == (1, ["pay: source"])
     assert "payments-v2" in json.loads(FILE.read_text())["queues"]
     assert changes_of(cli, "--accept-keys") == changes_of(cli, "--check") == (0, [])
+
+
+def test_an_added_effect_is_recorded_without_an_alarm(cli):
+    edit('Effect(name="pay")', 'Effect(name="pay"), Effect(name="mail")')
+    assert changes_of(cli) == (0, [])
+    assert json.loads(FILE.read_text())["deployment"]["keys"]["transfer"]["effects"] == "mail, pay"
 
 
 def test_a_removed_consumer_is_forgotten(cli):

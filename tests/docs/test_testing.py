@@ -18,7 +18,7 @@ async def test_documented_write_skew_report_matches_the_real_output():
     ("correct", "wrong"),
     [
         ('not current or current["revision"] < message["revision"]', "True"),
-        ('work.effect("mail", mailer.value.send)', "mailer.value.send()"),
+        ('work.effect("mail", mailer.value.send, request=message)', "mailer.value.send()"),
     ],
 )
 async def test_the_documented_invariant_finds_both_mistakes(correct, wrong):
