@@ -82,7 +82,10 @@ async def python(folder, *arguments, code=0, **settings):
 
 
 def provisioned(folder):
-    return json.loads((folder / "topology.json").read_text())
+    """Return topology.json without the record of the consumers' keys, which the templates do not read."""
+    content = json.loads((folder / "topology.json").read_text())
+    content.get("deployment", {}).pop("keys", None)
+    return content
 
 
 async def eventually(read):
@@ -196,6 +199,8 @@ async def test_the_unchanged_entry_point_passes_the_provisioning_check(fork):
 
 async def test_an_old_topology_that_was_never_edited_passes_the_provisioning_check(fork):
     write_files(fork, {OLD_TOPOLOGY: files_of("69464a0")[OLD_TOPOLOGY]})
+    assert "record the keys of place_order" in await python(fork, "-c", HOOK)
+    assert provisioned(fork) == provisioned(ROOT)
     assert "up to date" in await python(fork, "-c", HOOK)
 
 
