@@ -4,6 +4,7 @@ import functools
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
+from decimal import Decimal
 from math import ceil
 from typing import Any
 
@@ -41,10 +42,10 @@ from ..transports.webhooks import WebhookConsumer
 from .context import Scope
 from .declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
-from .fields import MessageReader
+from .fields import MessageReader, field_types
 from .model_fields import valid_part
 from .options import Selector
-from .parsing import body_parser, describe, json_body
+from .parsing import body_parser, describe, json_body, key_parser
 from .producers import consumer_values, transport_values
 from .renaming import renaming
 from .topology import Queue, Subscription, Topology
@@ -187,7 +188,7 @@ class ConsumerFactory:
             raise DeclarationError(f"Replace {given!r} with the name of a field, or a function of the Delivery.")
         if given in declaration.route_parameters:
             return lambda delivery: delivery.properties.get(given)
-        read = reader.field(given)
+        read = reader.field(given, _key_parser(declaration, given))
 
         def select(delivery: Delivery) -> object:
             if (value := read(delivery)) == _MASKED_SECRET:
@@ -265,6 +266,14 @@ def _parser(declaration: ConsumerDeclaration) -> Callable[[Delivery], Any]:
         return Occurrence.of
     parse = body_parser(declaration.message_type)
     return lambda delivery: parse(delivery.body)
+
+
+def _key_parser(declaration: ConsumerDeclaration, path: str) -> Callable[[bytes], Any] | None:
+    """A field needs its own parser only if it can hold a decimal. The type of a property is unknown, so it can."""
+    message_type = declaration.message_type
+    if "parse" in declaration.options or message_type in (Delivery, Occurrence):
+        return None
+    return key_parser(message_type) if {Decimal, Any} & {*field_types(message_type, path)} else None
 
 
 def _parse_with(parse: Callable[[Delivery], Any], message_type: Any, delivery: Delivery) -> Any:

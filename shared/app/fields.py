@@ -33,12 +33,15 @@ class MessageReader:
 
     def __init__(self, parse: Callable[[Delivery], Any]) -> None:
         self._parse = parse
-        self._paths: set[str] = set()
+        self._paths: dict[str, Callable[[bytes], Any] | None] = {}
         self._parsed: dict[int, _Parsed] = {}
 
-    def field(self, path: str) -> Callable[[Delivery], object]:
-        """Return a function that reads a field by its dotted path. A missing field reads as None."""
-        self._paths.add(path)
+    def field(self, path: str, parse_body: Callable[[bytes], Any] | None = None) -> Callable[[Delivery], object]:
+        """Return a function that reads a field by its dotted path. A missing field reads as None.
+
+        With `parse_body`, the field is taken from that function's result instead of the handler's message.
+        """
+        self._paths[path] = parse_body
         return lambda delivery: self._read(delivery).fields[path]
 
     def parse(self, delivery: Delivery) -> Any:
@@ -49,15 +52,19 @@ class MessageReader:
     def copy_with_fields(self, delivery: Delivery, message: object) -> Delivery:
         """Return a copy of a delivery whose fields are read from `message`. `parse` still parses the copy's body."""
         copy = dataclasses.replace(delivery)
-        self._remember(copy, message).unused.clear()
+        self._remember(copy, {path: _value(message, path) for path in self._paths}, [])
         return copy
 
     def _read(self, delivery: Delivery) -> _Parsed:
-        return self._parsed.get(id(delivery)) or self._remember(delivery, self._parse(delivery))
+        if (parsed := self._parsed.get(id(delivery))) is not None:
+            return parsed
+        message = self._parse(delivery)
+        fields = {path: _value(own(delivery.body) if own else message, path) for path, own in self._paths.items()}
+        return self._remember(delivery, fields, [message])
 
-    def _remember(self, delivery: Delivery, message: object) -> _Parsed:
-        key, fields = id(delivery), {path: _value(message, path) for path in self._paths}
-        self._parsed[key] = _Parsed(fields, [message], weakref.ref(delivery, lambda _: self._parsed.pop(key, None)))
+    def _remember(self, delivery: Delivery, fields: dict[str, object], unused: list[object]) -> _Parsed:
+        key = id(delivery)
+        self._parsed[key] = _Parsed(fields, unused, weakref.ref(delivery, lambda _: self._parsed.pop(key, None)))
         return self._parsed[key]
 
 

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterator, Mapping
+from decimal import Decimal
 from functools import cache
 from typing import Any, get_args
 
@@ -66,6 +67,32 @@ def json_validator(adapter: TypeAdapter[Any]) -> Callable[[bytes], Any]:
     # A strict model accepts dates, UUIDs and decimals as strings only in pydantic's JSON mode.
     quote = DecimalQuoter(Schema(adapter.core_schema)).quote if exact else lambda content: content
     return lambda body: adapter.validate_json(json.dumps(quote(json_body(body, parse_float))))
+
+
+@cache
+def key_parser(message_type: Any) -> Callable[[bytes], Any] | None:
+    """Return a parser for the decimals in keys, if `body_parser` would give them another text than stored keys have.
+
+    Version 0.2 read a number in a model with a strict field as a float, so the key of `1.10` is `1.1`.
+    """
+    adapter = TypeAdapter(message_type)
+    adapter.rebuild()
+    nodes = list(_nodes(adapter.core_schema))
+    if not (any(node.get("type") == "decimal" for node in nodes) and any(node.get("strict") is True for node in nodes)):
+        return None
+
+    def parse(body: bytes) -> Any:
+        try:
+            return adapter.validate_json(json.dumps(json_body(body, _float_or_digits)))
+        except ValidationError:  # That version rejected the message, so it has no stored key.
+            return body_parser(message_type)(body)
+
+    return parse
+
+
+def _float_or_digits(text: str) -> float | str:
+    number = finite_float(text)
+    return number if Decimal(repr(number)) == Decimal(text) else str(Decimal(text))
 
 
 def json_body(body: bytes, parse_float: Callable[[str], object] = finite_float) -> Any:

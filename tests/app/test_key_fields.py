@@ -243,3 +243,25 @@ def test_a_pydantic_v1_model_inside_the_message_is_reported():
         message_type = message_with(list[Old] | None)
     [report] = app_for(message_type, strict=False).runtime.mistakes.reported
     assert "Old is a pydantic.v1 model" in report
+
+
+@pytest.mark.parametrize("field", ["price", "label"])
+@pytest.mark.parametrize(
+    ("number", "key"), [("1.10", "1.1"), ('"1.10"', "1.10"), ("0.12345678901234567890", "0.12345678901234567890")]
+)
+async def test_a_decimal_in_a_strict_model_keeps_its_released_key(field, number, key):
+    class Quote(BaseModel, strict=True):
+        price: Decimal
+
+        @property
+        def label(self):
+            return str(self.price)
+
+    app = IdempotentApp(database="d")
+
+    @app.on_queue("q", container=app.container("c", partition_key="/p"), partition=field, identity=field)
+    async def quote(message: Quote, work):
+        return [work.origin.partition, work.origin.key.text, message.price]
+
+    outcome = await Harness(app).send("q", b'{"price": %b}' % number.encode())
+    assert outcome == Processed([key, key, number.strip('"')])
