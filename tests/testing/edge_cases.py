@@ -55,8 +55,10 @@ def post(path="act", key=None, **body):
 
 
 def same_id(to):
+    """The messages share a partition key, because otherwise their order is not promised."""
     ids = {"first": "one", "second": "one", "last": "other"}
-    return publish(*({"to": to, "id": id, "message_id": f"same id to {to}:{each}"} for id, each in ids.items()))
+    common = {"to": to, "partition_key": "all"}
+    return publish(*(common | {"id": id, "message_id": f"same id to {to}:{each}"} for id, each in ids.items()))
 
 
 SENT = {"done": 1, "received": 1}

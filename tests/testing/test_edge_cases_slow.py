@@ -88,8 +88,11 @@ class Client:
 
 
 def has_started(name, observed):
-    """Return whether a case that continues after the window has finished its first part."""
-    return not CASES[name].later or observed["documents"].keys() >= CASES[name].documents.keys() - {"last"}
+    """Return whether a case has done everything that must happen before the broker's clock is advanced."""
+    case = CASES[name]
+    if case.later:
+        return observed["documents"].keys() >= case.documents.keys() - {"last"}
+    return name == "a delayed message" or observed == case.expected
 
 
 def event(message):
