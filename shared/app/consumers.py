@@ -25,12 +25,10 @@ from ..idempotency import (
     Malformed,
     Occurrence,
     RetentionWindow,
-    UnitOfWork,
     Versions,
 )
 from ..idempotency.mistakes import Mistakes
 from ..idempotency.ordering.versions import entity_name, whole_partition
-from ..idempotency.serialization import to_json
 from ..telemetry import Telemetry
 from ..transports.event_hubs import StreamConsumer
 from ..transports.http import HttpConsumer
@@ -43,6 +41,7 @@ from .context import Scope
 from .declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
 from .fields import MessageReader, field_types
+from .handlers import handler_values
 from .model_fields import valid_part
 from .options import Selector
 from .parsing import body_parser, describe, json_body, key_parser
@@ -120,14 +119,10 @@ class ConsumerFactory:
         return _construct(
             IdempotentConsumer,
             values,
-            handler=self.scope.bind(_returning_json(declaration.handler, self.mistakes)),
+            **handler_values(declaration, self.scope, self.mistakes),
             placement=EntityAsMarker(select(entity_id), retention) if entity_id else InboxMarker(retention),
             entity_markers=declaration.container.name in self.entity_containers,
             publishes=tuple(map(self.destination, declaration.publishes)),
-            effects=tuple(
-                replace(effect, look_up=self.scope.bind(effect.look_up)) if effect.look_up else effect
-                for effect in declaration.effects
-            ),
             versions=self._versions(declaration, select),
             line=self._line(declaration),
             renamed=renaming(declaration),
@@ -304,14 +299,6 @@ def _levels(partition: Any) -> Sequence[Any]:
 def _partition(select: Callable[[Selector], _Select], given: Selector | tuple[Selector, ...]) -> _Select:
     levels = [select(each) for each in _levels(given)]
     return levels[0] if len(levels) == 1 else lambda delivery: tuple(level(delivery) for level in levels)
-
-
-def _returning_json(handler: Callable[..., Any], mistakes: Mistakes) -> Callable[..., Any]:
-    @functools.wraps(handler)
-    async def handle(message: object, work: UnitOfWork) -> Any:
-        return to_json(await handler(message, work), mistakes.check_result)
-
-    return handle
 
 
 def _fields(cls: Any) -> set[str]:

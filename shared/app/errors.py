@@ -10,3 +10,8 @@ class DeclarationError(ValueError):
 
 class SettingsError(Exception):
     """App settings are missing or invalid. The message names each setting and never includes a value."""
+
+
+def require(condition: object, message: str) -> None:
+    if not condition:
+        raise DeclarationError(message)

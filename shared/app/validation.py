@@ -6,18 +6,18 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from datetime import timedelta
 from difflib import get_close_matches
-from types import SimpleNamespace
-from typing import Any, get_args, get_type_hints
+from typing import Any, get_args
 
 from azure.functions.decorators.function_app import FunctionBuilder
 from pydantic import PydanticUserError
 
-from ..idempotency import Delivery, Destination, Effect, Include, Occurrence, UnitOfWork
+from ..idempotency import Delivery, Destination, Effect, Include, Occurrence
 from . import options as accepted
 from .declarations import ROUTE_PARAMETER, SOURCE_KINDS, ConsumerDeclaration, Trigger, default_name
-from .errors import DeclarationError
+from .errors import DeclarationError, require
 from .fields import FieldType, alternatives
 from .fingerprints import check_included
+from .handlers import handler_types
 from .handles import Container, Table
 from .key_fields import check_key_fields
 from .parsing import body_parser
@@ -52,12 +52,12 @@ def declare(
     trigger: Trigger, source: str | Destination, group: str, handler: Callable[..., Any], options: Mapping[str, Any]
 ) -> ConsumerDeclaration:
     """Validate a decorator's arguments and return the consumer's declaration. Raises `DeclarationError`."""
-    _require(not isinstance(handler, FunctionBuilder), SDK_DECORATOR)
+    require(not isinstance(handler, FunctionBuilder), SDK_DECORATOR)
     _check_options(trigger, options)
     if isinstance(source, Destination):
-        _require(source.kind is SOURCE_KINDS.get(trigger), f"Use the decorator for the {source.kind} {source.name!r}.")
+        require(source.kind is SOURCE_KINDS.get(trigger), f"Use the decorator for the {source.kind} {source.name!r}.")
         source = source.name
-    message_type, result_type = _handler_types(handler, options)
+    message_type, result_type = handler_types(handler, options)
     declaration = ConsumerDeclaration(
         name=options.get("name", default_name(options.get("renamed_from", source), group)),
         function_name=options.get("function_name", getattr(handler, "__name__", "")),
@@ -70,7 +70,7 @@ def declare(
         result_type=result_type,
         options=options,
     )
-    _require(
+    require(
         _FUNCTION_NAME.fullmatch(declaration.function_name),
         f"{declaration.function_name!r} is not a valid Azure function name. "
         "Pass function_name= with a letter followed by letters, digits, - or _.",
@@ -88,7 +88,7 @@ def check_distinct(consumers: Iterable[ConsumerDeclaration]) -> None:
     functions: set[str] = set()
     readers: dict[tuple[str, ...], ConsumerDeclaration] = {}
     for each in consumers:
-        _require(
+        require(
             each.function_name.casefold() not in functions,
             f"Two functions are named {each.function_name!r}. Rename one handler, or pass function_name=.",
         )
@@ -96,16 +96,11 @@ def check_distinct(consumers: Iterable[ConsumerDeclaration]) -> None:
         source = ROUTE_PARAMETER.sub(lambda found: found[0].replace(found[1], "", 1), each.source).casefold()
         for channel in () if each.trigger is Trigger.TIMER else each.methods or (each.trigger,):
             first = readers.setdefault((channel, source, each.group.casefold()), each)
-            _require(
+            require(
                 first is each,
                 f"{first.function_name} and {each.function_name} both read {each.source!r}, so a copy of a message "
                 "could be processed by each. Give each its own queue, subscription, consumer group or route.",
             )
-
-
-def _require(condition: object, message: str) -> None:
-    if not condition:
-        raise DeclarationError(message)
 
 
 def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
@@ -113,96 +108,56 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
     for name in options.keys() - known.keys():
         choices = get_close_matches(name, known) or sorted(known)
         raise DeclarationError(f"Unknown option {name}=. Use one of: {', '.join(choices)}.")
-    _require(isinstance(options.get("container"), Container), "Pass container=app.container(name, partition_key=...).")
+    require(isinstance(options.get("container"), Container), "Pass container=app.container(name, partition_key=...).")
     for name, needed in {"publishes": "a change feed", "effects": "an index to find in-doubt calls"}.items():
-        _require(
+        require(
             not (options.get(name) and isinstance(options["container"], Table)),
             f"{name}= needs {needed}, which Table storage does not have. Use app.container(...), or remove {name}=.",
         )
     if trigger is Trigger.TIMER:
-        _require("name" in options, "Pass name=. It identifies the timer's runs even if the schedule changes.")
+        require("name" in options, "Pass name=. It identifies the timer's runs even if the schedule changes.")
     else:
-        _require("partition" in options, "Pass partition=: a field of the message, or a function of the Delivery.")
+        require("partition" in options, "Pass partition=: a field of the message, or a function of the Delivery.")
     for name, kind in _LISTS.items():
         value = options.get(name, ())
         items = {"publishes": "app.topic(...)", "effects": "Effect(...)"}.get(name, '"..."')
         is_list = isinstance(value, Collection) and not isinstance(value, str)
-        _require(is_list and all(isinstance(each, kind) for each in value), f"Pass a list: {name}=[{items}].")
+        require(is_list and all(isinstance(each, kind) for each in value), f"Pass a list: {name}=[{items}].")
     for name in ("parse", "fingerprint", "meaning", "respond"):
-        _require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
-    _require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
+        require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
+    require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
     earlier = options.get("renamed_from", "none")
-    _require(earlier and isinstance(earlier, str), "Pass renamed_from= as the earlier name or route, in a string.")
-    _require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")
-    _require(
+    require(earlier and isinstance(earlier, str), "Pass renamed_from= as the earlier name or route, in a string.")
+    require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")
+    require(
         not (options.get("effects") and "entity_id" in options),
         "effects= needs a marker before the entity exists, so it cannot be combined with entity_id=. Remove one.",
     )
-    _require(not {"due", "every"} <= options.keys(), "every= has no effect with due=. Remove one.")
+    require(not {"due", "every"} <= options.keys(), "every= has no effect with due=. Remove one.")
 
 
 def _check_source(declaration: ConsumerDeclaration) -> None:
     source = declaration.source
     if declaration.trigger is Trigger.TIMER:
-        _require(
+        require(
             len(source.split()) in (5, 6) or re.fullmatch(r"%.+%|[0-9.]+:[0-9:.]+", source),
             f"{source!r} is not a schedule. Use an NCRONTAB expression, such as '0 0 * * * *'.",
         )
     elif declaration.trigger in (Trigger.HTTP, Trigger.WEBHOOK):
-        _require(source and not source.startswith("/"), "Write the route without a leading slash, such as 'orders'.")
-        _require(
+        require(source and not source.startswith("/"), "Write the route without a leading slash, such as 'orders'.")
+        require(
             declaration.methods and set(declaration.methods) <= {"POST", "PUT", "PATCH", "DELETE", "GET", "OPTIONS"},
             "Pass methods= with POST, PUT, PATCH or DELETE.",
         )
     else:
-        _require("%" not in source, "Binding expressions are not supported. Pass the entity's name.")
-
-
-def _handler_types(handler: Callable[..., Any], options: Mapping[str, Any]) -> tuple[Any, Any]:
-    latest_state = bool(options.get("latest_state"))
-    form = "def handler(message) -> State" if latest_state else "async def handler(message, work)"
-    _require(inspect.iscoroutinefunction(handler) != latest_state, f"Define the handler as `{form}`.")
-    signature = inspect.signature(handler)
-    try:
-        signature.bind(*range(1 if latest_state else 2))
-    except TypeError:
-        raise DeclarationError(f"The handler has the wrong parameters. Define it as `{form}`.") from None
-    first = next(iter(signature.parameters.values()))
-    message = first.annotation
-    _require(
-        _resolve(message, handler) is not UnitOfWork and not (first.name == "work" and message is signature.empty),
-        f"The handler's parameters are swapped: the message comes first. Define it as `{form}`.",
-    )
-    _require(
-        message is not signature.empty or "parse" in options,
-        "Annotate the first parameter with a pydantic model, a dataclass, dict, str or bytes (Occurrence for a timer).",
-    )
-    try:
-        result = _resolve(signature.return_annotation, handler)
-    except DeclarationError:  # the return type is needed only for the OpenAPI document
-        result = Any
-    return _resolve(message, handler), result
-
-
-def _resolve(annotation: Any, handler: Callable[..., Any]) -> Any:
-    """Evaluate one of the handler's type annotations.
-
-    Evaluating them all at once could fail, because the others may name types that are imported only for type checking.
-    """
-    if annotation is inspect.Signature.empty:
-        return Any
-    namespace = getattr(inspect.unwrap(getattr(handler, "func", handler)), "__globals__", {})
-    try:
-        return get_type_hints(SimpleNamespace(__annotations__={"it": annotation}), namespace, include_extras=True)["it"]
-    except NameError as error:
-        raise DeclarationError(f"Define or import {error.name} at module level, above the handler.") from None
+        require("%" not in source, "Binding expressions are not supported. Pass the entity's name.")
 
 
 def _check_message(declaration: ConsumerDeclaration) -> None:
     message_type, options = declaration.message_type, declaration.options
     if "parse" not in options and message_type is not Delivery:
         if declaration.trigger is Trigger.TIMER:
-            _require(message_type is Occurrence, "A timer has no body. Annotate the first parameter with Occurrence.")
+            require(message_type is Occurrence, "A timer has no body. Annotate the first parameter with Occurrence.")
         try:
             body_parser(message_type)
         except (PydanticUserError, NameError) as error:
