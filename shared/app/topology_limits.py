@@ -94,11 +94,15 @@ type MaxDeliveryCount = Annotated[int, Field(strict=True, ge=1, le=2000)]
 type PartitionCount = Annotated[int, Field(strict=True, ge=1, le=32)]
 
 
+_APP_SETTING = re.compile(r"%[^%\s]+%")
+
+
 def _name(pattern: str, expected: str) -> AfterValidator:
+    """Check a name. The value of a `%NAME%` expression is not known here, so only the text around it is checked."""
     usable = re.compile(pattern)
 
     def check(name: str) -> str:
-        if not usable.fullmatch(name):
+        if not usable.fullmatch(_APP_SETTING.sub("any", name)):
             raise PydanticCustomError("name", f"Input should be {expected}")
         return name
 

@@ -224,6 +224,14 @@ def test_entity_names_are_accepted_up_to_the_maximum_length(kind: str) -> None:
     assert len(errors_of(renamed(kind, "x" * (ENTITIES[kind] + 1)))) == 1
 
 
+@pytest.mark.parametrize("kind", [*ENTITIES, "containers"])
+def test_a_name_can_come_from_an_app_setting(kind: str) -> None:
+    for name in ("%Orders%", "%Shop:Prefix%-orders", "%A%%B%"):
+        assert errors_of(renamed(kind, name)) == {}
+    assert len(errors_of(renamed(kind, "%Orders%?"))) == 1
+    assert errors_of({"database": "%Database%", "tables": {"%T%": {"partitionKeyPath": "/key"}}}) == {}
+
+
 @pytest.mark.parametrize(("kind", "accepted"), [("queues", True), ("topics", True), ("eventHubs", False)])
 def test_only_queue_and_topic_names_may_contain_a_slash(kind: str, accepted: bool) -> None:
     assert (errors_of(renamed(kind, "shop/orders")) == {}) is accepted
