@@ -107,14 +107,59 @@ var abbreviations = loadJsonContent('abbreviations.json')
 var token = toLower(uniqueString(subscription().id, environmentName, location))
 var tags = { 'azd-env-name': environmentName }
 
-var queues = items(topology.?queues ?? {})
-var topics = items(topology.?topics ?? {})
-var hubs = items(topology.?eventHubs ?? {})
-var containers = items(topology.?containers ?? {})
-var tables = items(topology.?tables ?? {})
 var relays = topology.?deployment.?relays ?? []
 var httpConsumers = topology.?deployment.?httpConsumers ?? []
-var aliasedVariables = empty(paymentsUrl) ? {} : { PaymentsUrl: paymentsUrl }
+
+var givenSettings = union(empty(paymentsUrl) ? {} : { PaymentsUrl: paymentsUrl }, empty(appVariables) ? {} : base64ToJson(appVariables))
+var declaredSettings = items(topology.?deployment.?appSettings ?? {})
+var customSettings = toObject(declaredSettings, setting => setting.key, setting => givenSettings[?setting.key] ?? setting.value.?default ?? '')
+
+// If an app setting has no value, disable the functions in its requiredBy list. Their messages then wait in the queue
+// instead of failing until they are dead-lettered.
+var unset = filter(declaredSettings, setting => !contains(givenSettings, setting.key))
+var disabled = union(flatten(map(unset, setting => setting.value.?requiredBy ?? [])), [])
+var disableSettings = toObject(disabled, one => 'AzureWebJobs.${one}.Disabled', one => 'true')
+
+var declared = {
+  queues: items(topology.?queues ?? {})
+  topics: items(topology.?topics ?? {})
+  hubs: items(topology.?eventHubs ?? {})
+  containers: items(topology.?containers ?? {})
+  tables: items(topology.?tables ?? {})
+}
+var database = topology.?database ?? ''
+var leaseContainer = topology.?leaseContainer ?? 'leases'
+var declaredNames = union(
+  [database, leaseContainer],
+  map(flatten(map(items(declared), section => section.value)), entry => entry.key),
+  flatten(map(declared.topics, topic => map(items(topic.value.?subscriptions ?? {}), entry => entry.key))),
+  flatten(map(declared.hubs, hub => hub.value.?consumerGroups ?? []))
+)
+
+// A name can contain %Setting%. Splitting it at the percent signs leaves the settings at the odd positions. A setting
+// without a value is not in nameSettings, so the deployment fails with its name. The keys of resolvedNames are encoded,
+// because Resource Manager ignores the case of keys.
+var nameSettings = toObject(filter(items(customSettings), setting => !empty(setting.value)), setting => setting.key, setting => setting.value)
+var nameParts = filter(map(declaredNames, name => split(name, '%')), parts => length(parts) > 1 && length(parts) % 2 == 1)
+var resolvedNames = toObject(nameParts, parts => base64(join(parts, '%')), parts => join(map(range(0, length(parts)), i => i % 2 == 0 ? parts[i] : nameSettings[replace(parts[i], ':', '__')]), ''))
+
+var queues = map(declared.queues, queue => { key: resolvedNames[?base64(queue.key)] ?? queue.key, value: queue.value })
+var topics = map(declared.topics, topic => {
+  key: resolvedNames[?base64(topic.key)] ?? topic.key
+  value: shallowMerge([
+    topic.value
+    { subscriptions: toObject(items(topic.value.?subscriptions ?? {}), one => resolvedNames[?base64(one.key)] ?? one.key, one => one.value) }
+  ])
+})
+var hubs = map(declared.hubs, hub => {
+  key: resolvedNames[?base64(hub.key)] ?? hub.key
+  value: shallowMerge([
+    hub.value
+    { consumerGroups: map(hub.value.?consumerGroups ?? [], one => resolvedNames[?base64(one)] ?? one) }
+  ])
+})
+var containers = map(declared.containers, one => { key: resolvedNames[?base64(one.key)] ?? one.key, value: one.value })
+var tables = map(declared.tables, table => resolvedNames[?base64(table.key)] ?? table.key)
 
 // These flags say which services the app uses. An unused service is not created, and neither are its roles, settings,
 // endpoints and alerts.
@@ -158,7 +203,7 @@ module storage 'modules/storage.bicep' = {
   scope: group
   params: {
     name: '${abbreviations.storageAccount}${token}'
-    tableNames: map(tables, table => table.key)
+    tableNames: tables
     lock: lockDatabase && !empty(tables)
     zoneRedundant: zoneRedundant
     workspaceId: monitoring.outputs.workspaceId
@@ -200,9 +245,9 @@ module cosmos 'modules/cosmos.bicep' = if (uses.cosmos) {
   scope: group
   params: {
     name: '${abbreviations.cosmosAccount}${token}'
-    databaseName: topology.?database ?? ''
+    databaseName: resolvedNames[?base64(database)] ?? database
     containers: containers
-    leaseContainer: topology.?leaseContainer ?? 'leases'
+    leaseContainer: resolvedNames[?base64(leaseContainer)] ?? leaseContainer
     withLeases: uses.outbox
     maxThroughput: cosmosMaxThroughput
     zoneRedundant: zoneRedundant
@@ -303,8 +348,7 @@ module functionApp 'modules/function-app.bicep' = {
     componentConnectionString: monitoring.outputs.connectionString
     connectionNames: topology.?deployment.?connections ?? {}
     alwaysReady: trial ? [] : relays
-    appSettings: items(topology.?deployment.?appSettings ?? {})
-    appVariables: union(aliasedVariables, empty(appVariables) ? {} : base64ToJson(appVariables))
+    encodedSettings: base64(string(union(disableSettings, customSettings)))
     subnetId: privateNetworking ? privateNetwork!.outputs.appSubnetId : ''
     location: location
     tags: tags
@@ -341,7 +385,14 @@ module logAlerts 'modules/log-alerts.bicep' = if (!trial) {
     componentId: monitoring.outputs.componentId
     workspaceId: monitoring.outputs.workspaceId
     uses: uses
-    topology: topology
+    // Pass only these parts, because Resource Manager would evaluate a setting's default such as [1] as an expression.
+    // The consumers refer to queues and topics by their declared names, but the metrics of a hub have its real name.
+    topology: {
+      queues: topology.?queues ?? {}
+      topics: topology.?topics ?? {}
+      eventHubs: toObject(hubs, hub => hub.key, hub => hub.value)
+      deployment: { serviceBusConsumers: topology.?deployment.?serviceBusConsumers ?? {} }
+    }
     httpConsumers: httpConsumers
     location: location
     tags: tags

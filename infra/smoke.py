@@ -90,7 +90,7 @@ def main() -> None:
         sys.exit('smoke test: add "smokeTest": {"queue": ..., "body": ...} to "deployment" in topology.json')
     if not (host := azd.value("ServiceBusConnection__fullyQualifiedNamespace")):
         sys.exit("smoke test: the selected azd environment has no Service Bus namespace; run `azd up` first")
-    queue, message_id = test["queue"], f"smoke-{uuid.uuid4().hex[:12]}"
+    queue, message_id = azd.resolve(test["queue"]), f"smoke-{uuid.uuid4().hex[:12]}"
     body = body_of(test, message_id)
     before = read_counts(host, queue)
     asyncio.run(

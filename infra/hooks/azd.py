@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import urllib.request
 from pathlib import Path
@@ -10,17 +11,19 @@ from typing import Any
 RESOURCE_MANAGER = "https://management.azure.com"
 _TIMEOUT = 60
 """The timeout in seconds for azd commands and HTTP requests. It is long because azd may have to refresh a token."""
+_EXPRESSION = re.compile(r"%([\w.:-]+)%")
 
 
 def run(*arguments: str) -> str:
-    """Return the output of an azd command. Raises `OSError` if it fails."""
+    """Return the output of an azd command, without the newline that azd adds. Raises `OSError` if it fails."""
     try:
-        result = subprocess.run(["azd", *arguments], capture_output=True, encoding="utf-8", timeout=_TIMEOUT)
+        result = subprocess.run(["azd", *arguments], capture_output=True, timeout=_TIMEOUT)
     except subprocess.TimeoutExpired:
         raise OSError(f"`azd {' '.join(arguments[:3])}` did not finish within {_TIMEOUT} s.") from None
     if result.returncode:
-        raise OSError(f"`azd {' '.join(arguments[:3])}` failed: {(result.stderr or result.stdout).strip()}")
-    return result.stdout.strip()
+        output = (result.stderr or result.stdout).decode(errors="replace")
+        raise OSError(f"`azd {' '.join(arguments[:3])}` failed: {output.strip()}")
+    return result.stdout.decode().removesuffix("\n")
 
 
 def value(name: str) -> str:
@@ -45,6 +48,29 @@ def resource(group: str, path: str) -> Any:
         return json.load(response)["properties"]
 
 
+def topology() -> Any:
+    """Return the content of topology.json in the current folder."""
+    return json.loads(Path("topology.json").read_bytes())
+
+
 def deployment() -> Any:
-    """Return the `deployment` section of topology.json in the current folder."""
-    return json.loads(Path("topology.json").read_bytes()).get("deployment", {})
+    return topology().get("deployment", {})
+
+
+def app_settings() -> dict[str, str]:
+    """Return the value that provisioning gives each entry of `appSettings`. It is empty if there is none."""
+    return {
+        name: (value(setting["variable"]) if "variable" in setting else "") or setting.get("default", "")
+        for name, setting in deployment().get("appSettings", {}).items()
+    }
+
+
+def name_settings() -> dict[str, str]:
+    """Return the app settings that the names in topology.json refer to as `%Setting%`."""
+    used = {name.replace(":", "__") for name in _EXPRESSION.findall(json.dumps(topology() | {"deployment": None}))}
+    return {name: text for name, text in app_settings().items() if name in used}
+
+
+def resolve(name: str) -> str:
+    """Return the name that an entity of topology.json has in Azure."""
+    return _EXPRESSION.sub(lambda found: name_settings().get(found[1].replace(":", "__"), found[0]), name)

@@ -34,6 +34,7 @@ def main() -> None:
     for name, setting in deployment.get("appSettings", {}).items():
         values[name] = setting.get("default", "")
         values |= {f"AzureWebJobs.{function}.Disabled": "true" for function in setting.get("requiredBy", [])}
+    values |= azd.name_settings()  # The commands need the real names of the queues, containers and so on.
     path = Path(".azure", azd.value("AZURE_ENV_NAME"), "settings.json")
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(json.dumps({"IsEncrypted": False, "Values": values}, indent=2) + "\n", encoding="utf-8")

@@ -1,10 +1,12 @@
-"""The azd preprovision hook. It checks topology.json against the app, and sets APP_VARIABLES and BUDGET_START."""
+"""The azd preprovision hook. It checks the azd variables and topology.json, and sets APP_VARIABLES and BUDGET_START."""
 
 import base64
 import json
+import os
 import subprocess
 import sys
 import venv
+from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from http import HTTPStatus
 from pathlib import Path
@@ -15,6 +17,8 @@ import azd
 _BUDGET_RESOURCE = "Microsoft.Consumption/budgets/monthly?api-version=2023-11-01"
 _CLI_VENV = Path(".idempotent-consumers/provision")
 _IMPORT_CLI = "import idempotent_consumers.cli.topology"
+_DEFAULT_ADDRESS_SPACE = "10.0.0.0/16"
+_TRUE, _FALSE = ("true", "t", "1"), ("false", "f", "0")
 
 
 def python_with_cli() -> str:
@@ -42,11 +46,52 @@ def check_topology() -> None:
 
     Projects forked from version 0.1 list their resources in shared/topology.json. That list is first copied to
     topology.json.
+
+    The app is imported with the settings that it will have in Azure, so the names that they give are checked too.
     """
     script = "import sys; from idempotent_consumers.cli.main import main; sys.exit(main())"
     check = [] if Path("shared/topology.json").exists() else ["--check"]
-    if code := subprocess.run([python_with_cli(), "-c", script, "topology", *check]).returncode:
+    try:
+        settings = {name: value for name, value in azd.app_settings().items() if value}
+    except (OSError, ValueError, TypeError, AttributeError):  # The command explains what is wrong with topology.json.
+        settings = {}
+    command = [python_with_cli(), "-c", script, "topology", *check]
+    if code := subprocess.run(command, env=os.environ | settings).returncode:
         sys.exit(code)
+
+
+def ignored_variables() -> Iterator[str]:
+    """Describe each azd variable that the templates would ignore.
+
+    Pipelines set every variable, so one that has its default value counts as unset. BUDGET_START is left out because
+    this hook sets it.
+    """
+    topology = azd.topology()
+    private = azd.value("PRIVATE_NETWORKING").lower() in _TRUE
+    app, endpoints = azd.value("APP_SUBNET_ID"), azd.value("ENDPOINT_SUBNET_ID")
+    space = azd.value("ADDRESS_SPACE") not in ("", _DEFAULT_ADDRESS_SPACE)
+    own_zones = azd.value("PRIVATE_DNS_ZONES").lower() in _FALSE
+    budget, throughput = (azd.value(name) not in ("", "0") for name in ("MONTHLY_BUDGET", "COSMOS_MAX_THROUGHPUT"))
+    lock, fixed_scaling = (
+        azd.value("LOCK_DATABASE").lower() in _TRUE,
+        azd.value("TARGET_BASED_SCALING").lower() in _FALSE,
+    )
+    cosmos, bus = topology.get("containers"), topology.get("queues") or topology.get("topics")
+    for name, is_set, has_effect, condition in (
+        ("APP_SUBNET_ID", app, private, "without PRIVATE_NETWORKING=true"),
+        ("APP_SUBNET_ID", app, endpoints, "without ENDPOINT_SUBNET_ID"),
+        ("ENDPOINT_SUBNET_ID", endpoints, private, "without PRIVATE_NETWORKING=true"),
+        ("ENDPOINT_SUBNET_ID", endpoints, app, "without APP_SUBNET_ID"),
+        ("ADDRESS_SPACE", space, private, "without PRIVATE_NETWORKING=true"),
+        ("ADDRESS_SPACE", space, not (app and endpoints), "with your own subnets"),
+        ("PRIVATE_DNS_ZONES", own_zones, private, "without PRIVATE_NETWORKING=true"),
+        ("MONTHLY_BUDGET", budget, azd.value("ALERT_EMAIL"), "without ALERT_EMAIL"),
+        ("COSMOS_MAX_THROUGHPUT", throughput, cosmos, "in an app without a Cosmos DB container"),
+        ("LOCK_DATABASE", lock, cosmos or topology.get("tables"), "in an app without a container or table"),
+        ("TARGET_BASED_SCALING", fixed_scaling, bus, "in an app without a queue or topic"),
+    ):
+        if is_set and not has_effect:
+            yield f"{name} has no effect {condition}."
 
 
 def app_variables() -> str:
@@ -84,10 +129,10 @@ def budget_start(today: date) -> str:
 
 def set_variables(today: date) -> None:
     """Set APP_VARIABLES, and BUDGET_START if there is a budget, in the azd environment. azd passes them to Bicep."""
+    if ignored := " ".join(ignored_variables()):
+        sys.exit(f'{ignored} Set what is missing with `azd env set NAME VALUE`, or clear a variable with the value "".')
     azd.run("env", "set", "APP_VARIABLES", app_variables())
     if azd.value("MONTHLY_BUDGET") not in ("", "0"):
-        if not azd.value("ALERT_EMAIL"):
-            print("MONTHLY_BUDGET has no effect without ALERT_EMAIL.")
         azd.run("env", "set", "BUDGET_START", budget_start(today))
 
 

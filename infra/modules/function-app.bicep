@@ -15,10 +15,8 @@ param componentConnectionString string
 param connectionNames object
 @description('Names of the functions that get an always-ready instance.')
 param alwaysReady array
-@description('The entries of deployment.appSettings in topology.json, as returned by items().')
-param appSettings array
-@description('Values for appSettings that come from azd variables, keyed by setting name.')
-param appVariables object
+@description('The settings that the app declares, as a base64-encoded JSON object. Resource Manager evaluates the parameters of a module again, so it would take a plain value in square brackets for an expression.')
+param encodedSettings string
 @description('Resource id of the subnet for virtual network integration. If empty, the app uses the public network.')
 param subnetId string
 param location string
@@ -56,14 +54,6 @@ var connections = flatten(map(filter(services, service => !empty(service.address
   '${connection}__clientId': identityClientId
 })))
 
-var customSettings = toObject(appSettings, setting => setting.key, setting => appVariables[?setting.key] ?? setting.value.?default ?? '')
-
-// If an app setting has no value, disable the functions in its requiredBy list. Their messages then wait in the queue
-// instead of failing until they are dead-lettered.
-var unset = filter(appSettings, setting => !contains(appVariables, setting.key))
-var disabled = union(flatten(map(unset, setting => setting.value.?requiredBy ?? [])), [])
-var disableSettings = toObject(disabled, one => 'AzureWebJobs.${one}.Disabled', one => 'true')
-
 var commonSettings = {
   AZURE_CLIENT_ID: identityClientId
   APPLICATIONINSIGHTS_CONNECTION_STRING: componentConnectionString
@@ -73,7 +63,7 @@ var commonSettings = {
   // same request again.
   OTEL_PYTHON_DISABLED_INSTRUMENTATIONS: 'azure_sdk,requests,urllib,urllib3'
 }
-var settings = union(commonSettings, shallowMerge(connections), disableSettings, customSettings)
+var settings = union(commonSettings, shallowMerge(connections), base64ToJson(encodedSettings))
 
 resource plan 'Microsoft.Web/serverfarms@2025-03-01' = {
   name: planName
@@ -109,10 +99,8 @@ resource app 'Microsoft.Web/sites@2025-03-01' = {
       minTlsVersion: '1.2'
       scmMinTlsVersion: '1.2'
       ftpsState: 'Disabled'
-      appSettings: [for setting in items(settings): {
-        name: setting.key
-        value: setting.value
-      }]
+      // Do not use a for-expression. Resource Manager evaluates its results again, like the parameters of a module.
+      appSettings: map(items(settings), setting => { name: setting.key, value: setting.value })
     }
     functionAppConfig: {
       deployment: {

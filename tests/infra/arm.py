@@ -3,6 +3,9 @@
 It supports conditions, loops, modules and the template functions that this project uses. As in Resource Manager, it is
 an error to read a missing property or the outputs of a module that is not deployed. Values that Azure would assign are
 replaced by placeholders.
+
+Resource Manager also evaluates the results of a property loop and the parameters of a module a second time. A text in
+square brackets is then taken for an expression, unless it begins with two, of which it loses one.
 """
 
 import base64
@@ -29,6 +32,11 @@ def _union(*values):
     return reduce(dict.__or__, values)
 
 
+def _to_object(values, key, value):
+    assert len({key(each).casefold() for each in values}) == len(values), "keys must differ in more than their case"
+    return {key(each): value(each) for each in values}
+
+
 def _digest(*parts):
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:13]
 
@@ -42,6 +50,7 @@ _FUNCTIONS = {
     **dict.fromkeys(["resourceId", "subscriptionResourceId", "extensionResourceId"], _id),
     **dict.fromkeys(["guid", "uniqueString", "cidrSubnet"], _digest),
     "and": lambda *values: all(values),
+    "base64": lambda text: base64.b64encode(text.encode()).decode(),
     "base64ToJson": lambda text: json.loads(base64.b64decode(text)),
     "coalesce": lambda *values: next((value for value in values if value is not None), None),
     "concat": lambda *lists: [item for each in lists for item in each],
@@ -61,9 +70,11 @@ _FUNCTIONS = {
     "join": lambda values, separator: separator.join(values),
     "length": len,
     "map": lambda values, change: list(map(change, values)),
+    "mod": lambda left, right: left % right,
     "not": lambda value: not value,
     "null": lambda: None,
     "or": lambda *values: any(values),
+    "range": lambda first, count: list(range(first, first + count)),
     "reduce": lambda values, first, step: reduce(step, values, first),
     "replace": str.replace,
     "shallowMerge": lambda mappings: _union({}, *mappings),
@@ -73,7 +84,7 @@ _FUNCTIONS = {
     "take": lambda values, count: values[:count],
     "tenant": lambda: {"tenantId": "t"},
     "toLower": str.lower,
-    "toObject": lambda values, key, value: {key(each): value(each) for each in values},
+    "toObject": _to_object,
     "trim": str.strip,
     "true": lambda: True,
     "tryGet": lambda mapping, key: None if mapping is None else mapping.get(key),
@@ -104,7 +115,10 @@ def _parse(text):
                 tokens.pop()
         return node
 
-    return expression()
+    assert re.match(r"\w+\(", text), f"[{text}] is not a valid expression"
+    node = expression()
+    assert tokens == [""], f"[{text}] is not a valid expression"
+    return node
 
 
 class Deployment:
@@ -131,7 +145,7 @@ class Deployment:
         if declared["type"] != _MODULE:
             self.resources.append(self._value({**declared, "copy": []}, scope))
             return
-        given = self._value(declared["properties"]["parameters"], scope)
+        given = self._value(self._value(declared["properties"]["parameters"], scope), scope)
         module = Deployment(declared["properties"]["template"], **{key: one["value"] for key, one in given.items()})
         name = self._value(declared["name"], scope)
         assert re.fullmatch(r"[\w.()-]{1,64}", name), f"{name} is no deployment name"
@@ -145,10 +159,11 @@ class Deployment:
             result = {self._value(key, scope): self._value(one, scope) for key, one in value.items() if key != "copy"}
             for loop in value.get("copy", []):
                 indexes = range(self._value(loop["count"], scope))
-                result[loop["name"]] = [self._value(loop["input"], scope | {loop["name"]: i}) for i in indexes]
+                items = [self._value(loop["input"], scope | {loop["name"]: i}) for i in indexes]
+                result[loop["name"]] = self._value(items, scope)
             return result
         if isinstance(value, str) and value.startswith("[") and value.endswith("]"):
-            return self._evaluate(_parse(value[1:-1]), scope)
+            return value[1:] if value.startswith("[[") else self._evaluate(_parse(value[1:-1]), scope)
         return value
 
     def _evaluate(self, node, scope):

@@ -12,7 +12,7 @@ from .tree import INFRA, ROOT
 
 AZD = """#!/bin/sh
 case "$1 $2" in
-  "env get-value") cat "variables/$3" ;;
+  "env get-value") cat "variables/$3" && echo ;;
   "env set") printf %s "$4" > "variables/$3" ;;
   "auth token") echo '{"token": "fake"}' ;;
   *) exit 2 ;;

@@ -45,10 +45,19 @@ def deploy():
     template = compile_bicep(INFRA / "main.bicep")
 
     def expand(topology=BANK, **parameters):
-        for_app = template | {"variables": template["variables"] | {"topology": topology}}
+        for_app = template | {"variables": template["variables"] | {"topology": escaped(topology)}}
         return Deployment(for_app, environmentName="dev", location="westeurope", **parameters)
 
     return expand
+
+
+def escaped(value):
+    """Escape the texts of a JSON value as the compiler does for `loadJsonContent`."""
+    if isinstance(value, dict):
+        return {escaped(key): escaped(each) for key, each in value.items()}
+    if isinstance(value, list):
+        return [escaped(each) for each in value]
+    return f"[{value}" if isinstance(value, str) and value.startswith("[") and value.endswith("]") else value
 
 
 def settings_of(deployment):
@@ -237,6 +246,64 @@ def test_payments_url_sets_the_app_setting_unless_app_variables_does(deploy, par
 @pytest.mark.parametrize("topology", [{}, BANK])
 def test_payments_url_changes_nothing_in_an_app_without_that_setting(deploy, topology):
     assert deploy(topology=topology, paymentsUrl="https://old").resources == deploy(topology=topology).resources
+
+
+TEXTS = ['["https://a.example"]', "[]", "[[1], [2]]", "[", "[true()]", "it's \"\\", " a\r\nb\n", "é𝄞", "{0}", "%Url%"]
+
+
+@pytest.mark.parametrize("text", TEXTS)
+def test_any_text_is_a_valid_value_or_default_of_a_setting(deploy, text):
+    settings = {"Given": {"variable": "GIVEN"}, "Default": {"default": text}, "PaymentsUrl": {}}
+    topology = QUEUES | {"deployment": {"appSettings": settings, "smokeTest": {"body": text}}}
+    deployed = settings_of(deploy(topology=topology, appVariables=encoded({"Given": text}), paymentsUrl=text))
+    assert [deployed[name] for name in settings] == [text] * 3
+
+
+LOOP = {"copy": [{"name": "values", "count": 1, "input": "[parameters('text')]"}]}
+MODULE = {"parameters": {"text": {"value": "[parameters('text')]"}}, "template": {"parameters": {"text": {}}}}
+
+
+@pytest.mark.parametrize(("kind", "properties"), [("a/b", LOOP), ("Microsoft.Resources/deployments", MODULE)])
+def test_the_evaluator_refuses_a_list_as_text_in_a_property_loop_or_module_parameter(kind, properties):
+    template = {"parameters": {"text": {}}, "resources": [{"type": kind, "name": "n", "properties": properties}]}
+    with pytest.raises(AssertionError, match="not a valid expression"):
+        Deployment(template, text='["a"]')
+
+
+def named(environment):
+    """Return an app's topology in which every kind of name contains `environment`."""
+    rules = {"$Default": {"correlationFilter": {"label": "%Stage%"}}}
+    subscriptions = {f"mail-{environment}": RECEIVING | {"rules": rules}}
+    consumers = {"deposit": {"queue": f"eu/{environment}"}}
+    consumers["mail"] = {"topic": f"bank{environment}", "subscription": f"mail-{environment}"}
+    return {
+        "queues": {f"eu/{environment}": RECEIVING | SENDING},
+        "topics": {f"bank{environment}": SENDING | {"subscriptions": subscriptions}},
+        "eventHubs": {
+            environment: HUB | {"consumerGroups": ["$Default", f"{environment}-{environment}"]},
+            f"audit-{environment}": HUB | {"consumerGroups": []},
+        },
+        "database": environment,
+        "leaseContainer": f"leases-{environment}",
+        "containers": {f"Bank{environment}": {"partitionKeyPath": "/a"}, "100%": {"partitionKeyPath": "/a"}},
+        "tables": {f"members{environment}": {"partitionKeyPath": "/a"}},
+        "deployment": {
+            "relays": ["relay"],
+            "serviceBusConsumers": consumers,
+            "appSettings": {"Stage": {"variable": "STAGE"}, "Bank__Stage": {"default": "prod"}},
+        },
+    }
+
+
+@pytest.mark.parametrize("expression", ["%Stage%", "%Bank:Stage%"])
+def test_names_from_settings_deploy_the_same_resources_as_their_values(deploy, expression):
+    literal, resolved = (deploy(named(each), appVariables=encoded({"Stage": "prod"})) for each in ("prod", expression))
+    assert sorted(map(json.dumps, resolved.resources)) == sorted(map(json.dumps, literal.resources))
+
+
+def test_a_name_whose_setting_has_no_value_fails_the_deployment(deploy):
+    with pytest.raises(KeyError, match="Stage"):
+        deploy(named("%Stage%"))
 
 
 def test_a_budget_uses_the_given_start_date(deploy):

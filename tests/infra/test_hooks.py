@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -86,7 +87,7 @@ def test_each_environment_gets_its_own_settings_file_and_local_settings_json_is_
     assert not Path("local.settings.json").exists()
 
 
-@pytest.mark.parametrize("value", ["", 'https://m/"$(x)\\é'])
+@pytest.mark.parametrize("value", ["", 'https://m/"$(x)\\é', ' ["a"]\r\n\n'])
 def test_an_azd_variable_reaches_the_template_unchanged(resource_manager, value):
     Path("topology.json").write_text(json.dumps({"deployment": {"appSettings": MAIL}}))
     set_variables(MAIL_URL=value)
@@ -111,6 +112,7 @@ def test_existing_budget_keeps_its_start_date_and_a_new_one_starts_this_month(
 ):
     resource_manager[BUDGET] = response
     set_variables(AZURE_SUBSCRIPTION_ID="s", AZURE_ENV_NAME="dev", MONTHLY_BUDGET="50", BUDGET_START=stored)
+    set_variables(ALERT_EMAIL="ops@example.org")
     import_module("preprovision").set_variables(date(2027, 1, 9))
     assert Path("variables/BUDGET_START").read_text() == start
 
@@ -119,6 +121,54 @@ def test_a_setting_without_value_or_default_stops_provisioning(resource_manager)
     Path("topology.json").write_text(json.dumps({"deployment": {"appSettings": {"Url": {"variable": "MAIL_URL"}}}}))
     with pytest.raises(SystemExit, match="Set MAIL_URL with `azd env set`"):
         import_module("preprovision").set_variables(date(2027, 1, 9))
+
+
+SUBNETS = {"PRIVATE_NETWORKING": "true", "APP_SUBNET_ID": "a", "ENDPOINT_SUBNET_ID": "b"}
+
+
+@pytest.mark.parametrize(
+    ("variables", "error"),
+    [
+        (SUBNETS | {"PRIVATE_NETWORKING": "false"}, "APP_SUBNET_ID has no effect without PRIVATE_NETWORKING=true"),
+        (SUBNETS | {"PRIVATE_NETWORKING": ""}, "ENDPOINT_SUBNET_ID has no effect without PRIVATE_NETWORKING=true"),
+        (SUBNETS | {"APP_SUBNET_ID": ""}, "ENDPOINT_SUBNET_ID has no effect without APP_SUBNET_ID"),
+        (SUBNETS | {"ENDPOINT_SUBNET_ID": ""}, "APP_SUBNET_ID has no effect without ENDPOINT_SUBNET_ID"),
+        (SUBNETS | {"ADDRESS_SPACE": "10.8.0.0/22"}, "ADDRESS_SPACE has no effect with your own subnets"),
+        ({"ADDRESS_SPACE": "10.8.0.0/22"}, "ADDRESS_SPACE has no effect without PRIVATE_NETWORKING"),
+        ({"PRIVATE_DNS_ZONES": "False"}, "PRIVATE_DNS_ZONES has no effect without PRIVATE_NETWORKING"),
+        ({"MONTHLY_BUDGET": "50"}, "MONTHLY_BUDGET has no effect without ALERT_EMAIL"),
+        ({"COSMOS_MAX_THROUGHPUT": "1000"}, "COSMOS_MAX_THROUGHPUT has no effect in an app without"),
+        ({"LOCK_DATABASE": "true"}, "LOCK_DATABASE has no effect in an app without"),
+        ({"TARGET_BASED_SCALING": "false"}, "TARGET_BASED_SCALING has no effect in an app without"),
+    ],
+)
+def test_a_variable_that_would_be_ignored_stops_provisioning(project, variables, error):
+    set_variables(**variables)
+    with pytest.raises(SystemExit, match=error):
+        import_module("preprovision").set_variables(date(2027, 1, 9))
+    assert not Path("variables/APP_VARIABLES").exists()
+
+
+def test_defaults_and_variables_that_take_effect_are_accepted(project):
+    """A pipeline sets every variable to its default."""
+    ignored = import_module("preprovision").ignored_variables
+    set_variables(**dict(re.findall(r"\$\{(\w+)=(.+?)\}", (ROOT / "infra/main.parameters.json").read_text())))
+    assert list(ignored()) == []
+    shutil.copy(ROOT / "topology.json", project)
+    set_variables(**SUBNETS, PRIVATE_DNS_ZONES="false", MONTHLY_BUDGET="50", ALERT_EMAIL="ops@example.org")
+    set_variables(COSMOS_MAX_THROUGHPUT="1000", LOCK_DATABASE="true", TARGET_BASED_SCALING="false")
+    assert list(ignored()) == []
+
+
+def test_commands_and_the_smoke_test_get_the_deployed_names(project):
+    settings = MAIL | {"Stage": {"variable": "STAGE", "default": "dev"}, "Bank__Db": {"default": "bank"}}
+    topology = {"queues": {"in-%Stage%": {}}, "database": "%Bank:Db%", "deployment": {"appSettings": settings}}
+    Path("topology.json").write_text(json.dumps(topology))
+    set_variables(AZURE_ENV_NAME="p", AzureWebJobsStorage__accountName="s", STAGE="prod", MAIL_URL="https://real")
+    import_module("local_settings").main()
+    values = json.loads(Path(".azure/p/settings.json").read_text())["Values"]
+    assert [values[name] for name in settings] == ["https://mail.invalid", "prod", "bank"]
+    assert import_module("azd").resolve("in-%Stage%") == "in-prod"
 
 
 def test_entity_missing_from_topology_json_stops_provisioning(project):
