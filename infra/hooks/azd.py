@@ -11,7 +11,7 @@ from typing import Any
 RESOURCE_MANAGER = "https://management.azure.com"
 _TIMEOUT = 60
 """The timeout in seconds for azd commands and HTTP requests. It is long because azd may have to refresh a token."""
-_EXPRESSION = re.compile(r"%([\w.:-]+)%")
+_EXPRESSION = re.compile(r"%([^%\s]+)%")
 
 
 def run(*arguments: str) -> str:

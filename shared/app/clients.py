@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from azure.cosmos.aio import CosmosClient
+from azure.cosmos.aio import ContainerProxy, CosmosClient
 
 from ..idempotency import Clock, Hook, TransientFailure
 from ..parking import storage_account
@@ -18,6 +18,7 @@ from ..stores.cosmos_account import Account, check_container, check_contents, op
 from .declarations import Declarations
 from .errors import SettingsError
 from .handles import Container, Table
+from .names import resolve
 from .partitioning import stores_library_documents
 from .settings import (
     ConnectionSettings,
@@ -50,7 +51,7 @@ class AzureClients:
         self._connecting = asyncio.Lock()
         self._cosmos: CosmosClient | None = None
         self.brokers = Brokers(
-            partial(self._namespace, ServiceBusSettings), partial(self._namespace, EventHubsSettings)
+            partial(self._namespace, ServiceBusSettings), partial(self._namespace, EventHubsSettings), self.resolve
         )
         self._opened.push_async_callback(self.brokers.close)
 
@@ -72,6 +73,13 @@ class AzureClients:
         except SettingsError as error:
             raise TransientFailure(str(error)) from error
 
+    def resolve(self, name: str) -> str:
+        """Return the name that a declared resource has in Azure, by replacing each `%Setting%`."""
+        try:
+            return resolve(name, self._environment)
+        except SettingsError as error:
+            raise TransientFailure(str(error)) from error
+
     async def cosmos(self) -> CosmosClient:
         """Return the shared Cosmos DB client."""
         async with self._connecting:
@@ -79,11 +87,15 @@ class AzureClients:
                 self._cosmos = await self._opened.enter_async_context(open_client(self._account()))
             return self._cosmos
 
+    async def container(self, name: str) -> ContainerProxy:
+        """Return the client of a container in the app's database, without checking the container."""
+        database, name = self.resolve(self._declarations.topology.database), self.resolve(name)
+        return (await self.cosmos()).get_database_client(database).get_container_client(name)
+
     async def open_store(self, container: Container, hook: Hook) -> CosmosStore:
         """Return a document store for a Cosmos DB container. Raises `ContainerUnusable` if it is misconfigured."""
-        database = self._declarations.topology.database
         key = container.partition_key
-        proxy = (await self.cosmos()).get_database_client(database).get_container_client(container.name)
+        proxy = await self.container(container.name)
         await check_container(proxy, key)
         consumers = [each for each in self._declarations.consumers.values() if each.container == container]
         await check_contents(proxy, key, library_documents=any(map(stores_library_documents, consumers)))
@@ -93,7 +105,7 @@ class AzureClients:
         """Return a document store that is backed by an Azure table. This makes no network request."""
         from ..stores.table import TableStore  # imported here so that apps without tables do not load their SDK
 
-        clients = self.storage(table=table.name)
+        clients = self.storage(table=self.resolve(table.name))
         self._opened.push_async_callback(clients.close)
         return TableStore(table=clients.table, partition_property=table.partition_property, hook=hook, clock=clock)
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
 from pathlib import Path
@@ -23,6 +23,8 @@ CLAIM_PATHS = ("/claimedUntil/?",)
 """The Cosmos DB index paths needed to find external calls, such as payments, that started but recorded no result."""
 ROUTE_PARAMETER = re.compile(r"\{\**(\w+)(?:[^{}]|\{\{|\}\})*\}")
 """Matches an ASP.NET route parameter with any constraints, such as `{id:int}`, and captures its name."""
+SETTING_REFERENCE = re.compile(r"%([^%\s]+)%")
+"""Matches `%Setting%` in a name or schedule, and captures the setting's name."""
 
 
 class Trigger(StrEnum):
@@ -194,7 +196,8 @@ class Declarations:
     def relay_functions(self) -> Mapping[str, str]:
         """For each container with an outbox, the name of the change feed function (relay) that sends its messages."""
         containers = [each.container.name for each in self.consumers.values() if each.publishes]
-        return {name: f"relay_{re.sub(r'[^A-Za-z0-9_-]', '_', name)}_outbox" for name in containers}
+        plain = {name: SETTING_REFERENCE.sub(r"\1", name) for name in containers}
+        return {name: f"relay_{re.sub(r'[^A-Za-z0-9_-]', '_', text)}_outbox" for name, text in plain.items()}
 
     @cached_property
     def topology(self) -> Topology:
@@ -208,7 +211,9 @@ class Declarations:
 
     @cached_property
     def _merge(self) -> TopologyMerge:
-        merge = TopologyMerge(self.configured or Topology(), self.database)
+        # The code's database wins, because it may come from the environment. `topology` reports a difference.
+        configured = self.configured or Topology()
+        merge = TopologyMerge(replace(configured, database="") if self.database else configured, self.database)
         for container in self.containers.values():
             merge.container(container, container.indexed)
         for entity in self.entities.values():

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
@@ -29,6 +29,7 @@ from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
 from .handles import Container, Dependency, Table
 from .host_settings import invocation_limit
+from .names import resolve, resolved_topology
 from .renaming import unread_queues
 from .resources import ModelReader
 from .round_trip import problems_of, problems_of_class
@@ -121,6 +122,11 @@ class Runtime:
         except LikelyMistake as error:
             raise DeclarationError(str(error)) from error
         self.resources = {name: self._resource(each) for name, each in declarations.resources.items()}
+        try:
+            if check_all:
+                resolved_topology(declarations, environment)
+        except SettingsError as error:  # The host only disables the affected functions. Raising would stop them all.
+            _logger.error("Some functions cannot run until the app settings are corrected. %s", error)
 
     @property
     def stores(self) -> Mapping[str, SearchedStore]:
@@ -192,6 +198,7 @@ class Runtime:
         try:
             if self._adapters.store is None:
                 self.clients.check_settings()
+                resolved_topology(self.declarations, self.environment)
             async with asyncio.timeout(_HEALTH_TIMEOUT):
                 await asyncio.gather(*(self._probe(each) for each in self.declarations.containers.values()))
         except Exception as failure:  # noqa: BLE001 - any failure means unhealthy
@@ -263,6 +270,7 @@ class Runtime:
             partition_property=container.partition_property,
             store=self.stores[container.name],
             outlets={name: Outlet(each, sender(each)) for name, each in destinations.items()},
+            aliases=self._literal_names(destinations),
             clock=self._adapters.clock,
             random=self._adapters.random,
             hook=self._hook,
@@ -270,6 +278,15 @@ class Runtime:
         )
         self.on_close(relay.close)
         return relay
+
+    def _literal_names(self, destinations: Mapping[str, Destination]) -> dict[str, str]:
+        """Messages that were published before a destination's name moved into a setting have the literal name."""
+        names = {}
+        for name in destinations:
+            with suppress(SettingsError):
+                if (literal := resolve(name, self.environment)) not in destinations:
+                    names[literal] = name
+        return names
 
 
 def _safe_cause(failure: Exception) -> str:

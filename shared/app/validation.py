@@ -140,7 +140,7 @@ def _check_source(declaration: ConsumerDeclaration) -> None:
     source = declaration.source
     if declaration.trigger is Trigger.TIMER:
         require(
-            len(source.split()) in (5, 6) or re.fullmatch(r"%.+%|[0-9.]+:[0-9:.]+", source),
+            len(source.split()) in (5, 6) or re.fullmatch(r".*%.+%.*|[0-9.]+:[0-9:.]+", source),
             f"{source!r} is not a schedule. Use an NCRONTAB expression, such as '0 0 * * * *'.",
         )
     elif declaration.trigger in (Trigger.HTTP, Trigger.WEBHOOK):
@@ -149,8 +149,6 @@ def _check_source(declaration: ConsumerDeclaration) -> None:
             declaration.methods and set(declaration.methods) <= {"POST", "PUT", "PATCH", "DELETE", "GET", "OPTIONS"},
             "Pass methods= with POST, PUT, PATCH or DELETE.",
         )
-    else:
-        require("%" not in source, "Binding expressions are not supported. Pass the entity's name.")
 
 
 def _check_message(declaration: ConsumerDeclaration) -> None:

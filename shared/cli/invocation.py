@@ -3,9 +3,9 @@
 import os
 import sys
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 from functools import cached_property
 from importlib import import_module
@@ -15,11 +15,13 @@ from typing import Any
 import click
 
 from ..operations.errors import InvalidRequest, first_line
+from ..operations.settings_file import read_settings
 from ..operations.target import Target, connections_in, find_target
 from ..operations.text import shell_words
 from .output import Output
 
 _DEFAULT_MODULE = "function_app"
+_LOCAL_SETTINGS = "local.settings.json"
 
 
 class ExitCode(IntEnum):
@@ -40,6 +42,7 @@ class Invocation:
     app_option: str | None = None
     settings_option: Path | None = None
     from_env_option: bool = False
+    _has_exported: bool = field(default=False, init=False, repr=False)
 
     @property
     def folder(self) -> Path:
@@ -52,9 +55,14 @@ class Invocation:
         return find_target(self.folder, os.environ, self.settings_option, from_env=self.from_env_option)
 
     def load_app(self) -> Any:
-        """Import the user's function app. Raises `InvalidRequest` with the file and line of an import error."""
+        """Import the user's function app. Raises `InvalidRequest` with the file and line of an import error.
+
+        Unless the command has exported a deployment's settings, the local ones are in `os.environ` until it ends.
+        """
         import azure.functions as func
 
+        if not self._has_exported and (context := click.get_current_context(silent=True)):
+            context.with_resource(_exported(self._local_settings()))
         folder, name, attribute = self._location()
         missing = InvalidRequest(f"No module {name} in {folder}. Change to the app's folder, or pass --app.")
         if self.app_option and name == _DEFAULT_MODULE and not (folder / f"{name}.py").exists():
@@ -67,7 +75,7 @@ class Invocation:
             if isinstance(error, ModuleNotFoundError) and error.name == name:
                 raise missing from error
             cause = f"{type(error).__name__}: {first_line(error)}{_error_location(error, folder)}"
-            raise InvalidRequest(f"Cannot import {name}: {cause}.") from error
+            raise InvalidRequest(f"Cannot import {name}: {cause}.{self._import_advice(error)}") from error
         if attribute:
             if not hasattr(module, attribute):
                 raise InvalidRequest(f"Module {name} has no attribute {attribute}. Check --app.")
@@ -84,19 +92,43 @@ class Invocation:
         Connection settings that were already in the environment are hidden meanwhile.
         """
         settings = dict(self.target.settings)
-        before = {name: os.environ.pop(name, None) for name in {*connections_in(os.environ), *settings}}
-        os.environ.update(settings)
+        self._has_exported = True
         try:
-            yield
+            with _exported(settings, hidden=connections_in(os.environ)):
+                yield
         finally:
-            for name in settings:
-                os.environ.pop(name, None)
-            os.environ.update({name: value for name, value in before.items() if value is not None})
+            self._has_exported = False
 
     def command_line(self, words: Sequence[str]) -> str:
         """Build a quoted command for the user to paste. It uses the same app and settings as the current command."""
         app = ("--app", self.app_option) if self.app_option else ()
         return f"{self.program} {shell_words([*app, *self._target_options(), *words])}".rstrip()
+
+    def _local_settings(self) -> Mapping[str, str]:
+        """As in Core Tools, an environment variable takes precedence over local.settings.json."""
+        if self.settings_option:
+            return read_settings(self.settings_option)
+        if not self.from_env_option:
+            with suppress(InvalidRequest):  # Most apps need no setting at import. `_import_advice` helps the others.
+                values = read_settings(self.folder / _LOCAL_SETTINGS)
+                return {name: value for name, value in values.items() if name not in os.environ}
+        return {}
+
+    def _import_advice(self, error: Exception) -> str:
+        """If the app has read a missing environment variable, say where to set it."""
+        *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+        if not isinstance(error, KeyError) or frame.f_globals is not vars(os):
+            return ""
+        if self.from_env_option:
+            return " Set that environment variable."
+        if self._has_exported or self.settings_option:
+            return f" Add that app setting to {self.target.file or self.target.name}."
+        try:
+            if (path := self.folder / _LOCAL_SETTINGS).exists():
+                read_settings(path)
+        except InvalidRequest as unreadable:
+            return f" {unreadable}"
+        return f' Add that app setting to "Values" in {_LOCAL_SETTINGS}.'
 
     def _target_options(self) -> tuple[str, ...]:
         if self.from_env_option:
@@ -120,6 +152,18 @@ class Invocation:
         if (path / f"{_DEFAULT_MODULE}.py").exists() or not all(map(str.isidentifier, place.split("."))):
             return path, _DEFAULT_MODULE, attribute
         return Path.cwd(), place, attribute
+
+
+@contextmanager
+def _exported(settings: Mapping[str, str], hidden: Iterable[str] = ()) -> Iterator[None]:
+    before = {name: os.environ.pop(name, None) for name in {*hidden, *settings}}
+    os.environ.update(settings)
+    try:
+        yield
+    finally:
+        for name in settings:
+            os.environ.pop(name, None)
+        os.environ.update({name: value for name, value in before.items() if value is not None})
 
 
 def _with_hand_wired_consumers(app: object, wiring: Any) -> object:

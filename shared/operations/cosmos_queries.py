@@ -224,8 +224,7 @@ class CosmosQueries:
             ) from error
 
     async def _container(self, name: str) -> ContainerProxy:
-        client = await self._runtime.clients.cosmos()
-        return client.get_database_client(self._runtime.topology.database).get_container_client(name)
+        return await self._runtime.clients.container(name)
 
     def _key(self, container: str) -> PartitionKey:
         return PartitionKey.parse(self._runtime.stores[container].partition_property)

@@ -1,5 +1,6 @@
 """Builds the `deployment` section of topology.json, which describes the app's functions and settings for Bicep."""
 
+import os
 import re
 from collections.abc import Iterator
 from datetime import timedelta
@@ -8,7 +9,9 @@ from typing import Annotated, Any
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel, to_snake
 
-from ..app.declarations import Declarations, Trigger
+from ..app.declarations import SETTING_REFERENCE, Declarations, Trigger
+from ..app.errors import SettingsError
+from ..app.names import missing_names, name_settings, names_in, resolved_topology
 from ..app.settings import Service
 from .errors import InvalidRequest
 from .sample_deployment import sample_entries
@@ -54,13 +57,13 @@ def deployment_section(declarations: Declarations, written: dict[str, Any] | Non
     derived = _derived_entries(declarations)
     own = {key: value for key, value in written.items() if key not in derived}
     try:
-        errors = list(_validation_errors(_UserEntries.model_validate(own), declarations))
+        errors = [*_validation_errors(_UserEntries.model_validate(own), declarations), *_name_errors(declarations)]
     except ValidationError as error:
         errors = [f"deployment.{'.'.join(map(str, each['loc']))}: {each['msg']}." for each in error.errors()]
     if errors:
         raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(errors)}")
     settings = own.get("appSettings", {})
-    if missing := [name for name in declarations.settings if name not in settings]:
+    if missing := [name for name in (*declarations.settings, *name_settings(declarations)) if name not in settings]:
         own["appSettings"] = settings | {name: {"variable": _azd_variable_name(name)} for name in missing}
     return derived | own
 
@@ -92,6 +95,10 @@ def _validation_errors(entries: _UserEntries, declarations: Declarations) -> Ite
     for name, setting in entries.app_settings.items():
         if unknown := [each for each in setting.required_by if each not in functions]:
             yield f"deployment.appSettings.{name}.requiredBy: {unknown} is not among the functions {functions}."
+    spellings: dict[str, str] = {}
+    for name in (*entries.app_settings, *declarations.settings, *name_settings(declarations)):
+        if (first := spellings.setdefault(name.casefold(), name)) != name:
+            yield f"deployment.appSettings: {first} and {name} are one setting in Azure. Use one spelling."
     if test := entries.smoke_test:
         readers = [each for each in consumers if each.trigger is Trigger.QUEUE and each.source == test.queue]
         if not readers:
@@ -101,3 +108,33 @@ def _validation_errors(entries: _UserEntries, declarations: Declarations) -> Ite
     for name, hub in declarations.topology.event_hubs.items():
         if hub.message_retention % timedelta(days=1):
             yield f"eventHubs.{name}.messageRetention: the templates need whole days, such as P1D."
+
+
+def _name_errors(declarations: Declarations) -> Iterator[str]:
+    """Check the names with the settings that the app was imported with, unless some of them are missing."""
+    listed = declarations.configured.database if declarations.configured else ""
+    if listed and listed != declarations.topology.database:
+        yield (
+            f"The code declares database {declarations.database!r}, but the topology has {listed!r}. Make them agree."
+            ' If the name differs between environments, write "%DatabaseName%" in both and set that app setting.'
+        )
+    if _has_older_templates(declarations):
+        yield (
+            "infra/main.bicep is from an earlier release, and would take %Setting% for a literal name. Move infra/ "
+            "aside, run `idempotent-consumers init`, and copy your changes into the new templates."
+        )
+    if not missing_names(declarations, os.environ):
+        try:
+            resolved_topology(declarations, os.environ)
+        except SettingsError as error:
+            yield str(error)
+
+
+def _has_older_templates(declarations: Declarations) -> bool:
+    """Whether a name refers to a setting, and the project's templates read topology.json without resolving names."""
+    file = declarations.topology_file
+    if not file or not any(map(SETTING_REFERENCE.search, names_in(declarations.topology))):
+        return False
+    template = file.parent / "infra/main.bicep"
+    text = template.read_bytes() if template.is_file() else b""
+    return b"'../topology.json'" in text and b"resolvedNames" not in text

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from ..app.declarations import Declarations, default_name
+from ..app.declarations import SETTING_REFERENCE, Declarations, default_name
 from .errors import InvalidRequest
 from .key_records import KeyRecord, key_records
 
@@ -106,6 +106,8 @@ def _changes(
             remedy = f"pass renamed_from={before!r} to the decorator"
         elif part == "trigger":
             remedy = "restore the decorator"
+        elif part == "container" and SETTING_REFERENCE.search(after or ""):
+            remedy = "make sure that the setting names the same container in every environment, then accept the change"
         elif part == "container":
             remedy = "restore the container, or copy its documents and markers with their ttl"
         elif before and after and before.startswith("field ") and after.startswith("field "):

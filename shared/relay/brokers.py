@@ -21,11 +21,18 @@ if TYPE_CHECKING:
 class Brokers:
     """The app's Service Bus namespace and Event Hubs namespace."""
 
-    def __init__(self, service_bus: Callable[[], Namespace], event_hubs: Callable[[], Namespace]) -> None:
-        """Each argument is a function that returns a namespace's connection settings.
+    def __init__(
+        self,
+        service_bus: Callable[[], Namespace],
+        event_hubs: Callable[[], Namespace],
+        resolve: Callable[[str], str] = str,
+    ) -> None:
+        """`service_bus` and `event_hubs` return a namespace's connection settings.
 
-        It is not called until the namespace is first used, so any error in the settings is raised then.
+        `resolve` turns an entity's declared name into its name in Azure. The senders and clients take declared names.
+        None of the functions is called until it is needed, so any error in the settings is raised then.
         """
+        self._resolve = resolve
         self._namespaces = service_bus, event_hubs
         self._service_bus: ServiceBus | None = None
         self._event_hubs: EventHubs | None = None
@@ -38,13 +45,13 @@ class Brokers:
     def service_bus(self) -> "ServiceBus":
         from .service_bus import ServiceBus
 
-        self._service_bus = self._service_bus or ServiceBus(self._namespaces[0])
+        self._service_bus = self._service_bus or ServiceBus(self._namespaces[0], self._resolve)
         return self._service_bus
 
     def event_hubs(self) -> "EventHubs":
         from .event_hubs import EventHubs
 
-        self._event_hubs = self._event_hubs or EventHubs(self._namespaces[1])
+        self._event_hubs = self._event_hubs or EventHubs(self._namespaces[1], self._resolve)
         return self._event_hubs
 
     async def close(self) -> None:

@@ -18,12 +18,13 @@ from .namespace import Identity, KeyedNamespace, Namespace
 class EventHubs:
     """Creates senders for one namespace. They share a credential, but the SDK needs a separate connection for each."""
 
-    def __init__(self, namespace: Callable[[], Namespace]) -> None:
-        """`namespace` returns the connection settings.
+    def __init__(self, namespace: Callable[[], Namespace], resolve: Callable[[str], str] = str) -> None:
+        """`namespace` returns the connection settings, and `resolve` turns a hub's declared name into its real one.
 
-        It is not called until a client is needed, so an error in the settings is not raised before then.
+        Neither is called until a client is needed, so an error in the settings is not raised before then.
         """
         self._namespace = namespace
+        self._resolve = resolve
         self._identity: Identity | None = None
 
     def sender(self, destination: Destination) -> "EventHubSender":
@@ -55,7 +56,7 @@ class EventHubs:
     def _producer(self, hub: str) -> EventHubProducerClient:
         # The SDK's retries are off because they would silently use up the request timeout. The caller retries instead.
         # Even with these settings, the SDK repeats a failed send once, immediately.
-        namespace = self._namespace()
+        namespace, hub = self._namespace(), self._resolve(hub)
         if isinstance(namespace, KeyedNamespace):
             return EventHubProducerClient.from_connection_string(
                 namespace.connection_string, eventhub_name=hub, retry_total=0, retry_backoff_factor=0

@@ -76,6 +76,8 @@ class OutboxRelay:
     store: OutboxStore
     outlets: Mapping[str, Outlet]
     """Each destination and its sender, by destination name."""
+    aliases: Mapping[str, str] = field(default_factory=dict)
+    """Maps another name that stored messages may have for a destination to its name in `outlets`."""
     kept: RetentionWindow = _DEFAULT_RETENTION
     """The TTL of a sent message's record, counted from the send."""
     clock: Clock = field(default_factory=SystemClock)
@@ -94,7 +96,7 @@ class OutboxRelay:
     def __post_init__(self) -> None:
         memory = Memory(self.clock)
         marks = Marks(self.container, self.store, self.kept, memory, self.hook, self.clock)
-        rounds = Rounds(self.store, self.outlets, memory, marks, self.hook, self.clock, self.random)
+        rounds = Rounds(self.store, self.outlets, memory, marks, self.hook, self.clock, self.random, self.aliases)
         object.__setattr__(self, "_rounds", rounds)
         object.__setattr__(self, "_sweeper", Sweeper(rounds, _OVERDUE))
         object.__setattr__(self, "_bypass", Sweeper(rounds, _STALLED))

@@ -50,6 +50,7 @@ class Rounds:
     hook: Hook
     clock: Clock
     random: Callable[[], float]
+    aliases: Mapping[str, str] = field(default_factory=dict)
     _locks: defaultdict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
     """One lock for each destination, held during an attempt, so that concurrent tasks do not send the same message."""
 
@@ -80,7 +81,7 @@ class Rounds:
         """Try once to send the messages. Return those to retry and the error, which is also reported to telemetry."""
         by_destination: dict[str, list[Unsent]] = {}
         for entry in entries:
-            by_destination.setdefault(entry.destination, []).append(entry)
+            by_destination.setdefault(self.aliases.get(entry.destination, entry.destination), []).append(entry)
         results = await asyncio.gather(*(self._round(name, group, by) for name, group in by_destination.items()))
         failures = [failure for _, failure in results if failure]
         # Only the first failure is returned, so put unexpected exceptions first.

@@ -1,6 +1,7 @@
 """Sends outbox messages to Service Bus queues and topics with the Azure SDK."""
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
 from azure.core.exceptions import AzureError
 from azure.servicebus import ServiceBusMessage
@@ -20,9 +21,13 @@ from .namespace import Identity, KeyedNamespace, Namespace
 class ServiceBus:
     """Creates senders for one namespace. They share a credential, but the SDK opens a separate connection for each."""
 
-    def __init__(self, namespace: Callable[[], Namespace]) -> None:
-        """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed."""
+    def __init__(self, namespace: Callable[[], Namespace], resolve: Callable[[str], str] = str) -> None:
+        """`namespace` returns the connection settings. It is called, and may raise, only when a client is needed.
+
+        `resolve` turns an entity's declared name into its real one. The clients apply it to positional arguments.
+        """
         self._namespace = namespace
+        self._resolve = resolve
         self._client: ServiceBusClient | None = None
         self._identity: Identity | None = None
 
@@ -41,16 +46,27 @@ class ServiceBus:
 
     def client(self) -> ServiceBusClient:
         """Return the shared SDK client. The caller must not close it; `ServiceBus.close` does."""
-        self._client = self._client or self._connect(self._namespace())
+        self._client = self._client or self._with_declared_names(self._connect(self._namespace()))
         return self._client
 
     def administration(self) -> ServiceBusAdministrationClient:
         """Create an administration client, which reads entity settings. The caller must close it."""
         namespace = self._namespace()
         if isinstance(namespace, KeyedNamespace):
-            return administration(namespace)
+            return self._with_declared_names(administration(namespace))
         self._identity = self._identity or namespace.identity()
-        return ServiceBusAdministrationClient(namespace.host, self._identity, retry_total=0)
+        return self._with_declared_names(ServiceBusAdministrationClient(namespace.host, self._identity, retry_total=0))
+
+    def _with_declared_names[C](self, client: C) -> C:
+        """Make the client's `get_*` and `list_*` methods resolve names, so that no caller can forget to."""
+
+        def resolving(method: Callable[..., Any]) -> Callable[..., Any]:
+            return lambda *names, **options: method(*map(self._resolve, names), **options)
+
+        for name in dir(client):
+            if name.startswith(("get_", "list_")):
+                setattr(client, name, resolving(getattr(client, name)))
+        return client
 
     def _link(self, destination: Destination) -> Link:
         client = self.client()

@@ -180,6 +180,17 @@ def test_entity_missing_from_topology_json_stops_provisioning(project):
     assert not Path("variables/APP_VARIABLES").exists()
 
 
+def test_the_app_is_checked_with_the_settings_that_it_will_have(project):
+    source = "import os\nfrom idempotent_consumers.app import IdempotentApp\napp = IdempotentApp()\n"
+    Path("function_app.py").write_text(source + "app.queue('%Deposits%')\nos.environ['Deposits'], os.environ['Own']\n")
+    Path("local.settings.json").write_text(json.dumps({"Values": {"Deposits": "local", "Own": "local"}}))
+    subprocess.run([sys.executable, "-m", "shared.cli", "topology"], env={"PYTHONPATH": str(ROOT)}, check=True)
+    for value, text in {"": "Set DEPOSITS with `azd env set`", "no spaces": "queues.%Deposits%", "in": ""}.items():
+        set_variables(DEPOSITS=value)
+        result = run_hook("preprovision", PYTHONPATH=str(ROOT), PIP_NO_INDEX="1")
+        assert (text in result.stderr, bool(result.returncode)) == (True, bool(text)), result.stderr
+
+
 def write_wheel(version, platform):
     with zipfile.ZipFile(f"demo-{version}-py3-none-{platform}.whl", "w") as archive:
         archive.writestr("demo.py", f"version = {version}")

@@ -1,0 +1,130 @@
+"""Commands import the app with its settings, and `topology` declares and checks the settings in names."""
+
+import json
+import os
+import runpy
+from pathlib import Path
+
+import pytest
+
+from tests.app.test_names import APP, SETTINGS
+from tests.docs.pages import ROOT
+
+FILE = Path("topology.json")
+SHOP = """
+import os
+from idempotent_consumers.app import IdempotentApp
+
+app = IdempotentApp(database=os.environ.get("SHOP_DATABASE", "shop"), strict=True)
+orders = app.container({container!r}, partition_key="/customer")
+
+@app.on_queue({queue}, container=orders, partition="customer")
+async def place(message: dict, work): ...
+"""
+
+
+def write_app(queue='"orders"', container="orders"):
+    Path("function_app.py").write_text(SHOP.format(queue=queue, container=container))
+
+
+def write_settings(file="local.settings.json", **values):
+    Path(file).write_text(json.dumps({"Values": values}))
+
+
+def rename(section, old, new):
+    content = json.loads(FILE.read_text())
+    content[section][new] = content[section].pop(old)
+    FILE.write_text(json.dumps(content))
+
+
+def test_topology_keeps_the_declared_names_and_lists_their_settings(cli):
+    Path("function_app.py").write_text(APP.read_text())
+    assert cli("topology")[0] == 0
+    content = json.loads(FILE.read_text())
+    assert (list(content["queues"]), content["database"]) == (["%OrdersQueue%"], "%Shop:Database%")
+    assert content["deployment"]["appSettings"].keys() == SETTINGS.keys()
+    assert content["deployment"]["appSettings"]["OrdersQueue"] == {"variable": "ORDERS_QUEUE"}
+    for stage in ("test", "prod"):
+        write_settings(**SETTINGS | {"Stage": stage, "OrdersQueue": stage})
+        assert cli("topology", "--check")[0] == 0
+    write_settings(**SETTINGS | {"MailTable": "no-dashes"})
+    assert "tables.%MailTable%: Input should be" in cli("topology", "--check")[1]["error"]
+
+
+@pytest.mark.parametrize("command", ["init", "topology"])
+def test_module_level_code_reads_the_local_settings(cli, command):
+    write_app('os.environ["ORDERS_QUEUE"]')
+    assert 'Add that app setting to \\"Values\\" in local.settings.json' in json.dumps(cli(command)[1])
+    FILE.unlink(missing_ok=True)
+    write_settings(ORDERS_QUEUE="from-file")
+    assert cli(command)[0] == 0
+    assert list(json.loads(FILE.read_text())["queues"]) == ["from-file"]
+    assert "ORDERS_QUEUE" not in os.environ
+
+
+def test_other_settings_take_precedence_over_the_local_ones(cli, monkeypatch):
+    write_app('os.environ["ORDERS_QUEUE"]')
+    write_settings(ORDERS_QUEUE="local")
+    write_settings("prod.json", ORDERS_QUEUE="prod")
+    write_settings("empty.json")
+    assert "Add that app setting to empty.json" in cli("status", "--settings", "empty.json")[1]["error"]
+    assert "Set that environment variable" in cli("topology", "--from-env")[1]["error"]
+    monkeypatch.setenv("ORDERS_QUEUE", "exported")
+    assert "add queues.exported" in cli("topology", "--check")[1]["changes"]
+    assert "add queues.prod" in cli("topology", "--check", "--settings", "prod.json")[1]["changes"]
+
+
+def test_unreadable_local_settings_matter_only_if_the_app_reads_a_setting(cli):
+    Path("local.settings.json").write_text('{"IsEncrypted": true}')
+    write_app()
+    assert cli("topology")[0] == 0
+    write_app('os.environ["ORDERS_QUEUE"]')
+    assert "is encrypted" in cli("topology")[1]["error"]
+
+
+def test_another_database_starts_the_app_but_fails_the_check(cli, monkeypatch):
+    write_app()
+    cli("topology")
+    monkeypatch.setenv("SHOP_DATABASE", "shop-prod")
+    app = runpy.run_path("function_app.py")["app"]
+    assert app.get_functions()
+    assert (app.declarations.configured.database, app.runtime.topology.database) == ("shop", "shop-prod")
+    assert 'write "%DatabaseName%" in both' in cli("topology", "--check")[1]["error"]
+
+
+def test_an_owner_is_guided_from_literal_names_to_settings(cli):
+    write_app()
+    cli("topology")
+    keys = json.loads(FILE.read_text())["deployment"]["keys"]
+    write_settings(OrdersQueue="orders", Orders="orders")
+    write_app('"%OrdersQueue%"')
+    assert "'orders' and '%OrdersQueue%' name the same resource" in cli("topology")[1]["error"]
+    rename("queues", "orders", "%OrdersQueue%")
+    code, result = cli("topology")
+    assert (code, [each["remedy"] for each in result["key_changes"]]) == (
+        1,
+        ["pass renamed_from='orders' to the decorator"],
+    )
+    write_app('"%OrdersQueue%", renamed_from="orders"')
+    assert cli("topology")[0] == 0
+    assert json.loads(FILE.read_text())["deployment"]["keys"] == keys
+
+    write_app('"%OrdersQueue%", renamed_from="orders"', "%Orders%")
+    rename("containers", "orders", "%Orders%")
+    assert "names the same container" in cli("topology")[1]["key_changes"][0]["remedy"]
+
+
+def test_two_spellings_of_a_setting_are_refused(cli):
+    write_app('"%Stage%"', "%STAGE%")
+    assert "Stage and STAGE are one setting" in cli("topology")[1]["error"]
+
+
+def test_templates_that_cannot_resolve_names_are_refused_only_if_a_name_needs_it(cli):
+    Path("infra").mkdir()
+    Path("infra/main.bicep").write_text("var topology = any(loadJsonContent('../topology.json'))")
+    write_app()
+    assert cli("topology")[0] == cli("topology", "--check")[0] == 0
+    write_app('"%OrdersQueue%", renamed_from="orders"')
+    assert "infra/main.bicep is from an earlier release" in cli("topology")[1]["error"]
+    Path("infra/main.bicep").write_text((ROOT / "infra/main.bicep").read_text())
+    assert cli("topology")[0] == 0
