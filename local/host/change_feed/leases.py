@@ -44,22 +44,23 @@ class Lease:
     owner: str | None
     # Where to go on; None until the first page was handed over successfully.
     continuation: str | None
-    # The last change of the lease, by the clock of the host that made it.
-    timestamp: datetime
+    # The last change of the lease, by the clock of the host that made it; None only before it is first stored.
+    timestamp: datetime | None
     etag: str
 
     def document(self) -> dict[str, Any]:
         """As it is stored."""
+        bounds = self.feed_range["Range"]
         return {
             "id": self.id,
             "version": _VERSION,
             "LeaseToken": self.token,
-            "FeedRange": self.feed_range,
+            "FeedRange": {"Range": {"min": bounds["min"], "max": bounds["max"]}},
             "Owner": self.owner,
             "ContinuationToken": self.continuation,
             "properties": {},
             "Mode": _MODE,
-            "timestamp": self.timestamp.isoformat(),
+            "timestamp": self.timestamp and self.timestamp.astimezone(UTC).isoformat().replace("+00:00", "Z"),
         }
 
     @staticmethod
@@ -68,10 +69,13 @@ class Lease:
         return Lease(
             document["id"],
             document["LeaseToken"],
-            document["FeedRange"],
+            # .NET stores only the bounds. The Python SDK also needs to know which of them belong to the range.
+            {"Range": {**document["FeedRange"]["Range"], "isMinInclusive": True, "isMaxInclusive": False}},
             document["Owner"],
             document["ContinuationToken"],
-            datetime.fromisoformat(document["timestamp"]),
+            datetime.fromisoformat(document["timestamp"])
+            if document["timestamp"]
+            else datetime.fromtimestamp(document["_ts"], UTC),
             document["_etag"],
         )
 
@@ -95,9 +99,8 @@ class Leases:
                 continue
             try:
                 for number, feed_range in enumerate(ranges):
-                    never = datetime.fromtimestamp(0, UTC)
                     token = str(number)
-                    lease = Lease(f"{self._prefix}..{token}", token, feed_range, None, None, never, "")
+                    lease = Lease(f"{self._prefix}..{token}", token, feed_range, None, None, None, "")
                     await self._create(lease.document())
                 await self._create({"id": f"{self._prefix}.info"})
             finally:
