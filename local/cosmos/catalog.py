@@ -4,7 +4,7 @@ import json
 import sqlite3
 
 from .clock import Clock
-from .container import Container, Document, KeyRange, check_definition
+from .container import Container, Document, KeyRange, check_definition, with_key_defaults
 from .errors import bad_request, conflict, not_found, owner_not_found
 from .identifiers import Etags, new_container_rid, new_database_rid, resource_id
 from .indexing import filled
@@ -104,6 +104,7 @@ class Catalog:
         """`throughput` (RU/s) decides into how many key ranges the container is cut."""
         database = self.owning_database(database_segment)
         name = resource_id(body)
+        body = with_key_defaults(body)
         check_definition(body)
         if (database["id"], name) in self._containers:
             raise conflict(_ALREADY_EXISTS)
@@ -121,6 +122,7 @@ class Catalog:
 
     def replace_container(self, container: Container, body: Document) -> Container:
         """Everything but the id and the partition key may change."""
+        body = with_key_defaults(body)
         check_definition(body)
         for fixed in ("id", "partitionKey"):
             if body.get(fixed) != container.definition[fixed]:

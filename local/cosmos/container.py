@@ -92,6 +92,15 @@ def value_at(document: Any, path: Path) -> Any:
     return document
 
 
+def with_key_defaults(body: Document) -> Document:
+    """Fill in the partition key's version, which the .NET client omits.
+
+    Containers that it creates support large keys, which is version 2 ("Create containers with large partition key").
+    """
+    key = body.get("partitionKey")
+    return {**body, "partitionKey": {"version": 2, **key}} if isinstance(key, dict) else body
+
+
 def check_definition(body: Document) -> None:
     """CosmosError 400 for a definition that the service refuses, 501 for one that only this stand-in cannot serve."""
     key = body.get("partitionKey")

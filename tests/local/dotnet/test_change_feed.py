@@ -117,3 +117,12 @@ async def test_read_checkpoint_and_resume(call, start):
     stored = (await call("GET", path, item(name))).body
     assert stored["_etag"] == saved.headers["etag"]
     assert (await call("GET", f"{ORDERS}/docs", feed | {"If-None-Match": stored["ContinuationToken"]})).status == 304
+
+
+async def test_the_lease_container_is_created_without_a_partition_key_version(call):
+    """`createLeaseContainerIfNotExists` sends this definition."""
+    definition = {"id": "new", "defaultTtl": -1, "partitionKey": {"paths": ["/id"], "kind": "Hash"}}
+    assert (await call("POST", "dbs/app/colls", body=definition)).status == 201
+    key = {"x-ms-documentdb-partitionkey": json.dumps([LEASE["id"]])}
+    assert (await call("POST", "dbs/app/colls/new/docs", key, LEASE)).status == 201
+    assert (await call("PUT", "dbs/app/colls/new", body=definition)).status == 200
