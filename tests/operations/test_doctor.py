@@ -1,5 +1,6 @@
 """Tests how the `doctor` command checks Service Bus, Event Hubs and the change feed's lease container."""
 
+import json
 from collections.abc import AsyncIterator, Mapping
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -19,6 +20,8 @@ from shared.relay.administration import administration
 from shared.relay.namespace import KeyedNamespace
 from tests import hotel
 
+NAMESPACE = "ns.servicebus.windows.net"
+
 
 def declared() -> dict[str, Any]:
     return declarations_of(hotel.app).topology.to_json()
@@ -29,8 +32,8 @@ async def lines(module: Any, services: Services, about: str) -> list[str]:
     return [str(await run_check(services, check)) for check in module.checks(services) if check.what.startswith(about)]
 
 
-def services_with(**clients: Any) -> Any:
-    services = Services.of(hotel.app, Target("none", {}))
+def services_with(settings: Mapping[str, str] | None = None, **clients: Any) -> Any:
+    services = Services.of(hotel.app, Target("none", settings or {}))
     brokers = services.runtime.clients.brokers
     brokers.service_bus = brokers.event_hubs = lambda: SimpleNamespace(**clients)
     return services
@@ -53,7 +56,7 @@ async def check_broker(topology: Mapping[str, Any], about: str) -> list[str]:
         ("maxDeliveryCount", 5, "max delivery count is 5, not 10"),
         ("defaultMessageTimeToLive", "P1D", "default message time to live is 1 day, not 7 days"),
         ("duplicateDetectionHistoryTimeWindow", "PT1M", "time window is 0:01:00, not 0:10:00"),
-        ("duplicateDetectionHistoryTimeWindow", None, "requires duplicate detection is off, not on"),
+        ("duplicateDetectionHistoryTimeWindow", None, "time window is unset, not 0:10:00"),
         ("requiresSession", True, "requires session is on, not off"),
         ("deadLetteringOnMessageExpiration", False, "dead lettering on message expiration is off, not on"),
     ],
@@ -66,7 +69,8 @@ async def test_a_differing_queue_setting_is_reported_with_both_values(member, va
         del topology["queues"]["bookings"][member]
     bad, *others = sorted(await check_broker(topology, "queue"))
     assert bad.startswith("BAD  queue bookings")
-    assert bad.endswith(told)
+    assert f"{told}. " in bad
+    assert bad.endswith(f'topology.json: "{member}": {json.dumps(value)}')
     assert {line[:4] for line in others} == {"ok  "}
 
 
@@ -134,7 +138,7 @@ async def test_a_differing_subscription_rule_is_reported(rule) -> None:
     assert await check_broker(topology, "rules") == ["ok   rules of subscription news/billing match the topology"]
     topology["topics"]["news"]["subscriptions"]["billing"]["rules"] = {"$Default": rule}
     [line] = await check_broker(topology, "rules")
-    assert (line[:3], line.endswith(", not all messages")) == ("BAD", True)
+    assert (line[:3], ", not all messages. " in line) == ("BAD", True)
 
 
 JUST_NOW, LONG_AGO = timedelta(), timedelta(hours=2)
@@ -170,22 +174,24 @@ class Hub:
         }
 
 
-def blob(kind: str, partition: int, ago: timedelta, **metadata: str) -> Any:
-    name = f"ns.servicebus.windows.net/doors/$default/{kind}/{partition}"
+def blob(kind: str, partition: int, ago: timedelta, namespace: str = NAMESPACE, **metadata: str) -> Any:
+    name = f"{namespace}/doors/$default/{kind}/{partition}"
     return SimpleNamespace(name=name, metadata=metadata, last_modified=datetime.now(UTC) - ago)
 
 
-async def check_hub(hub: Hub, *blobs: Any) -> str:
-    async def listed(include: list[str]) -> AsyncIterator[Any]:
+async def check_hub(hub: Hub, *blobs: Any, address: str = NAMESPACE) -> str:
+    async def listed(prefix: str, include: list[str]) -> AsyncIterator[Any]:
         if not blobs:
             raise ResourceNotFoundError
         for each in blobs:
-            yield each
+            if each.name.startswith(prefix):
+                yield each
 
     async def close() -> None:
         pass
 
-    app = services_with(client=lambda name: hub)
+    connection = f"Endpoint=sb://{address}/;SharedAccessKeyName=a;SharedAccessKey=b"
+    app = services_with({"EventHubConnection": connection}, client=lambda name: hub)
     app.runtime.clients.storage = lambda container: SimpleNamespace(
         container=SimpleNamespace(list_blobs=listed), close=close
     )
@@ -228,10 +234,24 @@ async def test_a_checkpoint_of_an_earlier_hub_is_named(hub: Hub, cause: str) -> 
     assert cause in output
 
 
-async def test_the_checkpoint_of_an_earlier_namespace_is_ignored_once_there_is_a_newer_one() -> None:
-    old = blob("checkpoint", 0, LONG_AGO, sequencenumber="5000")
-    old.name = f"old-{old.name}"
-    assert (await check_hub(Hub(7), blob("checkpoint", 0, JUST_NOW, sequencenumber="7"), old)).startswith("ok")
+@pytest.mark.parametrize("other", ["old.servicebus.windows.net", "ns.servicebus.windows.net.old"])
+async def test_the_blobs_of_another_namespace_are_ignored_even_if_they_are_newer(other: str) -> None:
+    foreign = [
+        blob("checkpoint", 0, JUST_NOW, other, sequencenumber="5000"),
+        blob("ownership", 0, JUST_NOW, other, ownerid="a"),
+    ]
+    assert "0 of 1 partitions have an owner now, and there is no checkpoint" in await check_hub(Hub(-1), *foreign)
+    assert (await check_hub(Hub(7), blob("checkpoint", 0, LONG_AGO, sequencenumber="7"), *foreign)).startswith("ok")
+
+
+@pytest.mark.parametrize(("used", "stale"), [("localhost", "localhost:5674"), ("localhost:5674", "localhost")])
+async def test_the_blobs_of_the_host_that_ran_last_are_used(used: str, stale: str) -> None:
+    """`func start` leaves the namespace's port out of the blob names, and the local host does not."""
+    blobs = [
+        blob("checkpoint", 0, JUST_NOW, used, sequencenumber="7"),
+        blob("checkpoint", 1, LONG_AGO, stale, sequencenumber="5000"),
+    ]
+    assert (await check_hub(Hub(7, -1), *blobs, address="LocalHost:5674")).startswith("ok")
 
 
 @pytest.mark.parametrize(

@@ -18,13 +18,14 @@ from shared.operations.traffic import traffic
 from tests import hotel
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
+SETTINGS = {"EventHubConnection__fullyQualifiedNamespace": "ns.example"}
 
 
 class FakeServices(Services):
     """`Services` with an in-memory database and in-memory brokers."""
 
     def __init__(self) -> None:
-        super().__init__(Runtime(hotel.app, {}), Target("none", {}))
+        super().__init__(Runtime(hotel.app, SETTINGS), Target("none", SETTINGS))
         self.queries.processed_since = self._processed
         self.service_bus = lambda: self
         self.runtime.clients.brokers.event_hubs = lambda: SimpleNamespace(spans=self._spans)
@@ -49,11 +50,13 @@ class FakeServices(Services):
         return self.get_queue_receiver(subscription)
 
     def _storage(self, container: str) -> Any:
-        async def blobs(include: list[str]) -> AsyncIterator[Any]:
+        async def blobs(prefix: str, include: list[str]) -> AsyncIterator[Any]:
             for name, number in self.checkpoints.items():
-                yield SimpleNamespace(name=name, metadata={"sequencenumber": str(number)}, last_modified=NOON)
-            owned = "host/doors/$default/ownership/0"
-            yield SimpleNamespace(name=owned, metadata={"ownerid": "somebody"}, last_modified=NOON)
+                if name.startswith(prefix):
+                    yield SimpleNamespace(name=name, metadata={"sequencenumber": str(number)}, last_modified=NOON)
+            owned = "ns.example/doors/$default/ownership/0"
+            if owned.startswith(prefix):
+                yield SimpleNamespace(name=owned, metadata={"ownerid": "somebody"}, last_modified=NOON)
 
         async def close() -> None: ...
 
@@ -102,17 +105,23 @@ async def test_the_backlog_is_the_oldest_active_message_or_the_events_after_the_
         SimpleNamespace(state=later, enqueued_time_utc=NOON - timedelta(days=2)),
         SimpleNamespace(state=waiting, enqueued_time_utc=NOON - timedelta(hours=3)),
     ]
-    app.checkpoints["host/doors/$default/checkpoint/0"] = 4
-    app.checkpoints["host/doors/$default/checkpoint/1"] = 7  # this checkpoint is before the oldest retained event
+    app.checkpoints["ns.example/doors/$default/checkpoint/0"] = 4
+    app.checkpoints["ns.example/doors/$default/checkpoint/1"] = 7  # this checkpoint is before the oldest retained event
     rates = await rates_and_backlogs(app)
     assert (rates["bookings"][1], rates["news/billing"][1]) == ("waiting for 3 h", "none")
     assert (rates["doors/$Default"][1], rates["rates/$Default"][1]) == ("25 events", "30 events")
     assert "session" in rates["stays"][1]
 
 
+async def test_the_backlog_ignores_the_checkpoints_of_another_namespace() -> None:
+    app = FakeServices()
+    app.checkpoints["old.example/doors/$default/checkpoint/0"] = 4
+    assert (await rates_and_backlogs(app))["doors/$Default"][1] == "30 events"
+
+
 @pytest.mark.parametrize("checkpoint", [10, 29, 5_000])
 async def test_a_checkpoint_beyond_the_hub_gives_no_backlog_figure(checkpoint: int) -> None:
     """With the 20 events of another partition, these checkpoints would add up to a positive, zero and negative sum."""
     app = FakeServices()
-    app.checkpoints["host/doors/$default/checkpoint/0"] = checkpoint
+    app.checkpoints["ns.example/doors/$default/checkpoint/0"] = checkpoint
     assert "run doctor" in (await rates_and_backlogs(app))["doors/$Default"][1]
