@@ -5,7 +5,7 @@ They are kept in a context variable, so that one app can run against Azure and i
 
 import functools
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
-from contextlib import aclosing
+from contextlib import AbstractContextManager, aclosing
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
@@ -26,6 +26,8 @@ class Scope:
     on_close: Callable[[Callable[[], Awaitable[object]]], object]
     settings_advice: str
     dependencies: dict[Any, Any] = field(default_factory=dict)
+    locks: dict[Any, AbstractContextManager[object]] = field(default_factory=dict)
+    """The lock that a thread holds while it creates a dependency."""
 
     def bind[**P, R](self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
         """Wrap an async function so that `current_scope()` returns this scope, without tombstones, while it runs."""
@@ -66,6 +68,11 @@ class Scope:
 
 
 _current: ContextVar[Scope | None] = ContextVar("idempotent_consumers.scope", default=None)
+
+
+def set_scope(scope: Scope) -> None:
+    """Make `current_scope()` return this scope for the rest of the current context."""
+    _current.set(scope)
 
 
 def current_scope() -> Scope:

@@ -76,10 +76,12 @@ class ConsumerOptions(TypedDict, total=False):
     `tries=`, a failing message always waits inside its invocation, even if that keeps other messages waiting."""
     timeout: timedelta | float
     """The longest time for one run of the handler, as a `timedelta` or in seconds. It is then cancelled, which counts
-    as an unexpected exception. By default, handlers are cancelled shortly before the host's `functionTimeout`."""
+    as an unexpected exception. By default, handlers are cancelled shortly before the host's `functionTimeout`. The
+    thread of a `def` handler cannot be cancelled: it loses its unit of work, and its message waits until it ends."""
     check_first: bool
-    """Pass True to read the marker before the handler runs, so that a copy of a finished message does not run it. This
-    costs one more request for each new message. By default, a copy may run the handler without any result."""
+    """Whether to read the marker before the handler runs, so that a copy of a finished message does not run it. This
+    costs one more request for each new message. Defaults to True for a `def` handler. For an `async def` handler it
+    defaults to False, and a copy may run the handler without any result."""
     transient: Sequence[type[Exception]]
     """The exception types to treat as temporary failures, such as `[ConnectionError]`. If the handler raises one, the
     message is retried as for `TransientFailure`."""

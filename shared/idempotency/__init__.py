@@ -91,6 +91,7 @@ from .store import (
     Store,
     Upsert,
 )
+from .threads.sync_unit_of_work import SyncUnitOfWork
 
 __all__ = [
     "AfterRejection",
@@ -189,6 +190,7 @@ __all__ = [
     "StoreCall",
     "StoredClaim",
     "Superseded",
+    "SyncUnitOfWork",
     "SystemClock",
     "SystemProperty",
     "TooLarge",

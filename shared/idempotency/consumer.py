@@ -30,6 +30,7 @@ from .retries.policy import Holding, QueueLimits
 from .store import Store
 from .supervision.crashes import Crashes
 from .supervision.time_limit import check_timeout, deadlines_of
+from .threads.handler_threads import HandlerThreads
 from .turns import Turns
 
 _MAX_BODY_BYTES = 1024 * 1024
@@ -133,6 +134,8 @@ class IdempotentConsumer[M]:
     """Receives telemetry events."""
     random: Callable[[], float] = random.random
     """Uniform in [0, 1): jitter."""
+    threads: HandlerThreads | None = field(default=None, repr=False, compare=False)
+    """The decorators set this if `handler` calls a `def` function in a thread."""
     crashes: Crashes | None = field(init=False, repr=False, compare=False)
     _retries: Retries = field(init=False, repr=False, compare=False)
     _turns: Turns = field(init=False, repr=False, compare=False, default_factory=Turns)

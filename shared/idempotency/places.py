@@ -5,6 +5,11 @@ import traceback
 from collections.abc import Sequence
 from types import FrameType
 
+_OWN_PACKAGES = tuple(
+    f"{__name__.rsplit('.', 2)[0]}.{name}."
+    for name in ("app", "idempotency", "parking", "relay", "stores", "telemetry", "transports")
+)
+
 
 def place_of(error: Exception) -> str:
     """Name the exception's class and line. Its text is left out, because it may quote the message."""
@@ -19,6 +24,20 @@ def innermost_own_line(stack: Sequence[tuple[FrameType, int]]) -> str | None:
         return None
     frame, line = ([each for each in stack if not _is_library(each[0])] or stack)[-1]
     return f"{frame.f_globals.get('__name__', '?')}.{frame.f_code.co_qualname}, line {line}"
+
+
+def blocking_line(stack: Sequence[tuple[FrameType, int]]) -> str | None:
+    """Like `innermost_own_line`, but return None if this library, and not the app, made the call that is running."""
+    for frame, line in reversed(stack):
+        if _is_this_library(frame):
+            break
+        if not _is_library(frame):
+            return innermost_own_line([(frame, line)])
+    return None
+
+
+def _is_this_library(frame: FrameType) -> bool:
+    return str(frame.f_globals.get("__name__")).startswith(_OWN_PACKAGES)
 
 
 def _is_library(frame: FrameType) -> bool:

@@ -108,7 +108,7 @@ class FakeEffects:
         if not (effect.keys_honoured_for and key in self._results):
             if not (self._deterministic and asked in self._responses):
                 try:
-                    self._responses[asked] = await self._respond(effect, call, given.original)
+                    self._responses[asked] = await self._respond(effect, call, given.call)
                 except Rejection as refusal:
                     self._responses[asked] = refusal
             if isinstance(response := self._responses[asked], Rejection):

@@ -33,6 +33,7 @@ from .loop import Loop, VirtualClock
 from .messages import PublishedMessage, RejectedMessage, Response
 from .routing import Envelope, Router, known
 from .store import GatedStore, GatedTable
+from .threads import OneThreadAtATime
 from .triggers import http_request, trigger
 from .unawaited import UnawaitedWork
 
@@ -79,6 +80,7 @@ class Sandbox:
         self.clock = VirtualClock(self.loop, now.astimezone(UTC))
         self.gate: Gate = _in_turn
         self.unawaited = UnawaitedWork(self.loop)
+        self._threads = OneThreadAtATime(self.loop)
         store_clock = self.clock if expire else replace(self.clock, loop=Loop())  # type: ignore[abstract]
         self.stores = {
             name: (GatedTable if name in declarations.tables else GatedStore)(
@@ -182,6 +184,8 @@ class Sandbox:
     def _customize(self, consumer: Consumer) -> Consumer:
         if not isinstance(consumer, IdempotentConsumer):
             return replace(consumer, holding=_FAIL_FAST)
+        if consumer.threads:
+            self._threads.add(consumer.threads)
         faked = self.effects.install(consumer, self._pass_gate)
 
         async def handler(message: object, work: UnitOfWork) -> Any:

@@ -17,7 +17,6 @@ class Generated(BaseModel):
     account_id: UUID = Field(default_factory=uuid4)
 
 
-def synchronous(message: Deposit, work): ...
 def state(message: Deposit) -> State: ...
 async def no_work(message: Deposit): ...
 async def untyped(message, work): ...
@@ -32,7 +31,7 @@ async def tick(message: Occurrence, work): ...
 @pytest.mark.parametrize(
     ("handler", "options", "fix"),
     [
-        (synchronous, {}, "synchronous: Define the handler as `async def"),
+        (state, {}, r"state: .* Define it as `def handler\(message, work\)`"),
         (no_work, {}, r"handler\(message, work\)"),
         (untyped, {}, "Annotate the first parameter"),
         (undefined, {}, "Define or import Missing at module level"),

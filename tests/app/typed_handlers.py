@@ -3,9 +3,9 @@
 Each has a `type: ignore` comment. If mypy stops detecting a mistake, it reports that comment as unused and fails.
 """
 
-from typing import assert_type
+from typing import Any, assert_type
 
-from shared import UnitOfWork
+from shared import Effect, SyncUnitOfWork, UnitOfWork
 from shared.app import IdempotentApp
 
 app = IdempotentApp(database="bank")
@@ -22,3 +22,14 @@ async def callers(work: UnitOfWork) -> None:
     await count(1, work)  # type: ignore[arg-type]
     app.on_queue("notes", container="accounts")  # type: ignore[arg-type]
     app.on_queue("notes", container=accounts, keyless=True)  # type: ignore[call-arg]
+
+
+mail = Effect(name="mail", look_up=lambda _: None)
+
+
+@app.on_queue("mails", container=accounts, partition=lambda delivery: delivery.session_id, effects=[mail])
+def send(text: str, work: SyncUnitOfWork) -> None:
+    assert_type(work.get(text), dict[str, Any] | None)
+    assert_type(work.find(), list[dict[str, Any]])
+    work.effect("mail", lambda key: {"id": key})
+    work.effect("mail", lambda: None)  # type: ignore[arg-type]

@@ -137,6 +137,7 @@ API = {
     "StoreCall",
     "StoredClaim",
     "Superseded",
+    "SyncUnitOfWork",
     "SystemClock",
     "SystemProperty",
     "TooLarge",

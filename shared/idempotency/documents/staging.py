@@ -273,7 +273,9 @@ def _body_of(document: object) -> tuple[str, dict[str, Any]]:
     id = document_id(body.get("id"))
     if has_inherited_ttl(document, id):
         del body[TTL]
-        caller = traceback.extract_stack(limit=3)[0]
+        *_, outer, caller = traceback.extract_stack(limit=4)[:-2]
+        if caller.filename.endswith("sync_unit_of_work.py"):
+            caller = outer
         warn_once(
             "%s: A document with a ttl was copied to another id. The copy does not inherit the ttl. "
             'Give the copy "ttl": original["ttl"] to make it expire, or "ttl": None to remove this warning.',

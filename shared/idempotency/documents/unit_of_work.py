@@ -17,6 +17,7 @@ from ..outbox.origin import Origin
 from ..outbox.stored_messages import message_id, outgoing_of, unsent_document
 from ..outcome import Json
 from ..store import Store, Upsert
+from ..threads.handler_thread import HandlerThread
 from .awaits import Pending
 from .ids import OUTBOX_PREFIX
 from .reads import Reads
@@ -42,6 +43,8 @@ class UnitOfWork(Documents):
         self._publishes = {destination.name: destination for destination in publishes}
         self._effects = effects
         self._origin = origin
+        self.thread: HandlerThread | None = None
+        """The thread that the consumer has reserved for a `def` handler."""
         self.published: list[tuple[str, str]] = []
         """What the message at work has published: destinations and message ids, in order."""
 

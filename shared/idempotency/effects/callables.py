@@ -1,7 +1,7 @@
 """Checks the callable that a handler passes to `work.effect` to make an external call."""
 
 import inspect
-from collections.abc import Awaitable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -11,7 +11,7 @@ from typing import Any
 
 from ..markers.claims import EffectRecord
 from ..outcome import Json
-from .declaration import Perform
+from .declaration import Done, LookUp, Perform
 from .requests import bound_digests, request_digest
 
 _MAX_CAPTURED = 256
@@ -28,9 +28,9 @@ class EffectCallable:
     The request travels in this object, so that an implementation of `Effects` needs no parameter for it.
     """
 
-    original: Perform
+    original: Callable[[str], Any]
     call: Perform
-    """The callable to invoke. It is the original, unless a test fakes the effect."""
+    """The callable to invoke. It is the original, unless it runs in a thread or a test fakes the effect."""
     captured: list[list[object]]
     """Snapshots of the captured values, taken when the handler passed the callable and after each call.
 
@@ -46,7 +46,7 @@ class EffectCallable:
     """Why `request` has no digest."""
 
     @classmethod
-    def of(cls, perform: Perform, request: object = None) -> "EffectCallable":
+    def of(cls, perform: Callable[[str], Any], request: object = None) -> "EffectCallable":
         if isinstance(perform, cls):
             return perform
         given = partial(cls, perform, perform, [_snapshot(perform)], request)
@@ -81,6 +81,15 @@ class EffectCallable:
         """Return the bound values that have changed since the handler passed the callable, such as a log of calls."""
         now = bound_digests(self.original) if self.bound else {}
         return {name for name, digest in self.bound.items() if now.get(name) != digest}
+
+
+def start_look_up(look_up: LookUp, idempotency_key: str) -> Awaitable[Done | None]:
+    """Call a look-up on the event loop. For a `def` handler, the decorators wrap it so that it runs in a thread."""
+    if inspect.isawaitable(answer := look_up(idempotency_key)):
+        return answer
+    raise TypeError(
+        "A look_up ran synchronously and blocked the event loop. Use `async def` for it, or `def` for the handler."
+    )
 
 
 def unwrap(perform: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:

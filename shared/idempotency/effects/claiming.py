@@ -4,6 +4,7 @@ An effect is an external call, and a step is one call of an effect. The claim is
 the first call to reserve the message and record its steps. A step is in doubt if its outcome is unknown.
 """
 
+import asyncio
 from contextlib import suppress
 from dataclasses import replace
 
@@ -13,6 +14,7 @@ from ..errors import Rejection, Superseded, TransientFailure, Unaccounted, Uncer
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.marker import Marker
 from ..store import Document, Operation
+from ..threads.handler_thread import HandlerThread
 from .declaration import unaccounted
 from .lease import Lease, provider_failure
 from .scope import EffectScope
@@ -98,6 +100,18 @@ class Claiming[M]:
             is_safe = all(map(self._steps.is_honoured, self._steps.in_doubt()))
             with suppress(TransientFailure, MarkerConflict, Rejection):
                 await self._lease.write(self._steps.records, released=is_safe)
+
+    async def keep_for(self, thread: HandlerThread) -> None:
+        """Hold the claim until an abandoned thread has ended, and then store what became of its call."""
+        if thread.is_interrupted:
+            self._steps.reopen_last_call()
+        with suppress(MarkerConflict, Rejection):
+            if self._lease.is_held:
+                await self._lease.hold_until(thread.ended, self._steps.records)
+        await asyncio.wait({thread.ended})
+        if thread.is_interrupted and thread.last_call:
+            self._steps.end_last_call(thread.last_call)
+        await self.release()
 
     async def _permanent_rejection(self, cause: Rejection | Superseded) -> Rejection | None:
         """Return the rejection for every copy of the message, or None if a copy may run the handler again."""

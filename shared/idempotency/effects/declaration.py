@@ -55,8 +55,8 @@ type Perform = Callable[[str], Awaitable[Json]]
 It raises a `Rejection` if the provider refuses permanently, or `NotPerformed` if the call did not happen. Any other
 exception leaves the call in doubt, which means that its outcome is unknown.
 """
-type LookUp = Callable[[str], Awaitable[Done | None]]
-"""A function that asks the provider about an idempotency key.
+type LookUp = Callable[[str], Awaitable[Done | None] | Done | None]
+"""A function that asks the provider about an idempotency key. It must be async unless the handler is a `def`.
 
 It returns None if the provider knows no such call, which counts only once the call can no longer be in progress. It
 raises `CannotSay` if the provider cannot determine the outcome, or `TransientFailure` if the provider is unavailable.

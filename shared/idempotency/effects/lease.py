@@ -20,6 +20,7 @@ from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import Claim, EffectRecord
 from ..markers.placement import marker_in
 from ..store import Create, Operation, Replace
+from ..supervision.blocked_loop import blocked_seconds
 from .declaration import worth_storing
 
 _RENEWALS_PER_LEASE = 3
@@ -44,6 +45,14 @@ async def _without_exit[R](call: Awaitable[R]) -> R:
         return await call
     except SystemExit as error:
         raise ordinary(error) from error
+
+
+def _cause(timeout: float, blocked: float, is_overdue: bool) -> str:
+    if is_overdue:
+        return f"The provider did not respond within the effect's `deadline` of {timeout:g} s."
+    if blocked:
+        return f"The claim's lease ended during a call, because the event loop was blocked for {blocked:.1f} s."
+    return "The provider did not respond within the claim's lease."
 
 
 def provider_failure(description: str) -> TransientFailure:
@@ -142,25 +151,40 @@ class Lease[M]:
                 await self.write(self._effects)
             seconds = min(seconds - pause, ends_at - clock.monotonic())
 
+    async def hold_until(self, ended: asyncio.Future[None], effects: Mapping[str, EffectRecord]) -> None:
+        """Like `hold_for`, until `ended` is done. Each renewal stores `effects`."""
+        clock, pause = self._config.clock, self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
+        while not ended.done():
+            with suppress(TransientFailure):  # The lease leaves time for another renewal.
+                await self.write(effects)
+            await until_done(ended, clock.sleep(pause))
+
     async def renew_during[R](self, call: Awaitable[R], deadline: timedelta) -> R:
         """Await a call and return its result, renewing the claim in the meantime.
 
         The call is cancelled at its timeout. It is also cancelled when the lease expires, so that it does not overlap
         with a worker that takes over the claim. Both cases raise `CallTimeout`. Raises `MarkerConflict` if another
         worker has already taken over the claim.
+
+        Time during which the event loop was blocked does not count towards the timeout. If the lease ran out in that
+        time, a renewal shows whether this worker still owns the claim.
         """
         clock, task = self._config.clock, _start(call)
         timeout = deadline.total_seconds()
-        timeout_at = clock.monotonic() + timeout
+        timeout_at, blocked = clock.monotonic() + timeout, blocked_seconds()
         pause = self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
         try:
             while not task.done():
+                if lost := max(blocked_seconds() - blocked, 0):
+                    timeout_at, blocked = timeout_at + lost, blocked + lost
+                    if self._expires_at - clock.monotonic() <= pause:
+                        await self._renew(task)
+                        if task.done():
+                            break
                 remaining = min(timeout_at, self._expires_at) - clock.monotonic()
                 if remaining <= 0:
-                    is_overdue = timeout_at <= self._expires_at
-                    limit = f"the effect's `deadline` of {timeout:g} s" if is_overdue else "the claim's lease"
                     # The request may still reach the provider, so the retry waits before it looks up the outcome.
-                    raise CallTimeout(f"The provider did not respond within {limit}.", retry_after=timeout)
+                    raise CallTimeout(_cause(timeout, lost, timeout_at <= self._expires_at), retry_after=timeout)
                 await until_done(task, clock.sleep(min(remaining, pause)))
                 if remaining > pause and not task.done():
                     await self._renew(task)

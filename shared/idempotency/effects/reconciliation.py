@@ -16,6 +16,7 @@ from ..errors import CommitConflict, Rejection, TransientFailure
 from ..hooks import ClaimLeft
 from ..markers.marker import FIELD
 from ..store import ClaimStore, Store
+from .callables import start_look_up
 from .declaration import CannotSay, Done, Effect, effect_of, idempotency_key, uncertain, with_result
 from .resolution import resolve
 from .stored_claims import EXPIRING_SCHEMA, StoredClaim, listed_claims
@@ -117,7 +118,7 @@ async def _look_up(effect: Effect | None, key: str, clock: Clock) -> Done | None
     """
     if effect is None or effect.look_up is None:
         raise CannotSay
-    task = asyncio.ensure_future(effect.look_up(key))
+    task = asyncio.ensure_future(start_look_up(effect.look_up, key))
     try:
         await until_done(task, clock.sleep(effect.deadline.total_seconds()))
         if not task.done():

@@ -69,7 +69,7 @@ class EffectScope[M]:
         effect, step = self._identify(name, key)
         given = EffectCallable.of(perform)
         if cause := call_problem(given.original):
-            raise self._fail(TypeError(f"Effect {name} needs an async function of the idempotency key. {cause}"))
+            raise self._fail(TypeError(f"Effect {name} needs a function of the idempotency key. {cause}"))
         if cause := given.request_problem:
             raise self._fail(TypeError(f"The request of effect {name} must be JSON values or a model. {cause}."))
         first = self._check_repetition(effect, step, given)

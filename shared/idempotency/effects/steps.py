@@ -8,6 +8,7 @@ import inspect
 import json
 from contextlib import suppress
 from dataclasses import replace
+from typing import NamedTuple
 
 from ..config import ConsumerConfig, passed
 from ..errors import Rejection, TransientFailure, Uncertain
@@ -15,7 +16,8 @@ from ..hooks import EffectDone
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import EffectRecord
 from ..markers.marker import Marker
-from .callables import EffectCallable
+from ..threads.handler_thread import Result
+from .callables import EffectCallable, start_look_up
 from .declaration import (
     CannotSay,
     Done,
@@ -31,6 +33,15 @@ from .declaration import (
 from .lease import Lease, provider_failure
 
 
+class _Call(NamedTuple):
+    effect: Effect
+    step: str
+    claimed: EffectRecord
+    given: EffectCallable
+    is_first: bool
+    started: float
+
+
 class Steps[M]:
     """Keeps the steps across all runs of the handler. Callers must work on one step at a time."""
 
@@ -44,6 +55,7 @@ class Steps[M]:
         self._received: dict[str, EffectRecord] = {}
         # This is `in_flight_until` on the monotonic clock for this delivery's own calls, which need no skew allowance.
         self._own_calls_end: dict[str, float] = {}
+        self._last_call: _Call | None = None
 
     def adopt(self, marker: Marker) -> None:
         """Continue from another owner's claim, adding the results that only this delivery has seen."""
@@ -104,7 +116,7 @@ class Steps[M]:
 
     async def _ask(self, effect: Effect, look_up: LookUp, step: str) -> Done | CannotSay | None:
         try:
-            return await self._lease.renew_during(look_up(self.key(step)), effect.deadline)
+            return await self._lease.renew_during(start_look_up(look_up, self.key(step)), effect.deadline)
         except (CannotSay, Rejection):  # A refused look-up does not show whether the call happened.
             return CannotSay()
         except tuple(self._config.transient) as error:
@@ -127,15 +139,13 @@ class Steps[M]:
         if self._lease.has_expired:
             raise NotPerformed(f"The claim expired before effect {effect.name} could start.")
         self.records[step] = claimed
+        self._last_call = _Call(effect, step, claimed, given, earlier is None, started)
         try:
             try:
                 call: object = given(self.key(step))
                 result = await self._lease.renew_during(call, effect.deadline) if inspect.isawaitable(call) else call
             finally:
-                # A value that the call itself changes, such as a counter, is not part of its request.
-                state = given.changed_by_call()
-                bound = {name: digest for name, digest in claimed.bound.items() if name not in state}
-                self.records[step] = replace(claimed, bound=bound)
+                self.records[step] = _after_call(claimed, given)
         except NotPerformed:
             if earlier:
                 self.records[step] = earlier
@@ -158,7 +168,30 @@ class Steps[M]:
         else:
             self._record_done(effect, step, result, "performed", started)
             if not inspect.isawaitable(call):
-                raise TypeError(f"Effect {effect.name} ran synchronously and blocked the event loop. Use `async def`.")
+                raise TypeError(
+                    f"Effect {effect.name} ran synchronously and blocked the event loop. Use `async def` for its "
+                    "function, or `def` for the handler."
+                )
+
+    def reopen_last_call(self) -> None:
+        """Record that the call that timed out is still in progress, because its thread cannot be cancelled."""
+        if call := self._last_call:
+            self.records[call.step] = call.claimed
+
+    def end_last_call(self, result: Result) -> None:
+        """Record how the call that timed out has ended."""
+        if (call := self._last_call) is None:
+            return
+        step, error = call.step, result.error
+        self.records[step] = _after_call(call.claimed, call.given)
+        if error is None and not inspect.isawaitable(result.value):
+            self._record_done(call.effect, step, result.value, "performed", call.started)
+        elif call.is_first and isinstance(error, NotPerformed):
+            self.forget(step)
+        elif call.is_first and isinstance(error, Rejection) and not isinstance(error, Uncertain):
+            self.records[step] = replace(self.records[step], refusal=error)
+        else:
+            self._record_doubt(call.effect, step)
 
     def _record_doubt(self, effect: Effect, step: str) -> None:
         if effect.repeatable:
@@ -206,3 +239,9 @@ class Steps[M]:
         if (record := self.records[step]).repeatable:
             step = json.dumps([step, record.request, record.bound], sort_keys=True)
         return idempotency_key(self._message.partition, self._message.key.digest, step)
+
+
+def _after_call(claimed: EffectRecord, given: EffectCallable) -> EffectRecord:
+    """A value that the call itself changes, such as a counter, is not part of its request."""
+    state = given.changed_by_call()
+    return replace(claimed, bound={name: digest for name, digest in claimed.bound.items() if name not in state})

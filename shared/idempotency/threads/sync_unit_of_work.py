@@ -1,0 +1,103 @@
+"""The unit of work that a `def` handler receives."""
+
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from ..documents.unit_of_work import UnitOfWork
+from ..effects.callables import EffectCallable
+from ..effects.declaration import Done, NotPerformed, Perform
+from ..identity.delivery import Delivery
+from ..outbox.messages import OutboxMessage
+from ..outbox.origin import Origin
+from ..outcome import Json
+from .handler_thread import HandlerThread
+
+
+class SyncUnitOfWork:
+    """The same reads and writes as `UnitOfWork`, without `await`. A read or an external call blocks only the handler.
+
+    After the handler has timed out, every method raises `asyncio.CancelledError`.
+    """
+
+    def __init__(self, work: UnitOfWork, thread: HandlerThread) -> None:
+        """The consumer creates it."""
+        self._work = work
+        self._thread = thread
+
+    @property
+    def origin(self) -> Origin:
+        """The message being processed."""
+        return self._work.origin
+
+    @property
+    def delivery(self) -> Delivery:
+        """The message as it arrived: its properties, system properties, declared headers and query string."""
+        return self._work.delivery
+
+    @property
+    def destinations(self) -> Sequence[str]:
+        """The names of the entities that the consumer declares in `publishes`."""
+        return self._work.destinations
+
+    def get(self, id: str, *, for_update: bool = False) -> dict[str, Any] | None:
+        """Return a copy of a document in this partition, or None if it does not exist. See `UnitOfWork.get`."""
+        return self._thread.request(partial(self._work.get, id, for_update=for_update))
+
+    def find(
+        self, where: Mapping[str, object] | None = None, *, limit: int = 100, for_update: bool = False
+    ) -> list[dict[str, Any]]:
+        """Return the documents in this partition whose fields equal `where`. See `UnitOfWork.find`."""
+        return self._thread.request(partial(self._work.find, where, limit=limit, for_update=for_update))
+
+    def create(self, document: object) -> None:
+        """Stage a new document: a dict, dataclass or pydantic model. If it exists, the handler runs again."""
+        with self._thread.turn():
+            self._work.create(document)
+
+    def upsert(self, document: object) -> None:
+        """Stage a document, whether or not it exists. See `UnitOfWork.upsert`."""
+        with self._thread.turn():
+            self._work.upsert(document)
+
+    def replace(self, document: object) -> None:
+        """Stage a new version of a document that `get` returned. If it has changed since, the handler runs again."""
+        with self._thread.turn():
+            self._work.replace(document)
+
+    def delete(self, id: str) -> None:
+        """Stage the removal of a document that `get` returned."""
+        with self._thread.turn():
+            self._work.delete(id)
+
+    def publish(self, message: OutboxMessage) -> str:
+        """Stage a message, to be sent only if the commit succeeds. Returns its id. See `UnitOfWork.publish`."""
+        with self._thread.turn():
+            return self._work.publish(message)
+
+    def effect(
+        self,
+        name: str,
+        perform: Callable[[str], Json] | Perform,
+        *,
+        key: str | int | None = None,
+        request: object = None,
+    ) -> Json:
+        """Make an external call once for this message. See `UnitOfWork.effect`.
+
+        `perform` is called in the handler's thread. If it is an async function, it then runs on the event loop.
+        """
+
+        async def call(idempotency_key: str) -> Json:
+            too_late = NotPerformed(f"The handler timed out before effect {name} could start.")
+            result = await self._thread.call_back(partial(perform, idempotency_key), too_late)
+            return await result if inspect.isawaitable(result) else result
+
+        given = replace(EffectCallable.of(perform, request), call=call)
+        return self._thread.request(partial(self._work.effect, name, given, key=key))
+
+    def completed_effect(self, name: str, *, key: str | int | None = None) -> Done | None:
+        """Return the result of a call that this message has already made. See `UnitOfWork.completed_effect`."""
+        return self._thread.request(partial(self._work.completed_effect, name, key=key))

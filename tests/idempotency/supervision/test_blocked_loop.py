@@ -1,0 +1,82 @@
+"""Tests that code that blocks the event loop is named, and that it costs other consumers none of their calls."""
+
+import asyncio
+import logging
+import threading
+import time
+from datetime import timedelta
+
+import pytest
+
+from shared import Claims, Effect, Processed, TransientFailure
+from shared.stores.memory import MemoryStore
+from tests.app.test_handler_threads import LONG, consumer_of, delivery
+
+SHORT = timedelta(seconds=0.5)
+
+
+def mailer(calling, may_respond, deadline=timedelta(seconds=LONG), **options):
+    async def send(key):
+        calling.set()
+        await may_respond.wait()
+        await asyncio.sleep(0.01)
+        return "sent"
+
+    async def mail(message: dict, work):
+        return await work.effect("mail", send, request=message)
+
+    return consumer_of(mail, effects=[Effect(name="mail", deadline=deadline)], **options)
+
+
+async def test_the_blocking_line_is_reported_with_the_remedy_while_it_blocks():
+    reported, warnings = threading.Event(), []
+
+    def listen(record):
+        warnings.append(record.getMessage())
+        reported.set()
+
+    async def analyse(message: dict, work):
+        return reported.wait(LONG)
+
+    logger = logging.getLogger("idempotency.configuration")
+    logger.addFilter(listen)
+    try:
+        assert await consumer_of(analyse).consume(delivery()) == Processed(True)
+    finally:
+        logger.removeFilter(listen)
+    (warning,) = warnings
+    assert f".analyse, line {analyse.__code__.co_firstlineno + 1}" in warning
+    assert "`def` instead of `async def`" in warning
+    assert "asyncio.to_thread" in warning
+
+
+async def test_a_healthy_call_survives_a_block_that_is_longer_than_its_deadline_lease_or_timeout():
+    limits = [{"deadline": SHORT}, {"claims": Claims(lease=SHORT)}, {"timeout": SHORT}]
+    may_respond, calling = asyncio.Event(), [asyncio.Event() for _ in limits]
+    mails = [
+        asyncio.create_task(mailer(event, may_respond, **limit).consume(delivery(), patience=0))
+        for event, limit in zip(calling, limits, strict=True)
+    ]
+    for event in calling:
+        await event.wait()
+    time.sleep(0.8)  # noqa: ASYNC251
+    may_respond.set()
+    assert await asyncio.gather(*mails) == [Processed("sent")] * 3
+
+
+async def test_a_lease_that_cannot_be_renewed_after_a_block_is_not_blamed_on_the_provider():
+    calling = asyncio.Event()
+
+    class FailingStore(MemoryStore):
+        async def commit(self, partition, operations):
+            if calling.is_set():
+                raise TransientFailure("The connection was closed.")
+            return await super().commit(partition, operations)
+
+    store = FailingStore(partition_property="owner")
+    consumer = mailer(calling, asyncio.Event(), claims=Claims(lease=SHORT), store=store)
+    mail = asyncio.create_task(consumer.consume(delivery(), patience=0))
+    await calling.wait()
+    time.sleep(0.6)  # noqa: ASYNC251
+    with pytest.raises(TransientFailure, match="because the event loop was blocked"):
+        await mail
