@@ -11,7 +11,9 @@ from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from math import ceil
+from string import Formatter, punctuation
 from typing import Any
+from urllib.parse import quote
 
 import azure.functions as func
 
@@ -95,7 +97,7 @@ class Answer:
     Use strings for amounts. A retry's response is built from the stored result, and the database may reformat numbers.
     """
     headers: Mapping[str, str] = field(default_factory=dict)
-    """Headers in addition to `Content-Type`."""
+    """Headers in addition to `Content-Type`. Characters that a header cannot hold are sent percent-encoded."""
 
 
 type Respond = Callable[[Json], Answer]
@@ -106,19 +108,42 @@ def created(location: str) -> Respond:
     """Return a function that builds a 201 response with the handler's result as its body.
 
     `location` is a template for the `Location` header, relative to the request URL. Names in braces, as in
-    `orders/{orderId}`, are replaced with fields of the result.
+    `orders/{orderId}`, are replaced with percent-encoded fields of the result. If the template starts with a field
+    whose value contains a slash, as `{url}` might, that value is used as a URL.
     """
 
     def respond(result: Json) -> Answer:
         members = result if isinstance(result, dict) else {}
-        return Answer(201, result, {"Location": location.format_map(members)})
+        return Answer(201, result, {"Location": _url(location, members)})
 
     return respond
+
+
+def _url(template: str, members: Mapping[str, Json]) -> str:
+    url = ""
+    for literal, name, specification, conversion in Formatter().parse(template):
+        url += _encoded(literal, punctuation)
+        if name is not None:
+            value = f"{{{name}!{conversion}:{specification}}}" if conversion else f"{{{name}:{specification}}}"
+            value = value.format_map(members)
+            # A colon in the first segment would turn the text before it into a scheme.
+            url += _encoded(value, "@:" if "/" in url else punctuation if not url and "/" in value else "@")
+    return url
+
+
+def header_value(text: str) -> str:
+    """Percent-encode line breaks and characters outside ASCII. The host responds with 500 if a header has one."""
+    return _encoded(text, punctuation + " \t")
+
+
+def _encoded(text: str, safe: str) -> str:
+    return quote(text, safe, errors="surrogatepass")
 
 
 def granted(answer: Answer, **more: str) -> func.HttpResponse:
     """Build a success response. `more` adds headers; underscores in their names become hyphens."""
     headers = {**answer.headers, **{name.replace("_", "-"): value for name, value in more.items()}}
+    headers = {_encoded(name, "!#$%&'*+^`|"): header_value(str(value)) for name, value in headers.items()}
     body = json.dumps(answer.body, sort_keys=True)
     return func.HttpResponse(body, status_code=answer.status, headers=headers, mimetype="application/json")
 

@@ -40,7 +40,7 @@ from ..idempotency.consumer import message_id
 from ..idempotency.identity.fingerprint import INLINE_BYTES
 from . import event_grid
 from .cloud_events import deliveries_in
-from .http_answers import Answer, Problem, ProblemError, answered, granted
+from .http_answers import Answer, Problem, ProblemError, answered, granted, header_value
 from .http_requests import body_of, declared_headers, headers_of, properties_of, query_of
 from .observation import Observe, unobserved
 from .parking import ParkedEvent, ParkingLot, Position
@@ -101,7 +101,7 @@ def _handshake(allowed_origins: Collection[str], headers: Mapping[str, str]) -> 
     origin = headers.get("webhook-request-origin")
     if origin is None or origin.casefold() not in {allowed.casefold() for allowed in allowed_origins}:
         return func.HttpResponse(status_code=200, headers={"Allow": "POST"})
-    consent = {"Allow": "POST", "WebHook-Allowed-Origin": origin, "WebHook-Allowed-Rate": "*"}
+    consent = {"Allow": "POST", "WebHook-Allowed-Origin": header_value(origin), "WebHook-Allowed-Rate": "*"}
     return func.HttpResponse(status_code=200, headers=consent)
 
 
