@@ -5,9 +5,9 @@ from datetime import timedelta
 
 from .errors import HostError
 
-# `TimeSpan.Parse`: [d.]hh:mm[:ss[.fffffff]].
-_TIMESPAN = re.compile(r"(?:(\d{1,8})\.)?(\d{1,2}):(\d{1,2})(?::(\d{1,2})(?:\.(\d{1,7}))?)?")
-_LAST_HOUR, _LAST_MINUTE = 23, 59
+# `TimeSpan.Parse`: days alone, or [d.]hh:mm[:ss[.fffffff]]. With seconds, a colon may also follow the days.
+_TIMESPAN = re.compile(r"(?:(\d+)(?:\.|:(?=.*:.*:)))?(\d+):(\d+)(?::(?=.)(\d*)(?:\.(0*\d{1,7}))?)?", re.ASCII)
+_LAST_DAY, _LAST_HOUR, _LAST_MINUTE = 10_675_199, 23, 59
 # Digits of a fraction that a timedelta keeps; .NET has one more.
 _MICROSECONDS = 6
 
@@ -21,7 +21,17 @@ def timespan(text: str) -> timedelta:
     if match is None:
         raise HostError(f"{text!r} is no time span: write it as hh:mm:ss")
     days, hours, minutes, seconds = (int(group or 0) for group in match.groups()[:4])
-    if hours > _LAST_HOUR or max(minutes, seconds) > _LAST_MINUTE:
+    if days > _LAST_DAY or hours > _LAST_HOUR or max(minutes, seconds) > _LAST_MINUTE:
         raise HostError(f"{text!r} is no time span: days are written before a point, as in 1.00:00:00")
     fraction = int((match.group(5) or "").ljust(_MICROSECONDS, "0")[:_MICROSECONDS])
     return timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds, microseconds=fraction)
+
+
+def lenient_timespan(text: str) -> timedelta:
+    """Also accept what .NET reads as days: a number alone, and `24:00:00`. Raises HostError."""
+    text = text.strip()
+    if re.fullmatch("[0-9]+", text):
+        text += ".0:0"
+    elif (found := re.fullmatch("([0-9]+):[0-9]+:[0-9]+", text)) and int(found[1]) > _LAST_HOUR:
+        text = text.replace(":", ".", 1)
+    return timespan(text)

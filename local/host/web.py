@@ -11,7 +11,7 @@ from ..controls import explanations
 from .clock import Clock
 from .errors import HostError
 from .listeners.base import ByHand, Invoker, Rewind
-from .listeners.http import HttpRoute
+from .listeners.http import HttpRoute, loaded_routes
 
 # The controls that the real host does not have: method and path, what they take and do.
 ENDPOINTS = {
@@ -92,7 +92,8 @@ class WebServer:
 
     def serve(self, routes: list[HttpRoute], prefix: str, controls: Controls) -> None:
         """Begins to answer the app's HTTP functions below the route prefix, and to take orders for the others."""
-        self._routes, self._prefix, self._controls = routes, f"/{prefix}/" if prefix else "/", controls
+        self._routes = loaded_routes(routes, prefix)
+        self._prefix, self._controls = f"/{prefix.lower()}/" if prefix else "/", controls
 
     async def stop(self) -> None:
         """Stops listening."""
@@ -143,8 +144,8 @@ class WebServer:
 
     async def _answer_function(self, request: web.Request) -> web.Response:
         path = request.path
-        if path.startswith(self._prefix):
-            below = path.removeprefix(self._prefix).rstrip("/")
+        if f"{path.lower()}/".startswith(self._prefix):
+            below = "/" + path[len(self._prefix) :]
             for route in self._routes:
                 if (parameters := route.parameters(request.method, below)) is not None:
                     return await route.answer(request, parameters, self._invoker)

@@ -178,7 +178,11 @@ class WorkerProcess:
             stdin=theirs.fileno(),
             stdout=STANDARD_ERROR,  # what the app prints must not mix with the lines on ours that others parse
             cwd=self._app_dir,
-            env={**self._environment, "LOCAL_HOST_PACKAGE": str(__package__)},
+            env={
+                **self._environment,
+                **dict.fromkeys(("FUNCTIONS_APPLICATION_DIRECTORY", "AzureWebJobsScriptRoot"), str(self._app_dir)),
+                "LOCAL_HOST_PACKAGE": str(__package__),
+            },
             process_group=0,  # Ctrl-C is for the host, which then stops the worker in its own time
         )
 

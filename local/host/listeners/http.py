@@ -4,7 +4,9 @@ Source: Functions docs, "Azure Functions HTTP trigger". Authorization levels are
 does on a developer's machine.
 """
 
+import logging
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from aiohttp import web
@@ -13,10 +15,13 @@ from ..bindings import TriggeredFunction
 from ..errors import HostError, WorkerLost
 from ..wire import HttpData, TypedData
 from .base import Invoker
+from .http_routes import RouteTemplate
 
-_PARAMETER = re.compile(r"\{(\*?)(\w+)(?::(\w+))?(\?)?\}")
-# ASP.NET route constraints as regular expressions; others are refused rather than ignored.
-_CONSTRAINTS = {None: "[^/]+", "int": r"-?\d+", "long": r"-?\d+", "guid": r"[0-9a-fA-F-]{36}", "alpha": "[a-zA-Z]+"}
+_RESERVED = ("admin", "runtime")
+_HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+_HEADER_VALUE = re.compile(r"[\t -~]*")
+
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,23 +31,27 @@ class HttpRoute:
     function: TriggeredFunction
     # Upper case; empty means every method.
     methods: frozenset[str]
-    # Matches the path below the route prefix.
-    path: re.Pattern[str]
+    text: str
+    template: RouteTemplate
 
     @staticmethod
     def of(function: TriggeredFunction) -> "HttpRoute":
-        """Reads the trigger's route and methods. Raises HostError for a template this host cannot match."""
-        template = function.text("route") or function.function.name
-        methods = function.trigger.get("methods") or ()
-        pattern = re.compile(_pattern(template.strip("/"), function.function.name), re.IGNORECASE)
-        return HttpRoute(function, frozenset(method.upper() for method in methods), pattern)
+        """Reads the trigger's route and methods. Raises HostError for a template that stops the real host."""
+        name = function.function.name
+        text = function.text("route") if function.text("route").strip() else name
+        methods = frozenset(method.upper() for method in function.trigger.get("methods") or ())
+        try:
+            return HttpRoute(function, methods, text, RouteTemplate.parse(text))
+        except HostError as error:
+            raise HostError(f"function {name}: the route {text!r} is invalid: {error}") from error
+
+    def conflicts_with(self, other: "HttpRoute") -> bool:
+        shares_method = not self.methods or not other.methods or bool(self.methods & other.methods)
+        return shares_method and self.text.strip("/").lower() == other.text.strip("/").lower()
 
     def parameters(self, method: str, path: str) -> dict[str, str] | None:
         """The route parameters when this route answers the request, else None."""
-        if self.methods and method not in self.methods:
-            return None
-        match = self.path.fullmatch(path)
-        return match and {name: value for name, value in match.groupdict().items() if value is not None}
+        return None if self.methods and method not in self.methods else self.template.match(path)
 
     async def answer(self, request: web.Request, parameters: dict[str, str], invoker: Invoker) -> web.Response:
         """Runs the function. Its exception becomes an empty 500, the death of its worker an empty 502."""
@@ -56,6 +65,9 @@ class HttpRoute:
             body=TypedData(binary=body if request.content_length else b""),  # the real host drops a chunked body
         )
         target = self.function
+        if target.parameter.lower() in map(str.lower, parameters):
+            _log.error("%s failed: a route parameter has the name of the trigger's parameter", target.function.name)
+            return web.Response(status=500)
         try:
             result = await invoker.invoke(target.function, target.parameter, TypedData(http=value), {})
         except WorkerLost:
@@ -63,23 +75,20 @@ class HttpRoute:
         return web.Response(status=500) if result.error is not None else _response(result.returned)
 
 
-def _pattern(template: str, name: str) -> str:
-    pattern, position = "", 0
-    for parameter in _PARAMETER.finditer(template):
-        rest, parameter_name, constraint, optional = parameter.groups()
-        if constraint not in _CONSTRAINTS:
-            raise HostError(f"function {name}: the local host does not know the route constraint {constraint!r}")
-        literal = template[position : parameter.start()]
-        value = f"(?P<{parameter_name}>{'.*' if rest else _CONSTRAINTS[constraint]})"
-        if optional and literal.endswith("/"):
-            pattern += f"{re.escape(literal[:-1])}(?:/{value})?"
+def loaded_routes(routes: Iterable[HttpRoute], prefix: str) -> list[HttpRoute]:
+    """Leave out the routes that the real host does not load. Raises HostError for one that stops it."""
+    loaded: list[HttpRoute] = []
+    for route in routes:
+        name = route.function.function.name
+        if route.text.strip("/").lower().startswith(_RESERVED):
+            _log.error("%s is not loaded: routes that start with admin or runtime are reserved", name)
+        elif other := next(filter(route.conflicts_with, loaded), None):
+            _log.error("%s is not loaded: its route conflicts with that of %s", name, other.function.function.name)
+        elif prefix and route.text.startswith("/"):
+            raise HostError(f"function {name}: a route below the prefix {prefix!r} cannot start with a slash")
         else:
-            pattern += re.escape(literal) + value
-        position = parameter.end()
-    literal = template[position:]
-    if "{" in literal or "}" in literal:
-        raise HostError(f"function {name}: the local host cannot read the route template {template!r}")
-    return pattern + re.escape(literal)
+            loaded.append(route)
+    return loaded
 
 
 def _response(returned: TypedData) -> web.Response:
@@ -87,6 +96,9 @@ def _response(returned: TypedData) -> web.Response:
     if http is None:
         body = _body(returned)
         return web.Response(body=body, content_type="text/plain", charset="utf-8") if body else web.Response(status=204)
+    if not all(_HEADER_NAME.fullmatch(name) and _HEADER_VALUE.fullmatch(text) for name, text in http.headers.items()):
+        _log.error("a response became a 500, as in Azure: one of its headers has a control or non-ASCII character")
+        return web.Response(status=500)
     response = web.Response(status=http.status, body=_body(http.body), headers=http.headers)
     for cookie in http.cookies:
         response.headers.add("Set-Cookie", cookie)

@@ -82,11 +82,9 @@ class TimerListener:
         if zone and zone.upper() not in ("UTC", "ETC/UTC"):
             raise HostError(f"function {self.name}: the local host keeps UTC; take the setting {TIME_ZONE} out")
         try:
-            schedule = parse_schedule(surroundings.settings.resolve(function.text("schedule")))
-            schedule.after(self._clock.now())
+            return parse_schedule(surroundings.settings.resolve(function.text("schedule")))
         except HostError as error:
             raise HostError(f"function {self.name}: {error}") from error
-        return schedule
 
     async def _listen(self) -> None:
         while not self._closing.is_set():

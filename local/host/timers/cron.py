@@ -5,6 +5,7 @@ that runs backwards is turned round, a step below 1 counts as 1, a name may be c
 must both fit.
 """
 
+import re
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
@@ -45,7 +46,7 @@ class _Field:
 
     def _element(self, text: str) -> frozenset[int]:
         text, slash, step_text = text.partition("/")
-        step = max(int(step_text), 1) if slash else 1
+        step = max(_integer(step_text), 1) if slash else 1
         if text == "*":
             first, last = self.lowest, self.highest
         elif "-" in text[1:]:
@@ -57,7 +58,7 @@ class _Field:
         return frozenset(range(first, last + 1, step))
 
     def _value(self, text: str) -> int:
-        value = int(text) if text[:1].isdigit() else self.lowest + self._index(text)
+        value = _integer(text) if text[:1].isdigit() else self.lowest + self._index(text)
         if not self.lowest <= value <= self.highest:
             raise ValueError(f"{value} is not between {self.lowest} and {self.highest}")
         return value
@@ -67,6 +68,12 @@ class _Field:
             if text and name.lower().startswith(text.lower()):
                 return index
         raise ValueError(f"{text!r} is no value")
+
+
+def _integer(text: str) -> int:
+    if not re.fullmatch(r"\s*[-+]?0*[0-9]{1,9}\s*", text):
+        raise ValueError(f"{text!r} is not a number")
+    return int(text)
 
 
 _SECOND = _Field("second", 0, 59)

@@ -1,15 +1,16 @@
 """The schedule of a timer trigger: an NCRONTAB expression or a time span (`TimerSchedule.cs` of the extension)."""
 
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Protocol
 
 from ..errors import HostError
-from ..timespan import timespan
+from ..timespan import lenient_timespan
 from .cron import CronExpression, InvalidExpression
 
 # A constant schedule that fires more often than this is not monitored.
 _SHORTEST_MONITORED = timedelta(minutes=1)
+_END_OF_TIME = datetime.max.replace(tzinfo=UTC)
 
 
 class Schedule(Protocol):
@@ -32,7 +33,6 @@ class CronSchedule:
     """Due at the moments of an expression, in UTC."""
 
     expression: CronExpression
-    text: str
 
     adjusts_for_dst = True
 
@@ -42,11 +42,8 @@ class CronSchedule:
         return not self.expression.is_more_than_once_a_minute
 
     def after(self, moment: datetime) -> datetime:
-        """See `Schedule`. Raises HostError for an expression that never comes true, like 30 February."""
-        found = self.expression.after(moment)
-        if found is None:
-            raise HostError(f"the schedule {self.text!r} never comes")
-        return found
+        """See `Schedule`. An expression such as 30 February is never due, which suits a timer that is run by hand."""
+        return self.expression.after(moment) or _END_OF_TIME
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,16 +61,16 @@ class ConstantSchedule:
 
     def after(self, moment: datetime) -> datetime:
         """See `Schedule`."""
-        return moment + self.interval
+        return moment + min(self.interval, _END_OF_TIME - moment)
 
 
 def parse_schedule(text: str) -> Schedule:
-    """An NCRONTAB expression, else a time span. Raises HostError for what is neither, or never comes."""
+    """An NCRONTAB expression, else a time span. Raises HostError for what is neither, or is not above zero."""
     try:
-        return CronSchedule(CronExpression.parse(text), text)
+        return CronSchedule(CronExpression.parse(text))
     except InvalidExpression as wrong:
         try:
-            interval = timespan(text)
+            interval = lenient_timespan(text)
         except HostError:
             raise HostError(f"{text!r} is neither an NCRONTAB expression nor a time span: {wrong}") from wrong
     if interval <= timedelta():

@@ -2,7 +2,7 @@
 
     python -P <this file> --host 127.0.0.1 --port <settlement port> --functions-grpc-max-message-length <bytes>
 
-The socket to the host is standard input. The working directory is the app's folder, as in production. The arguments
+The socket to the host is standard input. The working directory names the app's folder. The arguments
 are those of the real worker; settlement clients read them from `sys.argv`.
 """
 

@@ -34,16 +34,16 @@ class WorkerMetadata:
 
 
 @dataclass(slots=True)
-class WorkerInitRequest:
-    capabilities: dict[str, str]
+class FunctionEnvironmentReloadRequest:
+    environment_variables: dict[str, str]
     function_app_directory: str
 
 
 @dataclass(slots=True)
-class WorkerInitResponse:
-    capabilities: dict[str, str]
-    worker_metadata: WorkerMetadata
+class FunctionEnvironmentReloadResponse:
     result: StatusResult
+    capabilities: dict[str, str] = field(default_factory=dict)
+    worker_metadata: WorkerMetadata | None = None
 
 
 @dataclass(slots=True)

@@ -1,6 +1,10 @@
-"""Drives azure-functions-runtime as production's proxy worker does: init, metadata, load, then one task a request."""
+"""Drives azure-functions-runtime as production's proxy worker does: reload, metadata, load, then one task a request."""
 
 import logging
+import os
+from contextlib import chdir
+from dataclasses import replace
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
 import azure_functions_runtime as library
@@ -10,15 +14,23 @@ from . import convert, protos
 
 # Loggers of the machinery itself. Production keeps their records out of the app's log stream.
 _SYSTEM_LOGGERS = ("azure.functions", "azure_functions_runtime")
+_RELATIVE_PATHS = (
+    "If the app loads under Core Tools, look for a relative path. As on a new instance in Azure, the working directory "
+    'is not the app\'s folder during import. Write Path(__file__).parent / "name".'
+)
 
 
 async def index(app_dir: str) -> wire.Indexed | wire.IndexingFailed:
     """Loads the app with the library's own indexing and says what it found, or the library's own error."""
     library.start_threadpool_executor()
-    request = SimpleNamespace(worker_init_request=protos.WorkerInitRequest({}, app_dir))
-    loaded = await library.worker_init_request(_request(request, protos=protos, host="127.0.0.1"))
+    reload = protos.FunctionEnvironmentReloadRequest(dict(os.environ), app_dir)
+    request = _request(SimpleNamespace(function_environment_reload_request=reload), protos=protos, host="127.0.0.1")
+    # A new instance in Azure is a placeholder that imports the app first, and changes to the app's folder afterwards.
+    with TemporaryDirectory(prefix="working-directory-during-import-") as placeholder, chdir(placeholder):
+        loaded = await library.function_environment_reload_request(request)
     if loaded.result.status != protos.StatusResult.Success:
-        return _failure(loaded.result)
+        failure = _failure(loaded.result)
+        return replace(failure, stack_trace=f"{failure.stack_trace.rstrip()}\n{_RELATIVE_PATHS}")
     described = await library.functions_metadata_request(_request(SimpleNamespace()))
     functions = described.function_metadata_results
     if not functions:
@@ -50,7 +62,8 @@ async def invoke(request: wire.Invoke) -> wire.Result:
     if response.result.status != protos.StatusResult.Success:
         failure = _failure(response.result)
         return wire.Result(request.invocation_id, failure.message, failure.stack_trace)
-    return wire.Result(request.invocation_id, None, returned=convert.to_wire(response.return_value))
+    outputs = {each.name: convert.to_wire(each.data) for each in response.output_data}
+    return wire.Result(request.invocation_id, None, returned=convert.to_wire(response.return_value), outputs=outputs)
 
 
 def current_invocation_id() -> str:

@@ -43,6 +43,8 @@ HOURLY = parse_schedule("0 0 * * * *")
         ("01:00:00", "2026-12-01 11:20:30.500000"),
         ("00:05", "2026-12-01 10:25:30.500000"),
         ("2.00:00:00", "2026-12-03 10:20:30.500000"),
+        ("24:00:00", "2026-12-25 10:20:30.500000"),
+        ("3", "2026-12-04 10:20:30.500000"),
     ],
 )
 def test_what_comes_next(text: str, expected: str) -> None:
@@ -55,7 +57,7 @@ def test_what_comes_next(text: str, expected: str) -> None:
     [
         *("", "hourly", "* * * *", "0 0 0 0 0 0 0", "60 * * * * *", "* 60 * * * *", "* * 24 * * *", "* * * 0 * *"),
         *("* * * 32 * *", "* * * * 13 *", "* * * * * 7", "* * * * * someday", "0 5,, * * * *", "0 -5 * * * *"),
-        *("0 */x * * * *", "0 ? * * * *", "0 0 0 L * *", "00:00:00", "24:00:00", "00:60:00"),
+        *("0 */x * * * *", "0 ? * * * *", "0 0 0 L * *", "00:00:00", "24:00", "00:60:00"),
     ],
 )
 def test_what_is_no_schedule_is_refused(text: str) -> None:
@@ -64,10 +66,9 @@ def test_what_is_no_schedule_is_refused(text: str) -> None:
         parse_schedule(text)
 
 
-def test_a_schedule_that_never_comes_is_refused() -> None:
-    """30 February would wait for ever."""
-    with pytest.raises(HostError, match="never comes"):
-        parse_schedule("0 0 0 30 2 *").after(NOW)
+def test_a_schedule_that_never_comes_is_accepted_and_never_due() -> None:
+    """Owners use 30 February for a timer that they only run by hand."""
+    assert parse_schedule("0 0 0 30 2 *").after(NOW).year == 9999
 
 
 @pytest.mark.parametrize(

@@ -73,10 +73,6 @@ async def test_the_workers_own_checks_are_applied(make_app: Callable[[str], Path
             "tick.*neither an NCRONTAB expression nor a time span",
         ),
         (
-            '@app.timer_trigger("t", "0 0 0 30 2 *")\nasync def tick(t: func.TimerRequest) -> None: ...',
-            "tick.*never comes",
-        ),
-        (
             '@app.timer_trigger("t", "0 * * * * *")\nasync def tick(t: func.TimerRequest) -> None: ...',
             "AzureWebJobsStorage",
         ),
