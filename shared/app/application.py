@@ -11,10 +11,12 @@ import azure.functions as func
 from azure.functions.decorators.function_app import DecoratorApi, Function, FunctionBuilder
 
 from ..telemetry import quiet_sdks
+from .classic_worker import supply_settlement
 from .declarations import Declarations
 from .decorators import ConsumerApi
-from .discovery import GENERATED, default_topology_file, read_topology
+from .discovery import GENERATED, default_topology_file, given_topology_file, read_topology
 from .errors import DeclarationError
+from .host_rules import host_problems
 from .old_topology import old_file_conflict
 from .runtime import Runtime
 from .settings import Connections, Service
@@ -39,7 +41,9 @@ class _Registry(ConsumerApi):
         strict: bool,
     ) -> None:
         quiet_sdks()  # Otherwise the telemetry exporter logs each export, and then exports that log entry too.
-        file = None if isinstance(topology, Topology) else Path(topology) if topology else self._default_file()
+        file = None
+        if not isinstance(topology, Topology):
+            file = given_topology_file(Path(topology)) if topology else self._default_file()
         self.declarations = Declarations(
             database=database,
             strict=strict,
@@ -106,6 +110,9 @@ class _Registry(ConsumerApi):
         if conflict := old_file_conflict(declarations):
             _logger.warning("%s", conflict)
         functions = functions_for(self.runtime, qualify_timers=qualify_timers)
+        for problem in host_problems(self, os.environ):
+            self.runtime.mistakes.report(str(problem))
+        supply_settlement(functions)
         GENERATED.update(dict.fromkeys(functions, declarations))
         return functions
 
@@ -114,9 +121,9 @@ class IdempotentApp(_Registry, func.FunctionApp):
     """A `FunctionApp` with decorators for idempotent consumers.
 
     `database` is the Cosmos DB database. `topology` defaults to the topology.json beside function_app.py, if there is
-    one; it lists the Azure resources to deploy. `connections` sets the names of the connection app settings. If the
-    app declares a queue, topic, event hub, container or index path that the topology lacks, the worker logs a warning.
-    With `strict_topology`, it fails to start instead.
+    one; it lists the Azure resources to deploy. A relative path starts in the same folder. `connections` sets the
+    names of the connection app settings. If the app declares a queue, topic, event hub, container or index path that
+    the topology lacks, the worker logs a warning. With `strict_topology`, it fails to start instead.
 
     With `strict`, likely mistakes in the app's code are errors instead of warnings. New apps should set it.
     """

@@ -37,6 +37,21 @@ def declarations_of(app: object) -> Declarations:
 
 def default_topology_file() -> Path | None:
     """Find topology.json in the folder of the `function_app.py` being imported, or else of the calling module."""
+    script = _app_script()
+    file = script.with_name("topology.json")
+    return file if script.suffix == ".py" and file.is_file() else None
+
+
+def given_topology_file(path: Path) -> Path:
+    """Resolve a relative `topology=`. A new instance imports the app before it changes to the app's folder."""
+    script = _app_script()
+    beside = script.parent / path
+    if script.name != "function_app.py" and path.is_file():  # A test or a tool means its working directory.
+        return path
+    return beside if beside.is_file() and beside != path.absolute() else path
+
+
+def _app_script() -> Path:
     callers = []
     frame = inspect.currentframe()
     while frame:
@@ -44,9 +59,7 @@ def default_topology_file() -> Path | None:
         if frame.f_globals.get("__package__") not in (__package__, "azure.functions.decorators"):
             callers.append(frame.f_code.co_filename)
         frame = frame.f_back
-    script = Path(next((name for name in callers if Path(name).name == "function_app.py"), callers[0]))
-    file = script.absolute().with_name("topology.json")
-    return file if script.suffix == ".py" and file.is_file() else None
+    return Path(next((name for name in callers if Path(name).name == "function_app.py"), callers[0])).absolute()
 
 
 def read_topology(file: Path) -> Topology:

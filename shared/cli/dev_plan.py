@@ -4,10 +4,13 @@ The `dev` command runs this module in a new process after each change to the app
 """
 
 import json
+import os
 import sys
 from contextlib import redirect_stdout
+from pathlib import Path
 
 from ..app import DeclarationError, Runtime, declarations_of
+from ..app.host_rules import host_problems
 from ..operations.errors import InvalidRequest
 from ..operations.key_changes import compare_keys
 from .invocation import Invocation
@@ -17,7 +20,10 @@ from .output import Output
 
 def _plan(program: str) -> dict[str, object]:
     with redirect_stdout(sys.stderr):  # the app may print on import
-        declarations = declarations_of(Invocation("dev", Output()).load_app())
+        app = Invocation("dev", Output()).load_app()
+    declarations, problems = declarations_of(app), host_problems(app, os.environ, Path.cwd())
+    if errors := [str(each) for each in problems if each.is_error]:
+        raise InvalidRequest("\n".join(errors))
     keys = compare_keys(declarations, declarations.topology.deployment)
     services = [service.name.lower() for service in declarations.services]
     return {
@@ -28,7 +34,7 @@ def _plan(program: str) -> dict[str, object]:
             for each in declarations.consumers.values()
         ],
         "required_settings": list(declarations.settings),
-        "warnings": [*keys.lines(program), *Runtime(declarations, {}).mistakes.reported],
+        "warnings": [*keys.lines(program), *Runtime(declarations, {}).mistakes.reported, *map(str, problems)],
     }
 
 

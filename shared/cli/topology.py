@@ -1,10 +1,12 @@
 """The `topology` command adds the Azure resources that the code declares to topology.json."""
 
+import os
 from dataclasses import asdict
 
 import click
 
 from ..app import declarations_of
+from ..app.host_rules import host_problems
 from ..operations.errors import InvalidRequest
 from ..operations.topology_file import FILE_NAME, plan_update
 from .invocation import ExitCode, Invocation, common_options
@@ -22,6 +24,7 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> E
 
     Values that are already in the file are kept, and no resource is removed. The file also records what each
     consumer's deduplication key depends on. If the code has changed a key, the command says so and exits with 1.
+    If a route or schedule cannot work under the Functions host, it writes nothing and exits with 1.
     """
     if check and accept_keys:
         raise InvalidRequest("--check writes nothing, so it cannot be combined with --accept-keys.")
@@ -30,7 +33,11 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> E
     # An app that has never recorded its keys still passes the check, unless it is strict.
     changes = update.changes + (update.key_updates if not check or declarations_of(app).strict else [])
     key_changes = [] if accept_keys else update.keys.changes
-    if check and changes:
+    problems = host_problems(app, os.environ, invocation.folder)
+    if cannot_run := any(each.is_error for each in problems):
+        changes = []  # If the keys of an invalid route were recorded, correcting it would count as a change of keys.
+        output.line(f"{FILE_NAME} was not checked or changed. Correct these errors first.")
+    elif check and changes:
         output.line(f"{FILE_NAME} is out of date. Run `{run}` to:")
     elif changes:
         update.write()
@@ -40,12 +47,14 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> E
         output.line(f"{FILE_NAME} is up to date.")
     for change in changes:
         output.line(f"  {change}")
-    if update.key_updates and not changes:
+    if update.key_updates and not changes and not cannot_run:
         output.line(f"Run `{run}` to record the consumers' keys, so that a later change to one is noticed.")
     if update.undeclared:
         output.line(f"Not declared by the app, but provisioned until you remove them: {', '.join(update.undeclared)}")
     for line in update.keys.lines(invocation.program) if key_changes else ():
         output.line(line)
+    for problem in problems:
+        output.line(f"{'Error' if problem.is_error else 'Warning'}: {problem}")
     output.json(
         {
             "file": update.path,
@@ -53,6 +62,7 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> E
             "written": bool(changes) and not check,
             "undeclared": update.undeclared,
             "key_changes": [asdict(each) for each in key_changes],
+            "problems": [asdict(each) for each in problems],
         }
     )
-    return ExitCode.ATTENTION if key_changes or (check and changes) else ExitCode.OK
+    return ExitCode.ATTENTION if cannot_run or key_changes or (check and changes) else ExitCode.OK

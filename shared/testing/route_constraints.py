@@ -1,37 +1,42 @@
 """Checks ASP.NET route constraints, such as `{id:int:min(1)}`, as the Functions host does."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from uuid import UUID
 
-from ..app.declarations import ROUTE_PARAMETER
+from ..app.route_templates import Constraint, route_parameters
 
-_CONSTRAINT = re.compile(r":(\w+)(?:\((.*?)\)(?=[:=]|\??\}$))?")
 _LONG = 2**63
+_DECIMAL = r"\s*[-+]?(?:[0-9][0-9,]*\.?[0-9]*|\.[0-9]+)"
+_FLOAT = rf"(?i){_DECIMAL}(?:e[-+]?[0-9]+)?\s*|\s*[-+]?(?:nan|infinity)\s*"
+_FILE = r"\.[^./][^/]*\Z"
 
 
 def satisfies(route: str, values: Mapping[str, str]) -> bool:
-    """Return whether the values of a route's parameters meet its constraints. Unknown constraints accept anything."""
+    """Return whether the values of a route's parameters meet its constraints. `datetime` accepts anything.
+
+    No values satisfy a route that the host refuses.
+    """
     try:
         return all(
-            _accepts(name.lower(), argument, values[parameter[1]])
-            for parameter in ROUTE_PARAMETER.finditer(route)
-            if parameter[1] in values
-            for name, argument in _CONSTRAINT.findall(parameter[0])
+            _accepts(constraint, values[parameter.name])
+            for parameter in route_parameters(route)
+            if parameter.name in values
+            for constraint in parameter.constraints
         )
     except ValueError:
         return False
 
 
-def _accepts(name: str, argument: str, value: str) -> bool:
-    if name == "regex":
+def _accepts(constraint: Constraint, value: str) -> bool:
+    if constraint.name == "regex":
         try:
-            return bool(re.search(argument.replace("{{", "{").replace("}}", "}"), value, re.IGNORECASE))
+            return bool(re.search(constraint.pattern, value, re.IGNORECASE))
         except re.error:  # .NET has syntax that Python lacks.
             return True
-    bounds = [int(each) for each in re.findall(r"-?\d+", argument)] or [0]
+    bounds = constraint.bounds or [0]
     low, high = bounds[0], bounds[-1]
-    checks = {
+    checks: dict[str, Callable[[], object]] = {
         "int": lambda: _is_between(value, -(2**31), 2**31 - 1),
         "long": lambda: _is_between(value, -_LONG, _LONG - 1),
         "min": lambda: _is_between(value, low, _LONG - 1),
@@ -41,10 +46,15 @@ def _accepts(name: str, argument: str, value: str) -> bool:
         "minlength": lambda: low <= len(value),
         "maxlength": lambda: len(value) <= high,
         "alpha": lambda: value.isascii() and value.isalpha(),
-        "bool": lambda: value.lower() in ("true", "false"),
-        "guid": lambda: bool(UUID(value.strip("()"))),
+        "bool": lambda: value.strip().lower() in ("true", "false"),
+        "guid": lambda: UUID(value.strip("()")),
+        "decimal": lambda: re.fullmatch(rf"{_DECIMAL}[-+]?\s*", value),
+        "double": lambda: re.fullmatch(_FLOAT, value),
+        "float": lambda: re.fullmatch(_FLOAT, value),
+        "file": lambda: re.search(_FILE, value),
+        "nonfile": lambda: not re.search(_FILE, value),
     }
-    return name not in checks or checks[name]()
+    return constraint.name not in checks or bool(checks[constraint.name]())
 
 
 def _is_between(value: str, low: int, high: int) -> bool:

@@ -1,0 +1,115 @@
+"""Parses timer schedules as the Functions host does: as an NCRONTAB expression, or else as a .NET `TimeSpan`."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+_MONTHS = "january february march april may june july august september october november december"
+_WEEKDAYS = "sunday monday tuesday wednesday thursday friday saturday"
+_ELEMENT = re.compile(r"(?:\*|(?P<first>\w+\s*)(?:-(?P<last>\w+\s*))?)(?:/\s*(?P<step>[-+]?\d{1,9})\s*)?", re.ASCII)
+_TIME_SPAN = re.compile(
+    r"(?P<sign>-)?(?:(?P<days>\d+)(?:[.:](?=\d+:\d+:)|\.(?=\d+:)|\Z))?"
+    r"(?:(?P<hours>\d+):(?P<minutes>\d+)(?::(?=.)(?P<seconds>\d*)(?P<fraction>\.0*\d{1,7})?)?)?",
+    re.ASCII,
+)
+_MAX_DAYS = 10_675_199
+
+
+class InvalidSchedule(ValueError):
+    """The Functions host cannot parse a schedule. The message states the rule."""
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    is_monitored: bool
+    """Whether the host keeps a schedule monitor. Without one, it does not tell a run its scheduled time."""
+    misreadings: Sequence[str]
+    """Describes each part that the host accepts, but probably reads differently from its author."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Field:
+    name: str
+    values: range
+    words: Sequence[str] = ()
+
+    def parse(self, text: str, misreadings: list[str]) -> set[int]:
+        values: set[int] = set()
+        for element in text.split(","):
+            if not (found := _ELEMENT.fullmatch(element)):
+                raise self._invalid(element)
+            first, last, step = self.values[0], self.values[-1], int(found["step"] or 1)
+            if found["first"]:
+                first = self._value(found["first"], misreadings)
+                last = self._value(found["last"], misreadings) if found["last"] else last if found["step"] else first
+            if first > last:
+                misreadings.append(
+                    f"The host reads the {self.name} range {element} as {last}-{first}, because ranges do not wrap "
+                    f"around. Write {first}-{self.values[-1]},{self.values[0]}-{last}."
+                )
+            if not 1 <= step <= len(self.values):
+                misreadings.append(
+                    f"The host reads the {self.name} step {step} as {1 if step < 1 else 'the first value only'}. "
+                    f"Use a step from 1 to {len(self.values)}."
+                )
+            values.update(range(min(first, last), max(first, last) + 1, max(step, 1)))
+        return values
+
+    def _value(self, text: str, misreadings: list[str]) -> int:
+        if re.fullmatch(r"0*\d{1,2}\s*", text) and (number := int(float(text))) in self.values:
+            return number
+        if not (words := [word for word in self.words if word.startswith(text.lower())]):
+            raise self._invalid(text)
+        if len(words) > 1:
+            misreadings.append(f"The host reads the {self.name} {text} as {words[0].title()}. Write three letters.")
+        return self.values[self.words.index(words[0])]
+
+    def _invalid(self, text: str) -> InvalidSchedule:
+        names = f" or names such as {self.words[0][:3].title()}" if self.words else ""
+        return InvalidSchedule(
+            f"{text!r} is not a valid {self.name}. Use numbers from {self.values[0]} to {self.values[-1]}{names}, "
+            "and no operators other than * , - /."
+        )
+
+
+_FIELDS = (
+    _Field("second", range(60)),
+    _Field("minute", range(60)),
+    _Field("hour", range(24)),
+    _Field("day", range(1, 32)),
+    _Field("month", range(1, 13), _MONTHS.split()),
+    _Field("weekday", range(7), _WEEKDAYS.split()),
+)
+
+
+def parse_schedule(text: str) -> Schedule:
+    """Raises `InvalidSchedule` if the host would refuse the schedule."""
+    parts = [part for part in text.split(" ") if part]
+    if len(parts) not in (5, 6):
+        return _interval(text.strip(" \t\r\n"))
+    misreadings: list[str] = []
+    seconds, *others = (field.parse(part, misreadings) for field, part in zip(_FIELDS, ["0", *parts][-6:], strict=True))
+    every_minute = all(len(values) == len(field.values) for values, field in zip(others, _FIELDS[1:], strict=True))
+    return Schedule(len(seconds) == 1 or not every_minute, misreadings)
+
+
+def _interval(text: str) -> Schedule:
+    found = _TIME_SPAN.fullmatch(text)
+    if not found or not (found["days"] or found["hours"]):
+        raise InvalidSchedule(
+            "It is neither an NCRONTAB expression of six fields, such as '0 0 * * * *', nor an interval, such as "
+            "'01:00:00'."
+        )
+    days, hours, minutes, seconds = (float(found[name] or 0) for name in ("days", "hours", "minutes", "seconds"))
+    misreadings = []
+    if hours > 23 and found["seconds"] and not (found["days"] or found["fraction"]):
+        days, hours, minutes, seconds = hours, minutes, seconds, 0
+        misreadings.append(f"The host reads it as {days:.0f} days. Write whole days before a point, as in 1.00:00:00.")
+    elif not found["hours"]:
+        misreadings.append(f"The host reads it as {days:.0f} days. Write the interval as d.hh:mm:ss.")
+    if days > _MAX_DAYS or hours > 23 or max(minutes, seconds) > 59:
+        raise InvalidSchedule("An interval is written d.hh:mm:ss, with at most 23 hours, 59 minutes and 59 seconds.")
+    total = ((days * 24 + hours) * 60 + minutes) * 60 + seconds + float(found["fraction"] or 0)
+    if found["sign"] or not total:
+        return Schedule(False, ["The timer runs without a pause. Use an interval above zero."])
+    return Schedule(total >= 60, misreadings)
