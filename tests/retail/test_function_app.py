@@ -133,10 +133,10 @@ def test_service_bus_triggers_disable_auto_complete_and_bind_bytes(functions: di
         assert trigger["connection"] == "ServiceBusConnection"
 
 
-def test_host_json_disables_auto_complete() -> None:
-    """The value in host.json is the default for any Service Bus trigger that is added later."""
+def test_host_json_leaves_auto_complete_on() -> None:
+    """Otherwise a plain Service Bus function that is added later would run once for each allowed delivery."""
     options = json.loads((ROOT / "host.json").read_text())["extensions"]["serviceBus"]
-    assert options["autoCompleteMessages"] is False
+    assert "autoCompleteMessages" not in options
 
 
 def test_each_consumer_group_has_one_trigger_that_binds_batches_of_bytes(

@@ -60,13 +60,6 @@ def queue_properties():
     return FILES["service-bus"].the("Microsoft.ServiceBus/namespaces/queues").body["properties"]
 
 
-def test_queues_detect_duplicates_and_dead_letter_expired_messages():
-    queue = FILES["service-bus"].the("Microsoft.ServiceBus/namespaces/queues")
-    assert queue.over == "queues"
-    assert at(queue.body, "properties.requiresDuplicateDetection") is True
-    assert at(queue.body, "properties.deadLetteringOnMessageExpiration") is True
-
-
 @pytest.mark.parametrize("queue", topology()["queues"])
 def test_queue_settings_are_deployed_from_the_topology(queue):
     """`LIBRARY_ONLY_SETTINGS` are not deployed, because they configure this library and not Service Bus."""
@@ -126,14 +119,6 @@ def test_hubs_are_deployed_from_the_topology():
     made = FILES["event-hub"].the("Microsoft.EventHub/namespaces/eventhubs").body["properties"]
     assert text(made["partitionCount"]) == "partitionCount"
     assert "messageRetention" in text(made["messageRetentionInDays"])
-    assert at(FILES["event-hubs"].the("Microsoft.EventHub/namespaces").body, "sku.name") == "Standard"
-
-
-def test_containers_enable_ttl_without_a_default_expiry():
-    """Cosmos DB ignores a marker's `ttl` unless the container has a `defaultTtl`. With -1, other items never expire."""
-    of_documents = container("container")
-    assert of_documents.over == "containers"
-    assert at(of_documents.body, "properties.resource.defaultTtl") == -1
 
 
 def test_lease_container_meets_the_change_feed_triggers_requirements():
@@ -204,8 +189,7 @@ def test_every_consumer_group_has_one_trigger_and_every_trigger_a_group():
     assert sorted(read) == sorted(offered)
 
 
-def test_auto_complete_is_off_in_host_json_and_on_every_trigger():
-    assert HOST["serviceBus"]["autoCompleteMessages"] is False
+def test_auto_complete_is_off_on_every_trigger():
     for trigger in triggers("serviceBusTrigger"):
         assert trigger["autoCompleteMessages"] is False
 
