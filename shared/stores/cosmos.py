@@ -47,6 +47,7 @@ from .items import (
     check_partition,
     check_places,
     document_of,
+    exempt_from_default_ttl,
     has_expired,
 )
 
@@ -193,6 +194,8 @@ class CosmosStore:
 
     async def _execute(self, name: str, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         bodies = Intake(self.partition_property, _LIMITS).bodies(partition, operations)
+        for operation, body in zip(operations, bodies, strict=True):
+            exempt_from_default_ttl(operation, body)
         batch = list(map(_sdk_operation, operations, bodies))
         trips = RoundTrips(name, self.container.id, self.clock, self._session)
         # Always pass the session token. Otherwise the SDK hashes the partition key in Python to look up a cached token,

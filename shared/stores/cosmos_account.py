@@ -45,7 +45,6 @@ _NON_MONOTONIC_LEVELS = frozenset({"ConsistentPrefix", "Eventual"})
 The consumer could then see the documents that a message wrote but miss its deduplication marker, and reject a duplicate
 of that message as invalid instead of skipping it. See Microsoft Learn, "Consistency levels in Azure Cosmos DB".
 """
-_TURN_TTL_ON = "Run `az cosmosdb sql container update --ttl -1`."
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,8 +116,10 @@ async def open_container(
     return proxy
 
 
-async def check_container(container: ContainerProxy, partition_key_path: str) -> None:
+async def check_container(container: ContainerProxy, partition_key_path: str, default_ttl: int | None = None) -> None:
     """Check the container and its account for settings that would silently break deduplication.
+
+    `default_ttl` is the container's default time to live in seconds, if the app expects its documents to expire.
 
     Raises `ContainerUnusable`, listing every problem and its remedy, or `TransientFailure` if there is no response.
     """
@@ -126,7 +127,7 @@ async def check_container(container: ContainerProxy, partition_key_path: str) ->
     async with _startup_step(name):
         properties = await container.read()
         account = await container.client_connection.GetDatabaseAccount()
-    if faults := faults_of(properties, account, partition_key_path):
+    if faults := faults_of(properties, account, partition_key_path, default_ttl):
         raise ContainerUnusable(f"{name}: " + " ".join(faults))
 
 
@@ -215,7 +216,9 @@ async def _startup_step(what: str) -> AsyncIterator[None]:
         raise
 
 
-def faults_of(properties: Mapping[str, Any], account: DatabaseAccount, partition_key_path: str) -> list[str]:
+def faults_of(
+    properties: Mapping[str, Any], account: DatabaseAccount, partition_key_path: str, default_ttl: int | None = None
+) -> list[str]:
     faults = []
     paths = properties["partitionKey"]["paths"]
     if paths != PartitionKey.parse(partition_key_path).paths:
@@ -226,9 +229,15 @@ def faults_of(properties: Mapping[str, Any], account: DatabaseAccount, partition
         )
     match properties.get("defaultTtl"):
         case None:
-            faults.append("Its time to live is off, so markers would never expire. " + _TURN_TTL_ON)
-        case seconds if seconds != _PER_ITEM_TTL:
-            faults.append(f"Its documents expire after {seconds} s, business documents included. " + _TURN_TTL_ON)
+            faults.append(
+                "Its time to live is off, so markers would never expire. Run `az cosmosdb sql container update --ttl "
+                f"{default_ttl or _PER_ITEM_TTL}`. Existing documents with a ttl field then expire too."
+            )
+        case seconds if seconds != _PER_ITEM_TTL and (default_ttl is None or seconds < default_ttl):
+            faults.append(
+                f"Its documents expire after {seconds} s, which the app does not expect. If that is intended, add "
+                f'"defaultTtl": {seconds} to its entry in topology.json.'
+            )
     if len(account.WritableLocations) > 1:
         regions = ", ".join(location["name"] for location in account.WritableLocations)
         faults.append(

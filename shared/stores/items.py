@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..idempotency import Delete, Document, Malformed, Operation, Place, TooLarge, Upsert
+from ..idempotency.documents.filters import matches
 from ..idempotency.errors import Unstorable
 from ..idempotency.partition_key import MAX_EXACT_INTEGER, PartitionKey
 from ..idempotency.store import TTL
@@ -44,7 +45,7 @@ _ENVELOPE_BYTES = 512
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 _NEVER_EXPIRES = -1
-"""The `ttl` of a document that never expires. Omitting `ttl` does the same, because the container's default is -1."""
+"""The `ttl` of a document that never expires. Omitting `ttl` does the same, unless the container has a default."""
 _SYSTEM_FIELDS = frozenset({"_rid", "_self", "_etag", "_ts", "_attachments", "_lsn", TTL})
 """Fields that Cosmos DB or the store sets. They are removed from a document's body when it is read."""
 
@@ -128,6 +129,22 @@ class Intake:
             raise error
 
 
+def exempt_from_default_ttl(operation: Operation, body: dict[str, Any] | None) -> None:
+    """Mark the prepared body of a document that must never expire, so that a container's default TTL does not apply.
+
+    That is a document whose `ttl` is -1, or one of the library's without a TTL, such as an unsent outbox message. This
+    is done in every container, because its owner can add a default at any time.
+    """
+    if body is None or isinstance(operation, Delete) or TTL in body:
+        return
+    if operation.body.get(TTL) == _NEVER_EXPIRES or _is_library_document(body):
+        body[TTL] = _NEVER_EXPIRES
+
+
+def _is_library_document(body: Mapping[str, Any]) -> bool:
+    return not matches(body, {})  # An empty filter selects every business document.
+
+
 def as_json(body: Mapping[str, Any]) -> str:
     """Serialize a document as compact JSON, the form in which it is sent."""
     return _ENCODER.encode(body)
@@ -136,7 +153,8 @@ def as_json(body: Mapping[str, Any]) -> str:
 def document_of(item: Mapping[str, Any], etag: str) -> Document:
     """Convert a stored item to a `Document`, without its system fields."""
     body = {name: value for name, value in item.items() if name not in _SYSTEM_FIELDS}
-    return Document(item["id"], body, etag, item.get(TTL))
+    ttl = item.get(TTL)
+    return Document(item["id"], body, etag, None if ttl == _NEVER_EXPIRES and _is_library_document(body) else ttl)
 
 
 def has_expired(item: Mapping[str, Any], written_at: int, now: float) -> bool:
