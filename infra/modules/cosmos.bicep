@@ -77,8 +77,8 @@ resource container 'Microsoft.DocumentDB/databaseAccounts/sqlDatabases/container
         kind: length(keyPaths[entry.key]) > 1 ? 'MultiHash' : 'Hash'
         version: 2
       }
-      // -1 enables TTL without a default value. Each marker sets its own ttl, and business documents never expire.
-      defaultTtl: -1
+      // -1 enables TTL without a default value, so business documents never expire. Each marker sets its own ttl.
+      defaultTtl: entry.value.?defaultTtl ?? -1
       // Index only the partition key and the paths listed in topology.json, because every indexed path adds to the cost
       // of each write. Cosmos DB always indexes id, but not the partition key (see "Indexing policies in Azure Cosmos
       // DB" on Microsoft Learn).

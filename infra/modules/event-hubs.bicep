@@ -1,5 +1,5 @@
-// Creates the Event Hubs namespace and its hubs. It uses the Standard tier, because Basic retains events for only one
-// day and has only one consumer group.
+// Creates the Event Hubs namespace and its hubs. Unless topology.json sets eventHubsTier, the tier is Standard, because
+// Basic retains events for only one day and has only one consumer group.
 param name string
 @description('The event hubs in topology.json, as returned by items().')
 param hubs array
@@ -10,16 +10,21 @@ param location string
 param tags object
 
 // One throughput unit allows 1 MB or 1000 events per second of ingress and 2 MB per second of egress ("Event Hubs
-// quotas and limits").
+// quotas and limits"). In the Premium tier, this is the number of processing units.
 var throughputUnits = 1
+
+var wantedTier = any(loadJsonContent('../../topology.json')).?eventHubsTier ?? 'Standard'
+// Reading a missing property stops the deployment before the namespace exists, and the error shows the property's name.
+var tiers = { Basic: 'Basic', Standard: 'Standard', Premium: 'Premium' }
+var tier = tiers[privateNetworking && wantedTier == 'Basic' ? 'Private networking needs eventHubsTier Standard or Premium' : wantedTier]
 
 resource streams 'Microsoft.EventHub/namespaces@2024-01-01' = {
   name: name
   location: location
   tags: tags
   sku: {
-    name: 'Standard'
-    tier: 'Standard'
+    name: tier
+    tier: tier
     capacity: throughputUnits
   }
   properties: {

@@ -1,6 +1,6 @@
-// Creates the Service Bus namespace with its queues and topics. The default tier is Standard, because Basic has neither
-// topics nor duplicate detection. Private networking uses Premium, which private endpoints require. An existing
-// namespace cannot switch between Standard and Premium.
+// Creates the Service Bus namespace with its queues and topics. Unless topology.json sets serviceBusTier, the tier is
+// Standard, because Basic has neither topics nor duplicate detection, or Premium with private networking, which requires
+// it. An existing namespace cannot switch between Standard and Premium.
 param name string
 @description('The queues in topology.json, as returned by items(). Duplicate detection and sessions cannot be switched on or off later; that needs a queue with a new name.')
 param queues array
@@ -12,13 +12,18 @@ param privateNetworking bool
 param location string
 param tags object
 
+var wantedTier = any(loadJsonContent('../../topology.json')).?serviceBusTier ?? (privateNetworking ? 'Premium' : 'Standard')
+// Reading a missing property stops the deployment before the namespace exists, and the error shows the property's name.
+var tiers = { Basic: 'Basic', Standard: 'Standard', Premium: 'Premium' }
+var tier = tiers[privateNetworking && wantedTier != 'Premium' ? 'Private networking needs serviceBusTier Premium' : wantedTier]
+
 resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' = {
   name: name
   location: location
   tags: tags
   sku: {
-    name: privateNetworking ? 'Premium' : 'Standard'
-    tier: privateNetworking ? 'Premium' : 'Standard'
+    name: tier
+    tier: tier
   }
   properties: {
     disableLocalAuth: true
@@ -34,14 +39,14 @@ resource queue 'Microsoft.ServiceBus/namespaces/queues@2024-01-01' = [for entry 
   properties: {
     // Service Bus drops a message whose id it has seen within the detection window. Later copies and redeliveries are
     // stopped by the app's deduplication markers.
-    requiresDuplicateDetection: true
+    requiresDuplicateDetection: !empty(entry.value.?duplicateDetectionHistoryTimeWindow)
     duplicateDetectionHistoryTimeWindow: entry.value.duplicateDetectionHistoryTimeWindow
     requiresSession: entry.value.?requiresSession ?? false
     lockDuration: entry.value.lockDuration
     maxDeliveryCount: entry.value.maxDeliveryCount
     defaultMessageTimeToLive: entry.value.defaultMessageTimeToLive
-    // Dead-letter expired messages so that an operator sees them. Otherwise they would be dropped silently.
-    deadLetteringOnMessageExpiration: true
+    // By default, dead-letter expired messages so that an operator sees them. Otherwise they are dropped silently.
+    deadLetteringOnMessageExpiration: entry.value.?deadLetteringOnMessageExpiration ?? true
   }
 }]
 
@@ -53,7 +58,7 @@ module topic 'topic.bicep' = [for entry in topics: {
     namespaceName: bus.name
     name: replace(entry.key, '/', '~')
     defaultMessageTimeToLive: entry.value.defaultMessageTimeToLive
-    duplicateDetectionHistoryTimeWindow: entry.value.duplicateDetectionHistoryTimeWindow
+    duplicateDetectionHistoryTimeWindow: entry.value.?duplicateDetectionHistoryTimeWindow ?? ''
     subscriptions: items(entry.value.?subscriptions ?? {})
   }
 }]

@@ -5,6 +5,9 @@ param name string
 param lockDuration string
 param maxDeliveryCount int
 param requiresSession bool
+@description('The default time to live of a message, or empty to use that of the topic.')
+param timeToLive string
+param deadLetteringOnMessageExpiration bool
 @description('The filter rules of this subscription in topology.json. Each item is { key: rule name, value: rule }.')
 param rules array
 
@@ -20,22 +23,29 @@ resource topic 'Microsoft.ServiceBus/namespaces/topics@2024-01-01' existing = {
 resource subscription 'Microsoft.ServiceBus/namespaces/topics/subscriptions@2024-01-01' = {
   parent: topic
   name: name
-  properties: {
-    lockDuration: lockDuration
-    maxDeliveryCount: maxDeliveryCount
-    requiresSession: requiresSession
-    // Dead-letter expired messages so that an operator sees them. Otherwise they would be dropped silently.
-    deadLetteringOnMessageExpiration: true
-  }
+  properties: union(
+    {
+      lockDuration: lockDuration
+      maxDeliveryCount: maxDeliveryCount
+      requiresSession: requiresSession
+      deadLetteringOnMessageExpiration: deadLetteringOnMessageExpiration
+    },
+    empty(timeToLive) ? {} : { defaultMessageTimeToLive: timeToLive }
+  )
 }
 
 // Azure creates each subscription with a $Default rule that matches all messages. A template can replace that rule but
-// cannot delete it, so one of the rules in topology.json must be named $Default.
-resource rule 'Microsoft.ServiceBus/namespaces/topics/subscriptions/rules@2024-01-01' = [for entry in rules: {
+// cannot delete it, so if topology.json lists only other rules, it is replaced with one that matches nothing.
+var keepsDefault = empty(rules) || contains(map(rules, entry => entry.key), '$Default')
+var allRules = concat(rules, keepsDefault ? [] : [{ key: '$Default', value: { sqlExpression: '1=0' } }])
+
+resource rule 'Microsoft.ServiceBus/namespaces/topics/subscriptions/rules@2024-01-01' = [for entry in allRules: {
   parent: subscription
   name: entry.key
-  properties: {
-    filterType: 'CorrelationFilter'
-    correlationFilter: entry.value.correlationFilter
-  }
+  properties: union(
+    empty(entry.value.?sqlExpression)
+      ? { filterType: 'CorrelationFilter', correlationFilter: entry.value.correlationFilter }
+      : { filterType: 'SqlFilter', sqlFilter: { sqlExpression: entry.value.sqlExpression } },
+    empty(entry.value.?action) ? {} : { action: entry.value.action }
+  )
 }]

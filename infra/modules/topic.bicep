@@ -2,6 +2,7 @@
 param namespaceName string
 param name string
 param defaultMessageTimeToLive string
+@description('Empty for a topic without duplicate detection.')
 param duplicateDetectionHistoryTimeWindow string
 @description('The subscriptions of this topic in topology.json, as returned by items().')
 param subscriptions array
@@ -14,10 +15,10 @@ resource topic 'Microsoft.ServiceBus/namespaces/topics@2024-01-01' = {
   parent: bus
   name: name
   properties: {
-    requiresDuplicateDetection: true
+    requiresDuplicateDetection: !empty(duplicateDetectionHistoryTimeWindow)
     // Without this, the Standard tier may forward messages to subscriptions in a different order than they were sent.
     supportOrdering: true
-    duplicateDetectionHistoryTimeWindow: duplicateDetectionHistoryTimeWindow
+    duplicateDetectionHistoryTimeWindow: empty(duplicateDetectionHistoryTimeWindow) ? null : duplicateDetectionHistoryTimeWindow
     defaultMessageTimeToLive: defaultMessageTimeToLive
   }
 }
@@ -31,6 +32,8 @@ module subscription 'subscription.bicep' = [for entry in subscriptions: {
     lockDuration: entry.value.lockDuration
     maxDeliveryCount: entry.value.maxDeliveryCount
     requiresSession: entry.value.?requiresSession ?? false
+    timeToLive: entry.value.?defaultMessageTimeToLive ?? ''
+    deadLetteringOnMessageExpiration: entry.value.?deadLetteringOnMessageExpiration ?? true
     rules: items(entry.value.?rules ?? {})
   }
 }]

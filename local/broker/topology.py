@@ -38,6 +38,11 @@ class Members:
         except TopologyError as error:
             raise self.error(name, str(error)) from error
 
+    def is_null(self, name: str) -> bool:
+        """Whether the member is present with the value null, which turns its feature off."""
+        self._read.add(name)
+        return self._content.get(name, "") is None
+
     def number(self, name: str) -> int | None:
         """A whole number."""
         if isinstance(self._content.get(name), bool):

@@ -1,22 +1,36 @@
 """Reads which event hubs exist, and checks them against the limits of the real service.
 
-Source of the limits: Microsoft, "Azure Event Hubs quotas and limits" (Standard tier).
+Source of the limits: Microsoft, "Azure Event Hubs quotas and limits".
 """
 
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any
+from typing import Any, NamedTuple
 
-from ..broker import Members, entities
+from ..broker import Members, TopologyError, entities
 
-MOST_PARTITIONS = 32
-MOST_CONSUMER_GROUPS = 20
 SHORTEST_RETENTION = timedelta(hours=1)
-LONGEST_RETENTION = timedelta(days=7)
 DEFAULT_CONSUMER_GROUP = "$Default"  # every hub has it
 # Ours, not the broker's: how long operators may send a parked event again.
 RESUBMISSION_ALLOWANCE = "parkedEventResubmissionAllowance"
+
+
+class Tier(NamedTuple):
+    """The upper limits of a pricing tier."""
+
+    hubs: int
+    partitions: int
+    consumer_groups: int
+    retention: timedelta
+
+
+TIERS = {
+    "Basic": Tier(10, 32, 1, timedelta(days=1)),
+    "Standard": Tier(10, 32, 20, timedelta(days=7)),
+    "Premium": Tier(1600, 100, 100, timedelta(days=90)),
+    "Dedicated": Tier(1000, 1024, 1000, timedelta(days=90)),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,20 +45,25 @@ class HubSettings:
 
 def parse_topology(document: Mapping[str, Any]) -> dict[str, HubSettings]:
     """The event hubs of a topology document by name; raises TopologyError, which names the member at fault."""
-    return {name: _hub(name, members) for name, members in entities(document, "eventHubs").items()}
+    if (tier := TIERS.get(str(document.get("eventHubsTier") or "Standard"))) is None:
+        raise TopologyError(f"eventHubsTier must be one of {', '.join(TIERS)}")
+    hubs = entities(document, "eventHubs")
+    if len(hubs) > tier.hubs:
+        raise TopologyError(f"eventHubs must be at most {tier.hubs} in this eventHubsTier")
+    return {name: _hub(name, members, tier) for name, members in hubs.items()}
 
 
-def _hub(name: str, members: Members) -> HubSettings:
+def _hub(name: str, members: Members, tier: Tier) -> HubSettings:
     partitions = members.number("partitionCount")
-    if partitions is None or not 1 <= partitions <= MOST_PARTITIONS:
-        raise members.error("partitionCount", f"must be a number from 1 to {MOST_PARTITIONS}")
+    if partitions is None or not 1 <= partitions <= tier.partitions:
+        raise members.error("partitionCount", f"must be a number from 1 to {tier.partitions}")
     retention = members.duration("messageRetention")
-    if retention is None or not SHORTEST_RETENTION <= retention <= LONGEST_RETENTION:
-        raise members.error("messageRetention", f"must be within {SHORTEST_RETENTION} to {LONGEST_RETENTION}")
+    if retention is None or not SHORTEST_RETENTION <= retention <= tier.retention:
+        raise members.error("messageRetention", f"must be within {SHORTEST_RETENTION} to {tier.retention}")
     groups = {group.lower(): group for group in (DEFAULT_CONSUMER_GROUP, *members.texts("consumerGroups"))}
-    if len(groups) > MOST_CONSUMER_GROUPS:
+    if len(groups) > tier.consumer_groups:
         raise members.error(
-            "consumerGroups", f"must be at most {MOST_CONSUMER_GROUPS}, {DEFAULT_CONSUMER_GROUP} included"
+            "consumerGroups", f"must be at most {tier.consumer_groups}, {DEFAULT_CONSUMER_GROUP} included"
         )
     members.duration(RESUBMISSION_ALLOWANCE)
     members.finish()

@@ -27,6 +27,8 @@ LONGEST_LOCK = timedelta(minutes=5)
 DEFAULT_DELIVERIES = 10
 SHORTEST_DETECTION_WINDOW = timedelta(seconds=20)
 LONGEST_DETECTION_WINDOW = timedelta(days=7)
+LONGEST_BASIC_LIFE = timedelta(days=14)
+UNLIMITED_LIFE = timedelta(days=1000 * 365)  # a longer one is Azure's "unlimited", and its end overflows a datetime
 # Ours, not the broker's: how long operators may send a dead-lettered message again.
 RESUBMISSION_ALLOWANCE = "deadLetterResubmissionAllowance"
 
@@ -92,11 +94,25 @@ def parse_topology(document: Mapping[str, Any]) -> Topology:
     """The queues and topics of a topology document; raises TopologyError, which names the member at fault."""
     queues = {name: _queue(name, members) for name, members in entities(document, "queues").items()}
     topics = {name: _topic(name, members) for name, members in entities(document, "topics").items()}
+    if document.get("serviceBusTier") == "Basic":
+        _check_basic_tier(queues, topics)
     taken = {name.lower() for name in queues}
     for name in topics:
         if name.lower() in taken:
             raise TopologyError(f"topics.{name} has the name of a queue")
     return Topology(queues, topics)
+
+
+def _check_basic_tier(queues: Mapping[str, QueueSettings], topics: Mapping[str, TopicSettings]) -> None:
+    if topics:
+        raise TopologyError(f"topics.{min(topics)} needs a higher serviceBusTier than Basic")
+    for name, queue in queues.items():
+        too_long = (queue.entrance.default_time_to_live or timedelta()) > LONGEST_BASIC_LIFE
+        if queue.requires_session or queue.entrance.detection_window or too_long:
+            raise TopologyError(
+                f"queues.{name} needs a higher serviceBusTier than Basic for sessions, duplicate detection, "
+                f"or a time to live above {LONGEST_BASIC_LIFE.days} days"
+            )
 
 
 def _queue(name: str, members: Members) -> QueueSettings:
@@ -119,9 +135,7 @@ def _subscription(topic: str, name: str, members: Members) -> SubscriptionSettin
     queue = _receiving(f"{topic}/Subscriptions/{name}", members, entrance)
     rules = members.objects("rules") or {}
     members.finish()
-    filters = {each: _filter(rules[each]) for each in rules}
-    if DEFAULT_RULE.lower() not in (each.lower() for each in filters):
-        filters = {DEFAULT_RULE: TrueFilter(), **filters}
+    filters = {each: _filter(rules[each]) for each in rules} or {DEFAULT_RULE: TrueFilter()}
     try:
         Rules(filters)
     except InvalidRequest as error:
@@ -131,7 +145,7 @@ def _subscription(topic: str, name: str, members: Members) -> SubscriptionSettin
 
 def _entrance(members: Members) -> EntranceSettings:
     name = "duplicateDetectionHistoryTimeWindow"
-    window = members.duration(name)
+    window = None if members.is_null(name) else members.duration(name)
     if window is not None and not SHORTEST_DETECTION_WINDOW <= window <= LONGEST_DETECTION_WINDOW:
         raise members.error(name, f"must be within {SHORTEST_DETECTION_WINDOW} to {LONGEST_DETECTION_WINDOW}")
     return EntranceSettings(_life(members), window, members.flag("enablePartitioning", default=False))
@@ -156,11 +170,14 @@ def _receiving(path: str, members: Members, entrance: EntranceSettings) -> Queue
 
 
 def _life(members: Members) -> timedelta | None:
-    return members.duration("defaultMessageTimeToLive")
+    life = members.duration("defaultMessageTimeToLive")
+    return None if life and life > UNLIMITED_LIFE else life
 
 
 def _filter(members: Members) -> Filter:
     expression, correlation = members.text("sqlExpression"), members.object("correlationFilter")
+    if members.object("action"):
+        raise members.error("action", "cannot be run by the local broker; remove it to run the app locally")
     members.finish()
     try:
         match expression, correlation:

@@ -6,18 +6,19 @@ broker really has.
 
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal, Self
 
-from pydantic import ConfigDict, Field, TypeAdapter
-from pydantic.alias_generators import to_camel
+from pydantic import ConfigDict, TypeAdapter
 
 from ..idempotency import Destination, DestinationKind, RetentionWindow, WhenRefused
 from .json_reader import InvalidJson, read_json
 from .topology_limits import (
+    FILE_FORMAT,
     ByName,
     ConsumerGroups,
     DatabaseName,
@@ -26,19 +27,21 @@ from .topology_limits import (
     EventRetention,
     HubName,
     IndexedPath,
+    ItemTtl,
     LockDuration,
     MaxDeliveryCount,
     PartitionCount,
     PartitionKeyPath,
     QueueName,
-    Rules,
+    RuleName,
     SubscriptionName,
     TableName,
     TimeToLive,
     covered,
 )
+from .topology_rules import CorrelationFilter as CorrelationFilter
+from .topology_rules import Rule as Rule
 
-_FILE_FORMAT = ConfigDict(alias_generator=to_camel, extra="forbid", strict=True)
 _DEFAULT_LOCK = timedelta(minutes=1)
 _DEFAULT_MAX_DELIVERIES = 10
 _DEFAULT_DETECTION_WINDOW = timedelta(minutes=10)
@@ -53,7 +56,7 @@ _DEFAULT_RESUBMISSION = timedelta(days=14)
 class Queue:
     """A Service Bus queue. Durations are ISO 8601 in the file, as Azure Resource Manager writes them."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
+    __pydantic_config__: ClassVar[ConfigDict] = FILE_FORMAT
 
     lock_duration: LockDuration = _DEFAULT_LOCK
     """How long a delivered message stays locked. Unless the lock is renewed, the broker then redelivers it."""
@@ -61,8 +64,8 @@ class Queue:
     """The number of deliveries after which the broker dead-letters a message."""
     default_message_time_to_live: TimeToLive = _DEFAULT_TTL
     """How long a message can stay in the queue before it expires."""
-    duplicate_detection_history_time_window: DetectionWindow = _DEFAULT_DETECTION_WINDOW
-    """How long Service Bus remembers a message id in order to drop later messages with the same id."""
+    duplicate_detection_history_time_window: DetectionWindow | None = _DEFAULT_DETECTION_WINDOW
+    """How long Service Bus drops later messages with the same id. None means that duplicate detection is off."""
     dead_letter_resubmission_allowance: Duration = _DEFAULT_RESUBMISSION
     """How long operators have to resubmit a dead-lettered message.
 
@@ -73,75 +76,76 @@ class Queue:
 
     This cannot be changed after the queue is created.
     """
+    dead_lettering_on_message_expiration: bool | None = None
+    """False if the broker drops expired messages. Otherwise it dead-letters them."""
 
     def retention(self) -> RetentionWindow:
         """Return how long to keep markers so that they outlive the last possible duplicate from this queue."""
-        return RetentionWindow.covering(
-            lock_duration=self.lock_duration,
-            max_deliveries=self.max_delivery_count,
-            message_ttl=self.default_message_time_to_live,
-            duplicate_detection_window=self.duplicate_detection_history_time_window,
-            resubmission_allowance=self.dead_letter_resubmission_allowance,
-        )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CorrelationFilter:
-    """A Service Bus correlation filter that matches messages by their subject."""
-
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
-
-    label: Annotated[str, Field(min_length=1)]
-    """The subject (label) to match. A publisher sets it with `OutboxMessage.subject`."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Rule:
-    """A subscription rule, which selects the messages that the subscription receives."""
-
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
-
-    correlation_filter: CorrelationFilter
+        return _retention(self, self.default_message_time_to_live, self.duplicate_detection_history_time_window)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
     """A subscription of a Service Bus topic. See `Queue` for the settings that the two have in common."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
+    __pydantic_config__: ClassVar[ConfigDict] = FILE_FORMAT
 
     lock_duration: LockDuration = _DEFAULT_LOCK
     max_delivery_count: MaxDeliveryCount = _DEFAULT_MAX_DELIVERIES
     dead_letter_resubmission_allowance: Duration = _DEFAULT_RESUBMISSION
-    rules: Rules[Rule] = field(default_factory=dict)
+    rules: ByName[RuleName, Rule] = field(default_factory=dict)
     """The rules by name. A message is delivered once if any rule matches. Without rules, every message is delivered."""
     requires_session: bool = False
+    default_message_time_to_live: TimeToLive | None = None
+    """It applies only if it is shorter than that of the topic."""
+    dead_lettering_on_message_expiration: bool | None = None
+
+    @property
+    def subjects(self) -> Sequence[str]:
+        """The subjects that the rules select. It is empty unless every rule selects only by subject."""
+        labels = [rule.correlation_filter and rule.correlation_filter.label for rule in self.rules.values()]
+        subjects = [label for label in labels if label]
+        by_subject = [Rule(correlation_filter=CorrelationFilter(label=subject)) for subject in subjects]
+        return subjects if by_subject == list(self.rules.values()) else []
+
+
+def _retention(reader: Queue | Subscription, time_to_live: timedelta, window: timedelta | None) -> RetentionWindow:
+    """No marker can outlive an unlimited time to live. Such an entity gets the retention of the default one."""
+    covering = partial(
+        RetentionWindow.covering,
+        lock_duration=reader.lock_duration,
+        max_deliveries=reader.max_delivery_count,
+        duplicate_detection_window=window or timedelta(),
+        resubmission_allowance=reader.dead_letter_resubmission_allowance,
+    )
+    with suppress(ValueError):
+        return covering(message_ttl=time_to_live)
+    return covering(message_ttl=_DEFAULT_TTL)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topic:
     """The settings of a Service Bus topic and its subscriptions in topology.json."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
+    __pydantic_config__: ClassVar[ConfigDict] = FILE_FORMAT
 
     default_message_time_to_live: TimeToLive = _DEFAULT_TTL
     """How long a message can stay in a subscription before it expires."""
-    duplicate_detection_history_time_window: DetectionWindow = _DEFAULT_DETECTION_WINDOW
-    """How long Service Bus remembers a message id in order to drop later messages with the same id."""
+    duplicate_detection_history_time_window: DetectionWindow | None = _DEFAULT_DETECTION_WINDOW
+    """How long Service Bus drops later messages with the same id. None means that duplicate detection is off."""
     subscriptions: ByName[SubscriptionName, Subscription] = field(default_factory=dict)
 
     def retention(self, subscription: str) -> RetentionWindow:
         """Return how long to keep markers for a subscription. Raises `LookupError` for an unknown name."""
         if subscription not in self.subscriptions:
             raise LookupError(f"topology.json has no subscription {subscription!r}, only {sorted(self.subscriptions)}.")
-        reader = self.subscriptions[subscription]
-        return RetentionWindow.covering(
-            lock_duration=reader.lock_duration,
-            max_deliveries=reader.max_delivery_count,
-            message_ttl=self.default_message_time_to_live,
-            duplicate_detection_window=self.duplicate_detection_history_time_window,
-            resubmission_allowance=reader.dead_letter_resubmission_allowance,
-        )
+        window = self.duplicate_detection_history_time_window
+        return _retention(self.subscriptions[subscription], self.time_to_live(subscription), window)
+
+    def time_to_live(self, subscription: str) -> timedelta:
+        """Return how long a message can stay in a subscription: the shorter of its own and the topic's limit."""
+        own = self.subscriptions[subscription].default_message_time_to_live
+        return min(self.default_message_time_to_live, own or timedelta.max)
 
     def retentions(self) -> Sequence[RetentionWindow]:
         """Return the marker TTL of each subscription."""
@@ -150,7 +154,7 @@ class Topic:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventHub:
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
+    __pydantic_config__: ClassVar[ConfigDict] = FILE_FORMAT
 
     partition_count: PartitionCount = 4
     """The number of partitions. Below the Premium tier, it cannot be changed after the event hub is created."""
@@ -175,7 +179,7 @@ class EventHub:
 class Container:
     """The partition key and index settings of a Cosmos DB container in topology.json."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
+    __pydantic_config__: ClassVar[ConfigDict] = FILE_FORMAT
 
     partition_key_path: PartitionKeyPath
     """The partition key path, such as `/orderId`, `/hotel/code`, `/hotelId:number` (a numeric key) or
@@ -185,6 +189,8 @@ class Container:
 
     Each one makes writes cost more request units. Ids and partition keys are always indexed.
     """
+    default_ttl: ItemTtl | None = None
+    """The seconds after which a business document without a `ttl` of its own expires. None means never."""
 
     @property
     def partition_property(self) -> str:
@@ -196,7 +202,7 @@ class Container:
 class Table:
     """A table in the app's storage account."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
+    __pydantic_config__: ClassVar[ConfigDict] = FILE_FORMAT
 
     partition_key_path: PartitionKeyPath
     """The path of the field that is used as the partition key, in the format of `Container.partition_key_path`."""
@@ -206,7 +212,7 @@ class Table:
 class Topology:
     """The app's Azure resources and their settings, as topology.json describes them. Each dict is keyed by name."""
 
-    __pydantic_config__: ClassVar[ConfigDict] = _FILE_FORMAT
+    __pydantic_config__: ClassVar[ConfigDict] = FILE_FORMAT
 
     queues: ByName[QueueName, Annotated[Queue, covered(Queue.retention)]] = field(default_factory=dict)
     topics: ByName[QueueName, Annotated[Topic, covered(Topic.retentions)]] = field(default_factory=dict)
@@ -220,7 +226,7 @@ class Topology:
     """The container in which the Functions host stores its change feed checkpoints."""
     service_bus_tier: Literal["Basic", "Standard", "Premium"] | None = None
     event_hubs_tier: Literal["Basic", "Standard", "Premium", "Dedicated"] | None = None
-    """The tier that each namespace has. It sets the size limit in `publish`, and the Bicep templates ignore it."""
+    """The tier that each namespace has. It sets the limits of its entities and of `publish`, and Bicep deploys it."""
     deployment: dict[str, Any] = field(default_factory=dict)
     """Input for the Bicep templates, and the record of the consumers' keys. The app ignores it."""
 
@@ -256,7 +262,10 @@ class Topology:
     def to_json(self) -> dict[str, Any]:
         """Return the content of an equivalent topology file, with every default written out."""
         unset = {name for name in ("database", "tables", "deployment") if not getattr(self, name)}
-        return dict(_adapter().dump_python(self, mode="json", by_alias=True, exclude=unset, exclude_none=True))
+        content = dict(_adapter().dump_python(self, mode="json", by_alias=True, exclude=unset, exclude_none=True))
+        for entry in (*content["queues"].values(), *content["topics"].values()):
+            entry.setdefault("duplicateDetectionHistoryTimeWindow", None)  # Leaving it out would turn detection on.
+        return content
 
     def queue(self, name: str) -> Queue:
         """Return the queue with this name. Raises `LookupError` if there is none."""

@@ -1,10 +1,12 @@
 """Pydantic types that check the durations, counts and names in topology.json against Azure's limits.
 
+These are the limits of the highest tier. `topology_checks.py` has those that depend on the tier.
+
 Sources, from Microsoft Learn unless noted:
 
 * Queues: "Service Bus quotas", "Message expiration", "Duplicate detection", and `AdministrationClientConstants` in the
   .NET SDK.
-* Event hubs: "Azure Event Hubs quotas and limits", Standard tier.
+* Event hubs: "Azure Event Hubs quotas and limits".
 * Names of queues and event hubs: "Naming rules and restrictions for Azure resources".
 * Databases and containers: "Azure Cosmos DB service quotas" and "Partitioning in Azure Cosmos DB".
 """
@@ -14,12 +16,14 @@ from collections.abc import Callable, Mapping
 from datetime import timedelta
 from typing import Annotated, Any
 
-from pydantic import AfterValidator, BeforeValidator, Field, PlainSerializer
+from pydantic import AfterValidator, BeforeValidator, ConfigDict, Field, PlainSerializer
+from pydantic.alias_generators import to_camel
 from pydantic_core import PydanticCustomError
 
 from ..idempotency.partition_key import PartitionKey
 from .json_reader import read_json
 
+FILE_FORMAT = ConfigDict(alias_generator=to_camel, extra="forbid", strict=True)
 _DURATION = re.compile(
     r"P(?=[0-9]|T[0-9])(?:([0-9]{1,8})D)?"
     r"(?:T(?=[0-9])(?:([0-9]{1,9})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,9}(?:\.[0-9]{1,7})?)S)?)?"
@@ -28,9 +32,10 @@ _DURATION = re.compile(
 length varies."""
 _RESERVED = frozenset({"id", "ttl", "type", "marker", "_rid", "_self", "_etag", "_ts", "_attachments", "_lsn"})
 """Document fields that Cosmos DB or the library's markers use. Except for `id`, they cannot be partition keys."""
-_MAX_CONSUMER_GROUPS = 20
-_DEFAULT = "$Default"
-"""Azure's name for the default rule of a subscription and for the default consumer group of an event hub."""
+_MAX_CONSUMER_GROUPS = 1000
+_MAX_ITEM_TTL = 2**31 - 1
+UNLIMITED_TTL = "P10675199DT2H48M5.4775807S"
+"""How Azure writes an unlimited time to live, which is the default of queues, topics and subscriptions."""
 
 
 def _duration(value: object) -> timedelta:
@@ -51,50 +56,41 @@ def _within(minimum: timedelta, maximum: timedelta, expected: str) -> AfterValid
     return AfterValidator(check)
 
 
-def _iso(duration: timedelta) -> str:
+def iso_duration(duration: timedelta) -> str:
     """Format a duration as ISO 8601, with days as the largest unit.
 
     Pydantic's own format writes 365 days as a year, which Azure Resource Manager and `_duration` reject.
     """
+    if duration.days >= _UNLIMITED.days:
+        return UNLIMITED_TTL
     minutes, seconds = divmod(duration.seconds + duration.microseconds / 1e6, 60)
     parts = zip((*divmod(minutes, 60), seconds), "HMS", strict=True)
     time = "".join(f"{count:f}".rstrip("0").rstrip(".") + unit for count, unit in parts if count)
     return "P" + (f"{duration.days}D" if duration.days or not time else "") + (f"T{time}" if time else "")
 
 
-_MAX_TTL = timedelta(seconds=2**31 - 1)
-"""The longest time to live of a Cosmos DB item, about 68 years."""
+_UNLIMITED = _duration(UNLIMITED_TTL)
 
-
-def _check_finite_ttl(time_to_live: timedelta) -> timedelta:
-    if time_to_live > _MAX_TTL:
-        raise PydanticCustomError(
-            "retention",
-            "This time to live is too long for markers to cover (the Azure default is unlimited). "
-            "Set a finite one, such as P7D, here and on the entity",
-        )
-    return time_to_live
-
-
-type Duration = Annotated[timedelta, BeforeValidator(_duration), PlainSerializer(_iso)]
+type Duration = Annotated[timedelta, BeforeValidator(_duration), PlainSerializer(iso_duration)]
 type LockDuration = Annotated[
     Duration, _within(timedelta(seconds=5), timedelta(minutes=5), "5 seconds to 5 minutes: PT5S to PT5M")
 ]
 type TimeToLive = Annotated[
-    Duration, AfterValidator(_check_finite_ttl), _within(timedelta(seconds=1), _MAX_TTL, "1 second or more: PT1S")
+    Duration, _within(timedelta(seconds=1), _UNLIMITED, f"1 second to unlimited: PT1S to {UNLIMITED_TTL}")
 ]
 type DetectionWindow = Annotated[
     Duration, _within(timedelta(seconds=20), timedelta(days=7), "20 seconds to 7 days: PT20S to P7D")
 ]
 type EventRetention = Annotated[
-    Duration, _within(timedelta(hours=1), timedelta(days=7), "1 hour to 7 days, as in the Standard tier: PT1H to P7D")
+    Duration, _within(timedelta(hours=1), timedelta(days=90), "1 hour to 90 days: PT1H to P90D")
 ]
-# These two aliases need `strict=True`, because pydantic does not apply a class's `strict` setting to a type alias.
+# These aliases need `strict=True`, because pydantic does not apply a class's `strict` setting to a type alias.
 type MaxDeliveryCount = Annotated[int, Field(strict=True, ge=1, le=2000)]
-type PartitionCount = Annotated[int, Field(strict=True, ge=1, le=32)]
+type PartitionCount = Annotated[int, Field(strict=True, ge=1, le=1024)]
+type ItemTtl = Annotated[int, Field(strict=True, ge=1, le=_MAX_ITEM_TTL)]
 
 
-_APP_SETTING = re.compile(r"%[^%\s]+%")
+_APP_SETTING = re.compile(r"%[\w.:-]+%")
 
 
 def _name(pattern: str, expected: str) -> AfterValidator:
@@ -191,22 +187,6 @@ type ByName[K, V] = Annotated[dict[K, V], AfterValidator(_check_unique_ignoring_
 type ConsumerGroups = Annotated[
     tuple[ConsumerGroup, ...], Field(max_length=_MAX_CONSUMER_GROUPS), AfterValidator(_check_unique_ignoring_case)
 ]
-
-
-def _check_default_rule[M: Mapping[str, Any]](rules: M) -> M:
-    """If a subscription has rules, require one of them to be named `$Default`.
-
-    Service Bus creates a `$Default` rule that accepts every message. Unless it is replaced, the subscription receives
-    every message, whatever the other rules say.
-    """
-    if rules and _DEFAULT not in rules:
-        raise PydanticCustomError(
-            "rules", f"Input should have a rule named {_DEFAULT}, to replace the default rule that accepts all messages"
-        )
-    return rules
-
-
-type Rules[R] = Annotated[ByName[RuleName, R], AfterValidator(_check_default_rule)]
 
 
 def covered[T](retention: Callable[[T], object]) -> AfterValidator:

@@ -46,7 +46,8 @@ class TopologyMerge:
             if subscription.get("rules") == {}:
                 del subscription["rules"]
                 self.added.append(f"the rule of {label}")
-            _set(subscription, "rules", {"$Default": {"correlationFilter": {"label": subject}}}, label)
+            rule_name = next(iter(subscription.get("rules", ())), "$Default")
+            _set(subscription, "rules", {rule_name: {"correlationFilter": {"label": subject}}}, label)
 
     def consumer_group(self, hub: str, name: str) -> None:
         label = f"consumer group {name!r} of event hub {hub!r}"

@@ -12,10 +12,12 @@ from ..app import DeclarationError, declarations_of
 from ..app.declarations import Declarations
 from ..app.old_topology import OLD_FILE, old_file_conflict
 from ..app.topology import Topology
+from ..app.topology_checks import deployment_problems
 from .deployment import deployment_section
 from .errors import InvalidRequest
 from .key_changes import KEYS, KeyComparison, compare_keys
 from .sample_deployment import SAMPLE_ENTRIES
+from .templates import has_templates, template_problems
 
 FILE_NAME = "topology.json"
 _NEW_MAX_DELIVERIES = 100
@@ -32,6 +34,7 @@ class TopologyUpdate:
 
     path: Path
     text: str
+    """It is empty if the app needs no file."""
     changes: list[str]
     """A description of each change. The list is empty if the file is up to date."""
     undeclared: list[str]
@@ -61,6 +64,10 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
     """
     path = folder / FILE_NAME
     declarations = _declarations_with_file(app, path)
+    if problems := deployment_problems(declarations) + template_problems(declarations.topology, folder):
+        raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(problems)}")
+    if not (path.exists() or has_templates(folder) or any(_entities(declarations.topology))):
+        return TopologyUpdate(path, "", [], [])
     before = path.read_bytes() if path.exists() else b"{}"
     encoding = json.detect_encoding(before)
     content = json.loads(before)
@@ -74,7 +81,9 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
         changes = [f"copy {key} from shared/{FILE_NAME}" for key in sections if previous.get(key) != content.get(key)]
         kept = {key: value for key, value in written.items() if key != "version" and SAMPLE_ENTRIES.get(key) != value}
     else:
-        changes = _complete_content(content, _with_more_deliveries(declarations))
+        # Without the templates, nothing gives an entity more deliveries than Azure's default.
+        wanted = _with_more_deliveries(declarations) if has_templates(folder) else declarations.topology
+        changes = _complete_content(content, wanted)
     content["deployment"] = deployment_section(declarations, kept)
     changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
     keys, key_updates = compare_keys(declarations, written), []

@@ -36,7 +36,7 @@ def test_a_file_saved_on_windows_loads_and_round_trips(file, encoding):
     ("text", "cause"),
     [
         ('{"queues": {},\n}', "topology.json: Invalid JSON at line 1, column 14: trailing comma"),
-        ('{"queues": {"q": {"defaultMessageTimeToLive": "P10675199DT2H48M5.4775807S"}}}', "too long for markers"),
+        ('{"queues": {"q": {"defaultMessageTimeToLive": "P10675200D"}}}', "1 second to unlimited"),
         ('{"queues": {"q": {"lockDurations": "PT1M"}}}', "queues.q.lockDurations: Unknown setting"),
     ],
 )

@@ -70,7 +70,7 @@ DURATIONS = {
     (*TOPIC, "duplicateDetectionHistoryTimeWindow"): (timedelta(seconds=20), timedelta(days=7)),
     (*SUBSCRIPTION, "lockDuration"): (timedelta(seconds=5), timedelta(minutes=5)),
     (*SUBSCRIPTION, "deadLetterResubmissionAllowance"): (timedelta(), None),
-    (*HUB, "messageRetention"): (timedelta(hours=1), timedelta(days=7)),
+    (*HUB, "messageRetention"): (timedelta(hours=1), timedelta(days=90)),
     (*HUB, "parkedEventResubmissionAllowance"): (timedelta(), None),
 }
 INVALID_DURATIONS = [
@@ -109,10 +109,14 @@ INVALID_PATHS = [
         1,
     ),
 ]
-COUNTS = {(*ORDERS, "maxDeliveryCount"): 2000, (*SUBSCRIPTION, "maxDeliveryCount"): 2000, (*HUB, "partitionCount"): 32}
+COUNTS = {
+    (*ORDERS, "maxDeliveryCount"): 2000,
+    (*SUBSCRIPTION, "maxDeliveryCount"): 2000,
+    (*HUB, "partitionCount"): 1024,
+}
 
 
-@given(st.sampled_from(list(DURATIONS)), st.integers(0, 20 * 86_400))
+@given(st.sampled_from(list(DURATIONS)), st.integers(0, 20 * 86_400) | st.integers(89 * 86_400, 91 * 86_400))
 def test_durations_are_accepted_only_within_azure_limits(place: tuple[str, ...], seconds: int) -> None:
     least, most = DURATIONS[place]
     duration = timedelta(seconds=seconds)
@@ -126,7 +130,8 @@ def test_durations_are_accepted_only_within_azure_limits(place: tuple[str, ...],
 )
 def test_a_duration_is_never_a_bare_number(place: tuple[str, ...], value: object) -> None:
     """The unit of a bare number would be ambiguous."""
-    assert list(errors_of(changed(place, value))) == [".".join(place)]
+    turns_detection_off = value is None and place[-1] == "duplicateDetectionHistoryTimeWindow"
+    assert list(errors_of(changed(place, value))) == ([] if turns_detection_off else [".".join(place)])
 
 
 @pytest.mark.parametrize("text", INVALID_DURATIONS)
@@ -164,15 +169,9 @@ def test_counts_are_whole_numbers(place: tuple[str, ...], value: object) -> None
     assert list(errors_of(changed(place, value))) == [".".join(place)]
 
 
-EXCESSIVE_TTL = {"defaultMessageTimeToLive": "P20000D"}
-
-
-def test_a_message_ttl_that_needs_more_than_the_maximum_marker_ttl_is_rejected() -> None:
-    """With such a long message TTL, a duplicate could arrive after Cosmos DB has deleted its marker."""
-    content = changed(ORDERS, VALID["queues"]["orders"] | EXCESSIVE_TTL)
-    assert "retention window" in errors_of(content)["queues.orders"]
-    content = changed(TOPIC, VALID["topics"]["order-events"] | EXCESSIVE_TTL)
-    assert "retention window" in errors_of(content)["topics.order-events"]
+def test_an_allowance_that_needs_more_than_the_maximum_marker_ttl_is_rejected() -> None:
+    for place, entity in ((ORDERS, "queues.orders"), (SUBSCRIPTION, "topics.order-events")):
+        assert "retention window" in errors_of(changed((*place, "deadLetterResubmissionAllowance"), "P30000D"))[entity]
 
 
 @pytest.mark.parametrize("path", INVALID_PATHS)
@@ -255,7 +254,7 @@ def test_invalid_database_and_container_names_are_rejected(name: str) -> None:
 
 @pytest.mark.parametrize(
     "groups",
-    [["$Default", "$default"], ["a"] * 2, [f"g{n}" for n in range(21)], ["a/b"], ["x" * 51], ["$Other"], "a", None],
+    [["$Default", "$default"], ["a"] * 2, [f"g{n}" for n in range(1001)], ["a/b"], ["x" * 51], ["$Other"], "a", None],
 )
 def test_invalid_duplicate_or_too_many_consumer_groups_are_rejected(groups: object) -> None:
     assert any(
@@ -279,17 +278,21 @@ def test_invalid_subscription_and_rule_names_are_rejected(name: str) -> None:
     assert len(errors_of(changed((*SUBSCRIPTION, "rules"), {"$Default": RULE, name: RULE}))) == 1
 
 
-@pytest.mark.parametrize("rules", [{"placed": RULE}, {"$default": RULE}])
-def test_a_subscription_with_rules_must_replace_the_default_rule(rules: object) -> None:
-    """Service Bus creates a `$Default` rule that accepts every message, and keeps it when other rules are added."""
-    faults = errors_of(changed((*SUBSCRIPTION, "rules"), rules))
-    assert any(place.startswith("topics.order-events.subscriptions.payments.rules") for place in faults)
-    assert errors_of(changed((*SUBSCRIPTION, "rules"), {"$Default": RULE, "placed": RULE})) == {}
-
-
-@pytest.mark.parametrize("rule", [{}, {"sqlExpression": "1=1"}, {"correlationFilter": {}}, {"correlationFilter": "x"}])
-def test_a_rule_must_be_a_correlation_filter_with_a_label(rule: object) -> None:
-    """The Bicep templates can deploy only this kind of subscription rule."""
+@pytest.mark.parametrize(
+    "rule",
+    [
+        {},
+        {"sqlExpression": ""},
+        {"sqlExpression": "x" * 1025},
+        {"sqlExpression": "1=1", **RULE},
+        {"action": {"sqlExpression": "SET a = 1"}},
+        {"correlationFilter": {}},
+        {"correlationFilter": {"properties": {}}},
+        {"correlationFilter": {"subject": "x"}},
+        {"correlationFilter": "x"},
+    ],
+)
+def test_a_rule_needs_exactly_one_valid_filter(rule: object) -> None:
     assert errors_of(changed((*SUBSCRIPTION, "rules"), {"$Default": rule}))
 
 
@@ -319,7 +322,7 @@ def test_one_error_lists_every_invalid_setting_by_its_path() -> None:
     content = changed((*ORDERS, "lockDuration"), 60)
     content["queues"]["customers"] |= {"maxDeliveryCount": -5, "defaultMessageTimeToLive": "PT0S"}
     content["containers"]["stock"]["partitionKeyPath"] = "/ttl"
-    content["eventHubs"]["stock-movements"]["partitionCount"] = 33
+    content["eventHubs"]["stock-movements"]["partitionCount"] = 1025
     assert set(errors_of(content)) == {
         "queues.orders.lockDuration",
         "queues.customers.maxDeliveryCount",

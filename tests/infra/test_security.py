@@ -108,14 +108,11 @@ def test_every_service_has_a_private_endpoint():
     assert {text(at(one.body, "properties.linkedResourceId")) for one in scoped} == {"workspaceId", "componentId"}
 
 
-def test_private_networking_enables_the_network_module_the_app_subnet_and_premium():
+def test_private_networking_enables_the_network_module_and_the_app_subnet():
     (network,) = [module for module in FILES["main"].modules if module.symbol == "privateNetwork"]
     assert network.condition == "(privateNetworking)"
     (app,) = [module for module in FILES["main"].modules if module.symbol == "functionApp"]
     assert text(app.body["params"]["subnetId"]).startswith("privateNetworking ? ")
-    assert text(at(FILES["service-bus"].the("Microsoft.ServiceBus/namespaces").body, "sku.name")) == (
-        "privateNetworking ? 'Premium' : 'Standard'"
-    )
 
 
 def test_no_network_or_dns_zone_is_created_when_the_user_provides_them():

@@ -12,13 +12,14 @@ from azure.cosmos.exceptions import CosmosHttpResponseError, CosmosResourceNotFo
 
 from local.service_bus import ServiceBus
 from shared.app import declarations_of
-from shared.operations.doctor import database, event_hubs, service_bus
+from shared.operations.doctor import database, event_hubs, guarantees, service_bus
 from shared.operations.doctor.checks import run_check
 from shared.operations.services import Services
 from shared.operations.target import Target
 from shared.relay.administration import administration
 from shared.relay.namespace import KeyedNamespace
 from tests import hotel
+from tests.app.test_existing_resources import NO_DETECTION, UNLIMITED, app_on, expiring
 
 NAMESPACE = "ns.servicebus.windows.net"
 
@@ -277,3 +278,51 @@ async def test_the_lease_container_must_exist_be_partitioned_by_id_and_have_no_t
     app.queries.properties = read
     [line] = await lines(database, app, "container leases")
     assert line.startswith(output)
+
+
+async def doctor_lines(module: Any, topology: Mapping[str, Any], bus: ServiceBus | None = None) -> list[str]:
+    services = Services.of(app_on(topology, strict=False, entity_id="id"), Target("none", {}))
+    if bus:
+        connect = lambda: administration(KeyedNamespace(bus.connection_string))  # noqa: E731
+        services.runtime.clients.brokers.service_bus = lambda: SimpleNamespace(administration=connect)
+    return [str(await run_check(services, each)) for each in module.checks(services) if "dead-letter" not in each.what]
+
+
+async def test_the_suggested_entries_describe_existing_entities() -> None:
+    ordinary = {"deadLetteringOnMessageExpiration": False}
+    rules = {"eu": {"sqlExpression": "region = 'eu'"}, "west": {"correlationFilter": {"properties": {"a": "b"}}}}
+    subscription = ordinary | {"rules": rules, "defaultMessageTimeToLive": "P1D"}
+    existing = {"queues": {"orders": ordinary}, "topics": {"t": {"subscriptions": {"s": subscription}}}}
+    queue, reader = {}, {}
+    topic = {"subscriptions": {"s": reader}}
+    described = {"queues": {"orders": queue}, "topics": {"t": topic}}
+    async with ServiceBus.serving(existing) as bus:
+        output = await doctor_lines(service_bus, described, bus)
+        for entry, line in zip((queue, topic, reader, reader), output, strict=True):
+            entry |= json.loads("{" + line.partition("in topology.json: ")[2] + "}")
+        assert [line[:2] for line in await doctor_lines(service_bus, described, bus)] == ["ok"] * 4
+    assert queue == ordinary | NO_DETECTION | UNLIMITED
+    async with ServiceBus.serving(described) as bus:
+        assert [line[:2] for line in await doctor_lines(service_bus, described, bus)] == ["ok"] * 4
+
+
+async def test_weaker_guarantees_warn_and_mistakes_fail() -> None:
+    topology = {"queues": {"orders": NO_DETECTION | UNLIMITED}, "eventHubs": {"h": {"partitionCount": 33}}}
+    assert [line.partition(":")[0] for line in await doctor_lines(guarantees, topology | expiring(60))] == [
+        "BAD  the topology can be deployed",
+        "warn queue orders has no duplicate detection",
+        "BAD  documents of container box expire after 60 s",
+        "warn messages in orders have an unlimited time to live",
+    ]
+    assert await doctor_lines(guarantees, {}) == []
+
+
+@pytest.mark.parametrize(("found", "told"), [(60, "ok  "), (90, "set defaultTtl to 90"), (-1, "remove defaultTtl")])
+async def test_a_default_ttl_that_provisioning_would_change_is_reported(found, told) -> None:
+    async def read(container: str) -> Any:
+        return {"defaultTtl": found}
+
+    services = Services.of(app_on(expiring(60)), Target("none", {}))
+    services.queries.properties = read
+    [line] = await lines(database, services, "container box has a default")
+    assert told in line

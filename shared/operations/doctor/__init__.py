@@ -6,7 +6,7 @@ from itertools import chain
 from pathlib import Path
 
 from ..services import Services
-from . import database, event_hubs, retries, service_bus
+from . import database, event_hubs, guarantees, retries, service_bus
 from .checks import Finding, run_check
 
 
@@ -22,6 +22,7 @@ async def run_checks(
         service_bus.checks(services),
         retries.checks(services, folder),
         event_hubs.checks(services),
+        guarantees.checks(services),
     )
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(run_check(services, check)) for check in checks]

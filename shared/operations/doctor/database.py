@@ -34,6 +34,9 @@ def checks(services: Services) -> Iterator[Check]:
         if name in services.topology.tables:
             kind, fit, reader, writer = "table", "exists", _TABLES, _TABLES
         yield Check(f"{kind} {name} {fit}", reader, partial(_check_settings, store))
+        if (described := services.topology.containers.get(name)) and (seconds := described.default_ttl):
+            what = f"container {name} has a default time to live of {seconds} s"
+            yield Check(what, _READER, partial(_check_default_ttl, services, name, seconds))
         safe = "batches are atomic, ETags are enforced, clocks agree"
         # A batch needs several documents in one partition, which is impossible if the partition key includes the id.
         if not PartitionKey.parse(store.partition_property).includes_id:
@@ -49,6 +52,17 @@ def checks(services: Services) -> Iterator[Check]:
 async def _check_settings(store: Store) -> None:
     """Read one document from the container. The first read makes `store` validate the container's settings."""
     await store.read(PartitionKey.parse(store.partition_property).placeholder("doctor"), "doctor")
+
+
+async def _check_default_ttl(services: Services, container: str, described: int) -> str:
+    try:
+        found = (await services.queries.properties(container)).get("defaultTtl") or -1
+    except CosmosResourceNotFoundError:
+        raise CheckFailed("It does not exist. Deploy the infrastructure.") from None
+    if found != described:
+        had, entry = (f"{found} s", f"set defaultTtl to {found}") if found > 0 else ("none", "remove defaultTtl")
+        raise CheckFailed(f"It has {had}, and provisioning would change that. To keep it, {entry} in topology.json.")
+    return "the library's own documents do not use it"
 
 
 async def _check_commits(services: Services, container: str) -> None:

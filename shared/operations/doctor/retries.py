@@ -67,7 +67,8 @@ async def _check(
     if limits and not limits.obstacle and deliveries < limits.max_deliveries:
         raise CheckFailed(
             f"{text}. The app counts on the {limits.max_deliveries} deliveries in topology.json when it releases a "
-            "message, so Service Bus can dead-letter it too early. Deploy the infrastructure."
+            "message, so Service Bus can dead-letter it too early. Deploy the infrastructure, "
+            f"or set maxDeliveryCount to {deliveries} in topology.json."
         )
     if limits and limits.advice:
         raise CheckWarning(f"{text}. Failing messages can hold up the others, because {limits.advice}")

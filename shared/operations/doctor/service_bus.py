@@ -1,17 +1,21 @@
 """Checks that queues, topics and subscriptions have the declared settings, and that dead-letter queues can be read."""
 
+import json
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from datetime import timedelta
 from functools import partial
 from operator import methodcaller
-from types import SimpleNamespace
 from typing import Any
 
 from azure.core.exceptions import ClientAuthenticationError, ResourceNotFoundError
 from azure.servicebus.aio.management import ServiceBusAdministrationClient
 from azure.servicebus.management import CorrelationRuleFilter, RuleProperties
+from pydantic import TypeAdapter
+from pydantic.alias_generators import to_camel
 
 from ...app import Declared, Service
+from ...app.topology import Queue, Rule, Subscription, Topic
+from ...app.topology_limits import iso_duration
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..dead_letters import DeadLetters
 from ..services import Services
@@ -20,34 +24,37 @@ from .retention import outlives
 
 OWNER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Owner")
 _RECEIVER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Receiver")
-_ALL = "all messages"
-_ACTIVE: Mapping[str, Any] = {"status": "Active"}
-_RECEIVING_SETTINGS: Mapping[str, Any] = {
-    "dead_lettering_on_message_expiration": True,
-    "forward_to": None,
-    "forward_dead_lettered_messages_to": None,
-}
-"""Settings that topology.json omits because infra/modules gives every queue and subscription the same values."""
+_TTL, _WINDOW = "default_message_time_to_live", "duplicate_detection_history_time_window"
+_UNLIMITED = timedelta(days=10_675_199)
+"""Azure's tools round an unlimited time to live in different ways, but none to less than this."""
+_SENDING: Mapping[str, Any] = {"status": "Active"}
+_RECEIVING: Mapping[str, Any] = {"status": "Active", "forward_to": None, "forward_dead_lettered_messages_to": None}
+"""Settings that topology.json cannot describe, because the app works only with these values."""
+_EVERY_MESSAGE, _NO_MESSAGE = {"sqlExpression": "1=1"}, {"sqlExpression": "1=0"}
 
 type Ask = Callable[[ServiceBusAdministrationClient], Awaitable[Any]]
 
 
 def checks(services: Services) -> Iterator[Check]:
-    for what, ask, wanted in _entities(services):
-        yield Check(f"{what} matches the topology", OWNER, partial(_check_entity, services, ask, wanted))
+    for name, queue in services.topology.queues.items():
+        wanted = {**_receiving(queue), **_sending(queue), **_RECEIVING}
+        yield _entity_check(services, f"queue {name}", wanted, methodcaller("get_queue", name))
     for name, topic in services.topology.topics.items():
+        yield _entity_check(services, f"topic {name}", {**_sending(topic), **_SENDING}, methodcaller("get_topic", name))
         for reader, each in topic.subscriptions.items():
-            filters = {f"label = {rule.correlation_filter.label!r}" for rule in each.rules.values()} or {_ALL}
-            compare = partial(
-                _check_entity, services, partial(_rules, name, reader), {"filter": " or ".join(sorted(filters))}
-            )
+            wanted = {**_receiving(each), _TTL: topic.time_to_live(reader), **_RECEIVING}
+            ask = partial(_subscription, name, reader, topic.default_message_time_to_live)
+            yield _entity_check(services, f"subscription {name}/{reader}", wanted, ask)
+            compare = partial(_check_rules, services, name, reader, each.rules)
             yield Check(f"rules of subscription {name}/{reader} match the topology", OWNER, compare)
     for declared in services.consumers.values():
         match declared:
             case QueueConsumer(queue=name):
-                covered = services.topology.queue(name).retention()
+                queue = services.topology.queue(name)
+                covered, time_to_live = queue.retention(), queue.default_message_time_to_live
             case SubscriptionConsumer(topic=name, subscription=subscription):
-                covered = services.topology.topic(name).retention(subscription)
+                topic = services.topology.topic(name)
+                covered, time_to_live = topic.retention(subscription), topic.time_to_live(subscription)
             case _:
                 continue
         yield Check(
@@ -55,39 +62,20 @@ def checks(services: Services) -> Iterator[Check]:
             _RECEIVER,
             partial(_check_dead_letter_queue, services, declared),
         )
-        yield from outlives(declared, covered)
+        if time_to_live <= covered.duration:  # `guarantees.py` warns of an unlimited time to live
+            yield from outlives(declared, covered)
 
 
-def _entities(services: Services) -> Iterator[tuple[str, Ask, Mapping[str, Any]]]:
-    """For each queue, topic and subscription, yield a label, a function to read it, and its expected attributes."""
-    for name, queue in services.topology.queues.items():
-        wanted = {
-            "lock_duration": queue.lock_duration,
-            "max_delivery_count": queue.max_delivery_count,
-            "requires_session": queue.requires_session,
-            **_sending_settings(queue.default_message_time_to_live, queue.duplicate_detection_history_time_window),
-        }
-        yield f"queue {name}", methodcaller("get_queue", name), {**wanted, **_RECEIVING_SETTINGS}
-    for name, topic in services.topology.topics.items():
-        sending = _sending_settings(topic.default_message_time_to_live, topic.duplicate_detection_history_time_window)
-        yield f"topic {name}", methodcaller("get_topic", name), sending
-        for reader, subscription in topic.subscriptions.items():
-            wanted = {
-                "lock_duration": subscription.lock_duration,
-                "max_delivery_count": subscription.max_delivery_count,
-                "requires_session": subscription.requires_session,
-                "default_message_time_to_live": topic.default_message_time_to_live,
-            }
-            asked = partial(_subscription, name, reader, topic.default_message_time_to_live)
-            yield f"subscription {name}/{reader}", asked, {**wanted, **_RECEIVING_SETTINGS, **_ACTIVE}
+def _sending(entity: Queue | Topic) -> Mapping[str, Any]:
+    return {_TTL: entity.default_message_time_to_live, _WINDOW: entity.duplicate_detection_history_time_window}
 
 
-def _sending_settings(time_to_live: timedelta, window: timedelta) -> Mapping[str, Any]:
+def _receiving(entity: Queue | Subscription) -> Mapping[str, Any]:
     return {
-        "default_message_time_to_live": time_to_live,
-        "requires_duplicate_detection": True,
-        "duplicate_detection_history_time_window": window,
-        **_ACTIVE,
+        "lock_duration": entity.lock_duration,
+        "max_delivery_count": entity.max_delivery_count,
+        "requires_session": entity.requires_session,
+        "dead_lettering_on_message_expiration": entity.dead_lettering_on_message_expiration is not False,
     }
 
 
@@ -99,18 +87,8 @@ async def _subscription(topic: str, name: str, longest: timedelta, client: Servi
     return found
 
 
-async def _rules(topic: str, name: str, client: ServiceBusAdministrationClient) -> Any:
-    filters = {_filter(rule) async for rule in client.list_rules(topic, name)}
-    return SimpleNamespace(filter=" or ".join(sorted(filters)) or "no messages")
-
-
-def _filter(rule: RuleProperties) -> str:
-    if isinstance(rule.filter, CorrelationRuleFilter):
-        text = " and ".join(f"{name} = {value!r}" for name, value in vars(rule.filter).items() if value)
-    else:
-        expression = rule.filter and rule.filter.sql_expression
-        text = _ALL if expression == "1=1" else f"SQL {expression!r}"
-    return f"{text} with an action" if rule.action else text
+async def _rules(topic: str, name: str, client: ServiceBusAdministrationClient) -> dict[str, Any]:
+    return {rule.name: _described_rule(rule) async for rule in client.list_rules(topic, name)}
 
 
 async def read_entity(services: Services, ask: Ask) -> Any:
@@ -124,15 +102,64 @@ async def read_entity(services: Services, ask: Ask) -> Any:
         raise CheckFailed("It does not exist. Deploy the infrastructure.") from None
 
 
-async def _check_entity(services: Services, ask: Ask, wanted: Mapping[str, Any]) -> None:
-    found = await read_entity(services, ask)
-    faults = [
-        f"{name.replace('_', ' ')} is {_display(had)}, not {_display(value)}"
-        for name, value in wanted.items()
-        if (had := getattr(found, name)) != value
-    ]
-    if faults:
-        raise CheckFailed("; ".join(faults))
+def _entity_check(services: Services, what: str, wanted: Mapping[str, Any], ask: Ask) -> Check:
+    async def compare() -> None:
+        _compare(await read_entity(services, ask), wanted)
+
+    return Check(f"{what} matches the topology", OWNER, compare)
+
+
+def _compare(entity: Any, wanted: Mapping[str, Any]) -> None:
+    found = {name: getattr(entity, name) for name in wanted}
+    if _WINDOW in wanted and not entity.requires_duplicate_detection:
+        found[_WINDOW] = None  # Azure reports a window even then.
+    differing = {name: value for name, value in found.items() if _display(value) != _display(wanted[name])}
+    if differing:
+        faults = (
+            f"{name.replace('_', ' ')} is {_display(value)}, not {_display(wanted[name])}"
+            for name, value in differing.items()
+        )
+        described = {to_camel(name): _json(value) for name, value in differing.items() if name not in _RECEIVING}
+        raise CheckFailed("; ".join(faults) + _how_to_describe(described))
+
+
+async def _check_rules(services: Services, topic: str, subscription: str, rules: Mapping[str, Rule]) -> None:
+    found = await read_entity(services, partial(_rules, topic, subscription))
+    wanted = TypeAdapter(list[Rule]).dump_python(list(rules.values()), by_alias=True, exclude_none=True)
+    if (had := _selection(list(found.values()))) != (described := _selection(wanted or [_EVERY_MESSAGE])):
+        entry = {"rules": found or {"$Default": _NO_MESSAGE}}
+        raise CheckFailed(f"They select {had}, not {described}{_how_to_describe(entry)}")
+
+
+def _described_rule(rule: RuleProperties) -> dict[str, Any]:
+    """Return a deployed rule as topology.json writes it."""
+    described: dict[str, Any]
+    if isinstance(rule.filter, CorrelationRuleFilter):
+        described = {"correlationFilter": {to_camel(name): each for name, each in vars(rule.filter).items() if each}}
+    else:
+        described = {"sqlExpression": rule.filter and rule.filter.sql_expression}
+    if rule.action and rule.action.sql_expression:
+        described["action"] = {"sqlExpression": rule.action.sql_expression}
+    return described
+
+
+def _selection(rules: list[Any]) -> str:
+    """Describe what the rules select. Their names and order do not matter, and nor does one that matches nothing."""
+    texts = {
+        "all messages" if rule == _EVERY_MESSAGE else json.dumps(rule, sort_keys=True, default=str)
+        for rule in rules
+        if rule != _NO_MESSAGE
+    }
+    return " or ".join(sorted(texts)) or "no messages"
+
+
+def _how_to_describe(settings: Mapping[str, Any]) -> str:
+    entry = json.dumps(settings, default=str)[1:-1]
+    return f". To use it as it is, put this in its entry in topology.json: {entry}" if settings else ""
+
+
+def _json(value: object) -> object:
+    return iso_duration(value) if isinstance(value, timedelta) else value
 
 
 def _display(value: object) -> str:
@@ -141,6 +168,8 @@ def _display(value: object) -> str:
             return "unset"
         case bool():
             return "on" if value else "off"
+        case timedelta() if value >= _UNLIMITED:
+            return "unlimited"
     return str(value).removesuffix(", 0:00:00")  # for example, "14 days, 0:00:00" becomes "14 days"
 
 

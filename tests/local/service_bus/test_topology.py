@@ -36,7 +36,7 @@ def test_read_topology(tmp_path: Path) -> None:
 
 
 def test_topics() -> None:
-    """A subscription has its own settings and rules; without one named $Default it wants every message."""
+    """A subscription has its own settings and rules; without any rule it wants every message."""
     rules = {
         "$Default": {"sqlExpression": "color = 'red'"},
         "north": {"correlationFilter": {"label": "a", "replyToSessionId": "b", "properties": {"size": 3}}},
@@ -56,7 +56,7 @@ def test_topics() -> None:
     system = {SystemProperty.LABEL: "a", SystemProperty.REPLY_TO_SESSION_ID: "b"}
     assert picky.filters == {"$Default": SqlFilter("color = 'red'"), "north": CorrelationFilter(system, {"size": 3})}
     assert everything.filters == {"$Default": TrueFilter()}
-    assert settings.subscriptions["beside"].filters == {"$Default": TrueFilter(), "red": SqlFilter("color = 'red'")}
+    assert settings.subscriptions["beside"].filters == {"red": SqlFilter("color = 'red'")}
 
 
 def queue(**members: object) -> dict[str, object]:
@@ -102,6 +102,9 @@ def rule(**members: object) -> dict[str, object]:
         (subscription(enablePartitioning=True), "topics.t.subscriptions.s.enablePartitioning is not known"),
         (subscription(maxDeliveryCount=0), "topics.t.subscriptions.s.maxDeliveryCount"),
         (subscription(rules={"x" * 51: {"sqlExpression": "1=1"}}), "topics.t.subscriptions.s.rules"),
+        (rule(sqlExpression="1=1", action={"sqlExpression": "SET a = 1"}), "rules.r.action cannot be run"),
+        (topic() | {"serviceBusTier": "Basic"}, "topics.t needs a higher serviceBusTier"),
+        (queue(requiresSession=True) | {"serviceBusTier": "Basic"}, "queues.q needs a higher serviceBusTier"),
         (rule(), "topics.t.subscriptions.s.rules.r must have either"),
         (rule(sqlExpression="1=1", correlationFilter={"to": "x"}), "topics.t.subscriptions.s.rules.r must have either"),
         (rule(sqlExpression="colour"), "topics.t.subscriptions.s.rules.r is no filter: what stands before"),

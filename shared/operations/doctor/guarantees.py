@@ -1,0 +1,34 @@
+"""Checks the topology against Azure's rules, and lists the settings that weaken a guarantee. It makes no requests."""
+
+from collections.abc import Iterator
+from functools import partial
+
+from ...app import Service, SettingsError
+from ...app.names import name_settings, resolved_topology
+from ...app.topology_checks import deployment_problems
+from ...app.topology_guarantees import Severity, weaknesses
+from ..services import Services
+from .checks import Check, CheckFailed, CheckWarning, Role
+
+_NO_ROLE = Role(Service.COSMOS, "")
+
+
+def checks(services: Services) -> Iterator[Check]:
+    if name_settings(services.runtime.declarations):
+        yield Check("the names in app settings are valid", _NO_ROLE, partial(_check_names, services))
+    for problem in deployment_problems(services.runtime.declarations):
+        yield Check("the topology can be deployed", _NO_ROLE, partial(_raise, CheckFailed(problem)))
+    for each in weaknesses(services.runtime):
+        verdict = CheckFailed if each.severity is Severity.MISTAKE else CheckWarning
+        yield Check(each.subject, _NO_ROLE, partial(_raise, verdict(each.detail)))
+
+
+async def _check_names(services: Services) -> None:
+    try:
+        resolved_topology(services.runtime.declarations, services.runtime.environment)
+    except SettingsError as error:
+        raise CheckFailed(str(error)) from None
+
+
+async def _raise(finding: Exception) -> None:
+    raise finding
