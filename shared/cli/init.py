@@ -5,11 +5,18 @@ from pathlib import Path
 
 import click
 
+from ..app import DeclarationError, declarations_of
+from ..operations import scaffold
 from ..operations.errors import InvalidRequest
-from ..operations.scaffold import APP_FILE, manual_steps, package_source, project_files, write_missing
+from ..operations.scaffold import APP_FILE, write_missing
 from ..operations.text import shell_words
 from ..operations.topology_file import FILE_NAME, plan_update
 from .invocation import Invocation, common_options
+
+_USE_THE_LIBRARY = (
+    f"In {APP_FILE}, import IdempotentApp from idempotent_consumers.app and use IdempotentApp(strict=True) in place of"
+    " func.FunctionApp(). Then add @app.once(NAME, identity=...) to each function that must not run twice."
+)
 
 
 @click.command("init")
@@ -19,40 +26,67 @@ from .invocation import Invocation, common_options
     metavar="WHEEL|URL",
     help="Where requirements.txt gets this package. Default: where it was installed from.",
 )
+@click.option(
+    "--infra/--no-infra",
+    default=None,
+    help="Whether to add infra/ and azure.yaml, which create new Azure resources. Default: only to a new project.",
+)
 @common_options
 @click.pass_obj
-def command(invocation: Invocation, folder: Path, source: str | None) -> None:
+def command(invocation: Invocation, folder: Path, source: str | None, infra: bool | None = None) -> None:
     """Create a deployable project in FOLDER, by default the current one.
 
-    In an existing project it adds the missing files, overwrites nothing, and lists the edits that your files need.
+    In an existing project it overwrites nothing, leaves host.json alone, and lists the edits that your files need.
     """
-    source = package_source(source)
-    files = project_files(folder, source)
-    created = write_missing(folder, files)
-    steps = list(manual_steps(folder, files))
-    try:
-        app = replace(invocation, app_option=invocation.app_option or str(folder / APP_FILE)).load_app()
-        update = plan_update(app, folder)
-    except InvalidRequest as error:
-        created += write_missing(folder, {FILE_NAME: "{}\n"})
-        steps.append(f"{error} Then run `{invocation.program} topology`.")
-    else:
-        created += write_missing(folder, {FILE_NAME: update.text})
-        if update.changes and FILE_NAME not in created:
-            steps.append(f"{FILE_NAME} is out of date. Run `{invocation.program} topology`.")
+    source, program = scaffold.package_source(source), invocation.program
+    infra = scaffold.needs_infra(folder) if infra is None else infra
+    files = scaffold.project_files(folder, source, infra=infra)
+    created = write_missing(folder, files if infra else {**files, **scaffold.vendored_files(source)})
+    steps = list(scaffold.manual_steps(folder, files))
+    if not infra and (advice := scaffold.unreachable_source(source, program)):
+        steps.append(advice)
+    topology, step = _topology(invocation, folder)
+    if topology or infra:
+        created += write_missing(folder, {FILE_NAME: topology or "{}\n"})
+    if step and not (topology and FILE_NAME in created):
+        steps.append(step)
 
     output = invocation.output
     output.json({"folder": folder.resolve(), "source": source, "created": created, "manual_steps": steps})
     shown = sorted({"".join(name.partition("/")[:2]) for name in created})
     output.line(f"Created in {folder.resolve()}: {', '.join(shown)}" if created else "No file is missing.")
-    if "requirements.txt" in created and source.startswith("file:"):
+    if infra and "requirements.txt" in created and source.startswith("file:"):
         output.line(f"The requirements point to {source}. Other machines need a URL that they can reach.")
     if steps:
         output.text("\nYour existing files were not changed. Left to do:")
     for step in steps:
         output.line(f"  {step}")
-    if APP_FILE in created:
+    commands = ["pytest"] if APP_FILE in created else []
+    if commands or not infra:
+        commands.append(f"{program} dev")
+    if not infra and topology:
+        commands.append(f"{program} doctor  # says where {FILE_NAME} differs from your resources in Azure")
+    if not infra:
+        commands.append("func azure functionapp publish APP_NAME --python  # the app needs Python 3.12 or newer")
+    if commands:
         output.text("\nNext:")
         if folder.resolve() != Path.cwd():
             output.line(f"  {shell_words(['cd', str(folder)])}")
-        output.text(f"  pytest\n  {invocation.program} dev")
+        output.text("\n".join(f"  {each}" for each in commands))
+
+
+def _topology(invocation: Invocation, folder: Path) -> tuple[str, str | None]:
+    """Return the text of topology.json, and the user's next step if the file is not up to date.
+
+    The text is empty if the app needs no such file, or if it cannot be derived yet.
+    """
+    run = f"`{invocation.program} topology`"
+    try:
+        app = replace(invocation, app_option=invocation.app_option or str(folder / APP_FILE)).load_app()
+        declarations_of(app)
+        update = plan_update(app, folder)
+    except DeclarationError:
+        return "", _USE_THE_LIBRARY
+    except InvalidRequest as error:
+        return "", f"{error} Then run {run}."
+    return update.text, f"{FILE_NAME} is out of date. Run {run}." if update.changes else None

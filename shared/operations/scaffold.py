@@ -7,9 +7,12 @@ from collections.abc import Iterator, Mapping
 from importlib import metadata
 from pathlib import Path
 from string import Template
-from typing import Any
+from urllib.parse import urlsplit
+from urllib.request import url2pathname
 
 from .errors import InvalidRequest
+from .templates import has_templates
+from .text import shell_words
 
 APP_FILE = "function_app.py"
 _DISTRIBUTION = "idempotent-consumers"
@@ -24,6 +27,8 @@ _EXAMPLE = (APP_FILE, "test_function_app.py", "order.json", "README.md", "pytest
 _PYTEST_CONFIGURATION = ("pyproject.toml", "setup.cfg", "tox.ini")
 """Files that may hold a project's pytest settings. If one exists, no pytest.ini is created: it would override them."""
 _PRIVATE_FOLDERS = (".azure", ".idempotent-consumers")
+_VENDOR = "vendor"
+"""The folder for a copy of this package's wheel. The usual Python .gitignore would leave out one named wheels."""
 _LONGEST_NAME = 63
 """The maximum length of an azd project name."""
 
@@ -59,34 +64,86 @@ def source_from(direct_url: str | None) -> str:
     return f"{url}#subdirectory={record['subdirectory']}" if record.get("subdirectory") else url
 
 
-def project_files(folder: Path, source: str) -> dict[str, str]:
+def needs_infra(folder: Path) -> bool:
+    """Return whether to add the templates by default. An existing app is already deployed in some other way."""
+    return has_templates(folder) or not any((folder / name).exists() for name in (APP_FILE, "host.json"))
+
+
+def project_files(folder: Path, source: str, *, infra: bool = True) -> dict[str, str]:
     """Return the text of each project file except topology.json, keyed by relative path.
 
-    The example files are left out if the folder already has its own function_app.py.
+    An existing app gets no example. Without `infra`, it gets no file that could change how it runs or is packaged.
     """
     name = project_name(folder)
+    values = {extra: _requirement(extra, source, infra=infra) for extra in ("app", "cli")}
+    values |= {"name": name, "deploy": _starter("deploy-azd.md" if infra else "deploy-func.md").rstrip()}
     names = ["requirements.txt", "requirements-dev.txt", ".gitignore", ".funcignore", *_EXAMPLE]
-    templates = {each: (_STARTER / f"{each.removeprefix('.')}.template").read_text("utf-8") for each in names}
-    files = {each: Template(text).substitute(name=name, source=source) for each, text in templates.items()}
+    files = {each: Template(_starter(each)).substitute(values) for each in names}
     if any((folder / each).exists() for each in _PYTEST_CONFIGURATION):
         del files["pytest.ini"]
-    if (folder / APP_FILE).exists() and _read(folder / APP_FILE) != files[APP_FILE]:
+    if (own_app := _read(folder / APP_FILE)) != files[APP_FILE] and (own_app or not needs_infra(folder)):
+        if not infra:
+            return {"requirements.txt": files["requirements.txt"]}
         files = {each: text for each, text in files.items() if each not in _EXAMPLE}
     files[".python-version"] = f"{sys.version_info.major}.{sys.version_info.minor}\n"
-    for path in (_DEPLOYMENT / "host.json", _DEPLOYMENT / "azure.yaml", *sorted((_DEPLOYMENT / "infra").rglob("*"))):
+    files["host.json"] = (_DEPLOYMENT / "host.json").read_text("utf-8")
+    return files | _azd_files(name) if infra else files
+
+
+def _starter(name: str) -> str:
+    return (_STARTER / f"{name.removeprefix('.')}.template").read_text("utf-8")
+
+
+def _azd_files(name: str) -> dict[str, str]:
+    files = {}
+    for path in (_DEPLOYMENT / "azure.yaml", *sorted((_DEPLOYMENT / "infra").rglob("*"))):
         if not path.is_dir() and path.parent.name != "__pycache__" and not path.name.startswith("."):
             files[path.relative_to(_DEPLOYMENT).as_posix()] = path.read_text("utf-8")
     files["azure.yaml"] = re.sub(r"(?m)^name: .*", f'name: "{name}"', files["azure.yaml"])
     return files
 
 
-def write_missing(folder: Path, files: Mapping[str, str]) -> list[str]:
+def _requirement(extra: str, source: str, *, infra: bool) -> str:
+    if not infra and (wheel := _local_wheel(source)):
+        return f"./{_VENDOR}/{wheel.name}[{extra}]"
+    return f"{_DISTRIBUTION}[{extra}] @ {source}"
+
+
+def vendored_files(source: str) -> dict[str, bytes]:
+    """Return a copy of a local wheel. Without the hooks in infra/, Azure installs the requirements from the project."""
+    wheel = _local_wheel(source)
+    return {f"{_VENDOR}/{wheel.name}": wheel.read_bytes()} if wheel else {}
+
+
+def _local_wheel(source: str) -> Path | None:
+    path = _local_path(source)
+    return path if path and path.suffix == ".whl" and path.is_file() else None
+
+
+def _local_path(source: str) -> Path | None:
+    url = urlsplit(source)
+    return Path(url2pathname(url.path)) if url.scheme.endswith("file") else None
+
+
+def unreachable_source(source: str, program: str) -> str | None:
+    """Return what to do if a build in Azure could not install this package from `source` or from a vendored wheel."""
+    if not (path := _local_path(source)) or _local_wheel(source):
+        return None
+    build = shell_words(["pip", "wheel", "--no-deps", "--wheel-dir", _VENDOR, source])
+    remedy = "" if path.suffix == ".whl" else f" `{build}` builds a wheel."
+    return (
+        f"A build in Azure cannot reach {source}.{remedy} Run `{program} init --source WHEEL`, or pass a URL, "
+        "and use the requirement that it prints."
+    )
+
+
+def write_missing(folder: Path, files: Mapping[str, str | bytes]) -> list[str]:
     """Write the files that do not exist, and return their names."""
     for parent in {parent for name in files for parent in (folder / name).parents}:
         if parent.exists() and not parent.is_dir():
             raise InvalidRequest(f"{parent} is a file, but the project needs a folder there. Nothing was written.")
     created = []
-    for name, text in files.items():
+    for name, content in files.items():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
         try:
@@ -94,7 +151,7 @@ def write_missing(folder: Path, files: Mapping[str, str]) -> list[str]:
         except FileExistsError:
             continue
         try:
-            path.write_bytes(text.encode())
+            path.write_bytes(content.encode() if isinstance(content, str) else content)
         except BaseException:
             path.unlink()  # otherwise the next run would keep the truncated file
             raise
@@ -103,43 +160,32 @@ def write_missing(folder: Path, files: Mapping[str, str]) -> list[str]:
 
 
 def manual_steps(folder: Path, files: Mapping[str, str]) -> Iterator[str]:
-    """Yield the edits that the user must make by hand, because existing files are never overwritten."""
+    """Yield the edits that the user must make by hand, because existing files are never overwritten.
+
+    None of them is for host.json, whose settings apply to the app's other functions too.
+    """
     own = {name: found for name, text in files.items() if (found := _read(folder / name)) != text}
     for name in sorted(own.keys() & {"requirements.txt", "requirements-dev.txt"}):
-        for line, package in re.findall(r"(?m)^(([a-z][a-z-]+).*)", files[name]):
-            if package not in own[name].lower().replace("_", "-"):
-                yield f"Add to {name}: {line}"
-    for name in sorted(own.keys() & {".gitignore", ".funcignore"}):
-        listed = {line.strip("/*") for line in own[name].split()}
-        if missing := [each for each in _PRIVATE_FOLDERS if each not in listed]:
+        line = files[name].splitlines()[-1]
+        listed = [each for each in own[name].splitlines() if _DISTRIBUTION in each.lower().replace("_", "-")]
+        if not (listed := [each for each in listed if not each.lstrip().startswith("#")]):
+            yield f"Add to {name}: {line}"
+        elif line.startswith(f"./{_VENDOR}/") and any("file:" in each for each in listed):
+            yield f"In {name}, replace the line for {_DISTRIBUTION} with: {line}"
+    uses_azd = "azure.yaml" in files
+    for name in (".funcignore", ".gitignore") if uses_azd else (".funcignore",):
+        ignored = {line.strip("/*") for line in _read(folder / name).split()}
+        missing = [each for each in _PRIVATE_FOLDERS if each not in ignored and (uses_azd or each != ".azure")]
+        if not (folder / name).exists():
+            yield f"Create {name} with these lines: {', '.join(missing)}, local.settings.json, your virtual environment"
+        elif missing:
             yield f"Add to {name}: {', '.join(missing)}"
-        if name == ".funcignore" and ".python_packages" in listed:
+        if uses_azd and name == ".funcignore" and ".python_packages" in ignored:
             yield "Remove .python_packages from .funcignore: the package hook installs the dependencies there."
-    if "host.json" in own:
-        yield from _host_steps(own["host.json"], files["host.json"])
     if "azure.yaml" in own and "infra/hooks/" not in own["azure.yaml"]:
         yield f"azure.yaml does not run infra/hooks. Compare it with {_DEPLOYMENT / 'azure.yaml'}."
     if changed := [name for name in own if name.startswith("infra/")]:
         yield f"These differ from the templates in {_DEPLOYMENT}: {', '.join(changed)}."
-
-
-def _host_steps(own: str, recommended: str) -> Iterator[str]:
-    try:
-        settings = dict(_leaves(json.loads(own)))
-    except ValueError:  # The Functions host accepts comments in host.json, but `json.loads` does not.
-        yield f"Compare host.json with {_DEPLOYMENT / 'host.json'}."
-        return
-    differing = [f"{name}={value}" for name, value in _leaves(json.loads(recommended)) if settings.get(name) != value]
-    if differing:
-        yield f"Recommended for host.json: {', '.join(differing)}."
-
-
-def _leaves(value: Any, *path: str) -> Iterator[tuple[str, str]]:
-    if isinstance(value, dict):
-        for key, inner in value.items():
-            yield from _leaves(inner, *path, key)
-    else:
-        yield ".".join(path), json.dumps(value)
 
 
 def _read(path: Path) -> str:

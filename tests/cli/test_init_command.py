@@ -61,6 +61,9 @@ def test_local_state_is_neither_deployed_nor_committed(cli, tool):
         Path(name).parent.mkdir(exist_ok=True)
         Path(name).touch()
         assert azd_ignores(Path(".gitignore").read_text().splitlines())(name)
+    Path("env").mkdir()
+    for name in ("env/pyvenv.cfg", ".env.prod"):
+        Path(name).touch()
     packaged = kept(tool(Path(".funcignore").read_text().splitlines()), Path())
     assert list(packaged) == ["function_app.py", "host.json", "requirements.txt", "topology.json"]
 
@@ -86,13 +89,82 @@ def test_an_existing_project_keeps_its_files_and_gets_a_list_of_edits(cli):
     Path("host.json").write_text('{"version": "2.0"}', "utf-8-sig")
     Path(".funcignore").write_text(".azure/\n.python_packages\n")
     before = contents(".")
-    code, result = cli("init")
+    code, result = cli("init", "--infra")
     assert code == 0
     assert before.items() <= contents(".").items()
     assert {"infra/main.bicep", "topology.json"} <= set(result["created"])
     assert not Path("test_function_app.py").exists()
-    expected = ["[app] @ file:", ": .idempotent-consumers", "Remove .python_packages", "telemetryMode", "IdempotentApp"]
+    expected = ["[app] @ file:", ": .idempotent-consumers", "Remove .python_packages", "IdempotentApp"]
     assert all(part in step for part, step in zip(expected, result["manual_steps"], strict=True))
+
+
+TUNED = '{"version": "2.0", "extensions": {"serviceBus": {"maxConcurrentCalls": 2, "prefetchCount": 5}}}'
+WHEEL = "idempotent_consumers-1.0-py3-none-any.whl"
+CONSUMER = """
+from idempotent_consumers.app import IdempotentApp
+app = IdempotentApp(database="shop")
+
+@app.on_queue("orders", container=app.container("box", partition_key="/owner"), partition="owner")
+async def place(message: dict, work): ...
+"""
+
+
+@pytest.fixture
+def existing(cli):
+    Path("function_app.py").write_text("import azure.functions as func\napp = func.FunctionApp()\n")
+    Path("requirements.txt").write_text("azure-functions\n")
+    Path("host.json").write_text(TUNED)
+    Path(".funcignore").write_text(".venv\n.python_packages\n")
+    Path("dist").mkdir()
+    Path("dist", WHEEL).write_bytes(b"PK\xff")
+
+
+def test_an_existing_app_gets_only_the_wheel_and_no_advice_that_affects_its_functions(cli, existing):
+    result = cli("init", "--source", f"dist/{WHEEL}")[1]
+    assert result["created"] == [f"vendor/{WHEEL}"]
+    assert Path("vendor", WHEEL).read_bytes() == b"PK\xff"
+    requirement, ignore, code = result["manual_steps"]
+    assert requirement == f"Add to requirements.txt: ./vendor/{WHEEL}[app]"
+    assert ignore == "Add to .funcignore: .idempotent-consumers"
+    assert "IdempotentApp(strict=True)" in code
+
+
+def test_a_source_that_azure_cannot_reach_is_replaced_step_by_step(cli, existing):
+    requirement, _, advice, _ = cli("init", "--source", "dist")[1]["manual_steps"]
+    assert "pip wheel --no-deps --wheel-dir vendor" in advice
+    Path("requirements.txt").write_text(requirement.partition(": ")[2])
+    assert cli("init", "--source", f"dist/{WHEEL}")[1]["manual_steps"][0].endswith(f"with: ./vendor/{WHEEL}[app]")
+    assert "cannot reach" not in str(cli("init", "--source", "https://example.invalid/x.whl")[1])
+
+
+def test_an_app_without_declarations_needs_no_topology_file(cli, existing):
+    Path("function_app.py").write_text("from idempotent_consumers.app import IdempotentApp\napp = IdempotentApp()\n")
+    assert len(cli("init", "--source", f"dist/{WHEEL}")[1]["manual_steps"]) == 2
+    assert cli("topology")[0] == cli("topology", "--check")[0] == 0
+    assert not Path("topology.json").exists()
+
+
+def test_without_templates_a_queue_is_assumed_to_have_azures_ten_deliveries(cli, existing):
+    Path("function_app.py").write_text(CONSUMER)
+    assert cli("init", "--source", "https://example.invalid/x.whl")[1]["created"] == ["topology.json"]
+    assert json.loads(Path("topology.json").read_text())["queues"]["orders"]["maxDeliveryCount"] == 10
+
+
+def test_an_app_of_the_first_programming_model_gets_no_function_app_file(cli, existing):
+    """The worker would load that file and ignore every function.json."""
+    Path("function_app.py").unlink()
+    assert cli("init", "--source", "https://example.invalid/x.whl")[1]["created"] == []
+
+
+def test_a_new_project_can_do_without_the_templates(cli):
+    Path(WHEEL).touch()
+    assert cli("init", "shop", "--no-infra", "--source", WHEEL)[1]["manual_steps"] == []
+    files = contents("shop")
+    assert not [name for name in files if name.startswith(("infra", "azure.yaml"))]
+    assert files["requirements-dev.txt"].endswith(f"./vendor/{WHEEL}[cli]\n".encode())
+    assert b"azd" not in files["README.md"]
+    assert b"autoCompleteMessages" not in files["host.json"]
+    assert cli("init", "shop", "--source", WHEEL)[1]["created"] == []
 
 
 def test_init_writes_nothing_if_a_file_has_the_name_of_a_required_folder(cli):

@@ -71,6 +71,7 @@ for queue in ("new", "omitted", "chosen"):
 async def ordered(message: dict, work): ...
 """
     Path("function_app.py").write_text(APP + more)
+    cli("init", "--infra")
     queues = {"omitted": {}, "chosen": {"maxDeliveryCount": 5}}
     FILE.write_text(json.dumps({"queues": queues, "topics": {"events": {"subscriptions": {"old": {}}}}}))
     assert cli("topology")[0] == cli("topology", "--check")[0] == 0
@@ -79,6 +80,21 @@ async def ordered(message: dict, work): ...
     deliveries = {name: entry["maxDeliveryCount"] for name, entry in entries.items()}
     new = dict.fromkeys(("new", "mail", "deposits", "ordered"), 100)
     assert deliveries == new | {"omitted": 10, "old": 10, "chosen": 5}
+
+
+@pytest.mark.parametrize("check", [[], ["--check"]])
+def test_what_azure_would_refuse_is_not_written(cli, check):
+    Path("function_app.py").write_text(APP + "for number in range(10): app.event_hub(f'hub{number}')")
+    assert "Event Hubs Standard allows 10 event hubs in a namespace, not 11" in cli("topology", *check)[1]["error"]
+    assert not FILE.exists()
+
+
+def test_a_setting_that_the_projects_templates_ignore_is_refused(cli):
+    cli("init", "--infra")
+    FILE.write_text('{"eventHubsTier": "Premium"}')
+    assert cli("topology")[0] == cli("topology", "--check")[0] == 0
+    Path("infra/modules/event-hubs.bicep").write_text("// an older module")
+    assert "ignore eventHubsTier" in cli("topology", "--check")[1]["error"]
 
 
 def test_a_file_that_is_up_to_date_is_not_rewritten(cli):
@@ -123,7 +139,7 @@ def test_an_app_that_reads_a_different_topology_file_than_the_templates_is_rejec
 
 
 def test_the_templates_provision_what_is_declared(cli):
-    cli("init")
+    cli("init", "--infra")
     deployed = Deployment(compile_bicep(Path("infra/main.bicep")), environmentName="dev", location="westeurope")
     assert deployed.of("/queues")["deposits"]["requiresSession"] is True
     assert deployed.of("/rules")["$Default"]["correlationFilter"] == {"label": "Deposited"}
