@@ -21,6 +21,7 @@ from .old_topology import old_file_conflict
 from .runtime import Runtime
 from .settings import Connections, Service
 from .topology import Topology
+from .topology_guarantees import report_topology
 from .triggers import functions_for
 from .validation import SDK_DECORATOR, check_distinct
 
@@ -109,6 +110,7 @@ class _Registry(ConsumerApi):
             )
         if conflict := old_file_conflict(declarations):
             _logger.warning("%s", conflict)
+        report_topology(self.runtime)
         functions = functions_for(self.runtime, qualify_timers=qualify_timers)
         for problem in host_problems(self, os.environ):
             self.runtime.mistakes.report(str(problem))

@@ -8,6 +8,7 @@ import click
 from ..app import declarations_of
 from ..app.host_rules import host_problems
 from ..operations.errors import InvalidRequest
+from ..operations.templates import has_templates
 from ..operations.topology_file import FILE_NAME, plan_update
 from .invocation import ExitCode, Invocation, common_options
 
@@ -41,8 +42,11 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> E
         output.line(f"{FILE_NAME} is out of date. Run `{run}` to:")
     elif changes:
         update.write()
-        provision = ". Run `azd provision` to apply these changes in Azure" if update.changes else ""
-        output.line(f"Updated {FILE_NAME}{provision}:")
+        step = "`azd provision` to apply these changes in Azure"
+        step = step if has_templates(invocation.folder) else f"`{invocation.program} doctor` to compare it with Azure"
+        output.line(f"Updated {FILE_NAME}. Run {step}:" if update.changes else f"Updated {FILE_NAME}:")
+    elif not update.text:
+        output.line(f"The app declares no Azure resources, so it needs no {FILE_NAME}.")
     elif not key_changes:
         output.line(f"{FILE_NAME} is up to date.")
     for change in changes:

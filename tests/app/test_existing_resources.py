@@ -1,6 +1,7 @@
 """Tests that topology.json describes existing queues, topics and containers, and that weaker guarantees are named."""
 
 import json
+import logging
 from datetime import timedelta
 
 import pytest
@@ -76,6 +77,25 @@ def test_a_default_ttl_must_not_expire_the_markers_in_entities():
     window = 28 * 86_400
     assert found(app_on(expiring(60))) == found(app_on(expiring(window), entity_id="id")) == {}
     assert "Remove entity_id=" in found(app_on(expiring(window - 1), entity_id="id"))[Severity.MISTAKE]
+
+
+def test_a_strict_app_starts_with_a_weaker_guarantee_and_logs_it(caplog):
+    topology = {"queues": {"orders": NO_DETECTION | UNLIMITED}}
+    with caplog.at_level(logging.WARNING):
+        assert app_on(topology, name="backlog").get_functions()
+    [warning] = [each.getMessage() for each in caplog.records if each.name.startswith("idempotency")]
+    assert "unlimited time to live" in warning
+
+
+@pytest.mark.parametrize(
+    ("topology", "rule"),
+    [(expiring(61), "Remove entity_id="), ({"eventHubs": {"h": {"partitionCount": 34}}}, "not 34")],
+)
+def test_a_mistake_stops_only_a_strict_app(topology, rule, caplog):
+    assert app_on(topology, strict=False, entity_id="id").get_functions()
+    assert rule in caplog.text
+    with pytest.raises(DeclarationError, match=rule):
+        app_on(topology, entity_id="id").get_functions()
 
 
 @pytest.mark.parametrize(
