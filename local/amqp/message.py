@@ -4,8 +4,9 @@ The bare message (properties, application properties, body) is kept as the bytes
 it. Only the sections that belong to the transport are read and written anew.
 """
 
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+import struct
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Any
 
@@ -16,6 +17,8 @@ from .values import Described, UByte, UInt, ULong
 
 # A transfer of this format holds one complete encoded message in each data section (Service Bus and Event Hubs).
 BATCH_MESSAGE_FORMAT = 0x80013700
+# By format code: the bytes before a map's first entry. A null stands for an empty map.
+_MAP_HEADER_SIZES = {0x40: 1, 0xC1: 3, 0xD1: 9}
 
 
 class Section(IntEnum):
@@ -97,6 +100,32 @@ class Message:
         """The application's own properties."""
         encoded = self.application_properties
         return _value_of(dict, encoded, skip(encoded, 1)) if encoded else {}
+
+    def encoded_application_properties(self) -> dict[Any, bytes]:
+        """Return the application properties without decoding their values. Raises DecodeError for an invalid map."""
+        encoded, values = self.application_properties, dict[Any, bytes]()
+        if not encoded:
+            return values
+        start = skip(encoded, 1)
+        if encoded[start] not in _MAP_HEADER_SIZES:
+            raise DecodeError("the application properties are not a map")
+        position = start + _MAP_HEADER_SIZES[encoded[start]]
+        while position < len(encoded):
+            name, start = decode(encoded, position)
+            if not isinstance(name, str):
+                raise DecodeError("the name of an application property is not a string")
+            position = skip(encoded, start)
+            values[name] = encoded[start:position]
+        return values
+
+    def with_application_properties(self, changes: Mapping[str, Any]) -> "Message":
+        """Return a copy with these properties set. The others keep their encoded values."""
+        values = self.encoded_application_properties() | {name: encode(value) for name, value in changes.items()}
+        content = b"".join(encode(name) + value for name, value in values.items())
+        header = struct.pack(
+            ">4BII", 0x00, 0x53, Section.APPLICATION_PROPERTIES, 0xD1, len(content) + 4, 2 * len(values)
+        )
+        return replace(self, application_properties=header + content)
 
     def body_value(self) -> Any:
         """The value of an amqp-value body; None for a body of another kind."""

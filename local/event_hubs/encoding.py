@@ -15,6 +15,7 @@ from .hub import Publication
 from .partition import Event, PartitionState
 
 MAX_PUBLICATION_SIZE = 1024 * 1024  # bytes, of an event or of a batch with its envelope
+MAX_DELIVERY_SIZE = MAX_PUBLICATION_SIZE + 4 * 1024  # a delivered event also has the broker's annotations
 MAX_PARTITION_KEY_LENGTH = 128  # characters
 
 PARTITION_KEY = Symbol("x-opt-partition-key")
@@ -69,11 +70,11 @@ def _metrics(state: PartitionState, now_ms: int) -> dict[Symbol, object]:
 
 def _publication(entries: list[bytes], envelope: Mapping[Any, Any]) -> Publication:
     contents = [Message.parse(entry) for entry in entries]
-    keys = {_partition_key(annotations) for annotations in (envelope, *(each.annotations for each in contents))}
-    keys.discard(None)
-    if len(keys) > 1:
+    shared = _partition_key(envelope)
+    keys = [_partition_key(each.annotations) for each in contents]
+    if shared is not None and set(keys) - {shared, None}:
         raise InvalidRequest("All events of a batch must have the same partition key.")
-    return Publication(contents, [len(entry) for entry in entries], next(iter(keys), None))
+    return Publication(contents, [len(entry) for entry in entries], [shared if key is None else key for key in keys])
 
 
 def _partition_key(annotations: Mapping[Any, Any]) -> str | None:

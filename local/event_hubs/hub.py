@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ..amqp import Message
-from ..broker import Clock
+from ..broker import Clock, InvalidRequest
 from .faults import EntityNotFound, PartitionNotFound
 from .hashing import partition_of
 from .partition import Event, Partition
@@ -19,7 +19,7 @@ class Publication:
 
     contents: Sequence[Message]  # the events in order
     sizes: Sequence[int]  # their encoded sizes in bytes
-    partition_key: str | None  # what all of them belong to
+    partition_keys: Sequence[str | None]  # one for each event
 
 
 class EventHub:
@@ -43,17 +43,19 @@ class EventHub:
     def publish(self, publication: Publication, partition_id: str | None) -> list[Event]:
         """Take events in: into the partition named, or that of their key, or else each partition in turn.
 
-        A key beside a named partition is kept on the events, and decides nothing. Raises PartitionNotFound.
+        A key beside a named partition is kept on the events, and decides nothing. Only then may the keys differ, as in
+        the batches of .NET's buffered producer. Raises PartitionNotFound or InvalidRequest.
         """
-        key = publication.partition_key
+        keys = publication.partition_keys
         if partition_id is None:
+            key, *others = set(keys) - {None} or {None}
+            if others:
+                raise InvalidRequest("All events of a batch must have the same partition key.")
+            keys = [key] * len(keys)
             partition_id = next(self._turns) if key is None else str(partition_of(key, len(self.partitions)))
         partition = self.partition(partition_id)
         self._sent += len(publication.contents)
-        return [
-            partition.append(content, size, key)
-            for content, size in zip(publication.contents, publication.sizes, strict=True)
-        ]
+        return [partition.append(*event) for event in zip(publication.contents, publication.sizes, keys, strict=True)]
 
     def partition(self, partition_id: str) -> Partition:
         """The partition of this name; raises PartitionNotFound."""

@@ -4,7 +4,7 @@ from collections import defaultdict
 
 from ..amqp import Outcome, OutgoingLink
 from ..broker import Clock, InvalidRequest, MicrosoftCondition, Turn
-from .encoding import MAX_PUBLICATION_SIZE, write_event
+from .encoding import MAX_DELIVERY_SIZE, write_event
 from .ownership import Ownership
 from .partition import Partition, PartitionState
 from .selector import BEGINNING, parse_selector
@@ -66,7 +66,7 @@ class Readers:
             self._attached.remove(loser)
             loser.link.close(reason)
         self._attached.append(receiver)
-        link.accept(receiver, MAX_PUBLICATION_SIZE)
+        link.accept(receiver, MAX_DELIVERY_SIZE)
 
     def remove(self, receiver: Receiver) -> None:
         """A receiver is gone, by itself or because it was put out before."""

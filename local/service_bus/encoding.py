@@ -5,7 +5,6 @@ quotas".
 """
 
 import uuid
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -17,10 +16,15 @@ from .stored import MessageState, StoredMessage, Submission
 
 # The Standard tier's limit for a message, and for a batch of them, in bytes.
 MAX_MESSAGE_SIZE = 256 * 1024
+# A delivered message also has the broker's annotations, and up to 64 KB of properties that settlements have set.
+MAX_DELIVERY_SIZE = MAX_MESSAGE_SIZE + 68 * 1024
 MAX_MESSAGE_ID_LENGTH = 128  # characters
 MAX_BATCH_COUNT = 4500  # messages in one transfer
 MAX_SESSION_ID_LENGTH = MAX_PARTITION_KEY_LENGTH = 128  # characters
 MESSAGE_ID_FIELD, SESSION_ID_FIELD = 0, 10  # of the properties section: message-id and group-id
+EXPIRY_FIELD, CREATION_FIELD = 8, 9
+MAX_HEADER_TTL = 2**32 - 1  # milliseconds; .NET derives a longer time to live from the two fields above
+MAX_EXPIRY = 253_402_300_799_999  # the end of the year 9999
 
 SCHEDULED_TIME = Symbol("x-opt-scheduled-enqueue-time")
 PARTITION_KEY = Symbol("x-opt-partition-key")
@@ -48,6 +52,7 @@ def read_message(encoded: bytes) -> Submission:
         reason = f"A message of {len(encoded)} bytes exceeds the limit of {MAX_MESSAGE_SIZE} bytes."
         raise InvalidRequest(reason, Condition.MESSAGE_SIZE_EXCEEDED)
     content = Message.parse(encoded)
+    content.encoded_application_properties()  # refuses a message to which no dead-letter reason could be added
     properties = content.properties_list()
     message_id = properties[MESSAGE_ID_FIELD] if properties else None
     if message_id is None:
@@ -62,10 +67,13 @@ def read_message(encoded: bytes) -> Submission:
     if None not in (session_id, partition_key) and session_id != partition_key:
         reason = f"PartitionKey '{partition_key}' and SessionId '{session_id}' of a message must be the same."
         raise AmqpError(Condition.NOT_ALLOWED, reason)
+    time_to_live = _milliseconds(content.header.ttl_ms, "ttl")
+    if time_to_live == MAX_HEADER_TTL:
+        time_to_live = max(time_to_live, _stated_lifetime(properties) or 0)
     return Submission(
         content,
         str(_text(text(message_id), "MessageId", MAX_MESSAGE_ID_LENGTH)),
-        _milliseconds(content.header.ttl_ms, "ttl"),
+        time_to_live,
         _milliseconds(content.annotations.get(SCHEDULED_TIME), SCHEDULED_TIME),
         session_id,
         partition_key if session_id is None else session_id,
@@ -74,17 +82,17 @@ def read_message(encoded: bytes) -> Submission:
 
 def write_message(message: StoredMessage) -> bytes:
     """A message as a receiver sees it."""
-    content = message.content
+    content = message.content.with_application_properties(message.changes) if message.changes else message.content
     return replace(
         content,
         header=replace(
             content.header,
-            ttl_ms=None if message.time_to_live_ms is None else UInt(message.time_to_live_ms),
+            ttl_ms=None if message.time_to_live_ms is None else UInt(min(message.time_to_live_ms, MAX_HEADER_TTL)),
             delivery_count=UInt(message.delivery_count),
         ),
         delivery_annotations=_delivery_annotations(message),
         annotations=_annotations(message),
-        application_properties=_application_properties(content, message.changes),
+        properties=_properties(message),
     ).encode()
 
 
@@ -130,7 +138,22 @@ def _milliseconds(value: object, name: str) -> int | None:
     return None if value is None else int(value)
 
 
-def _application_properties(content: Message, changes: Mapping[str, Any]) -> bytes:
-    if not changes:
-        return content.application_properties
-    return encode_section(Section.APPLICATION_PROPERTIES, content.application_properties_map() | dict(changes))
+def _properties(message: StoredMessage) -> bytes:
+    """Return the sender's properties section, corrected if .NET would derive the wrong time to live from it."""
+    lifetime = message.time_to_live_ms
+    if lifetime is None:
+        return message.content.properties
+    fields = message.content.properties_list()
+    fields += [None] * (CREATION_FIELD + 1 - len(fields))
+    if _stated_lifetime(fields) == lifetime or (fields[EXPIRY_FIELD] is None and lifetime <= MAX_HEADER_TTL):
+        return message.content.properties
+    fields[CREATION_FIELD] = Timestamp(message.enqueued_at_ms)
+    fields[EXPIRY_FIELD] = Timestamp(min(message.enqueued_at_ms + lifetime, MAX_EXPIRY))
+    return encode_section(Section.PROPERTIES, fields)
+
+
+def _stated_lifetime(fields: list[Any]) -> int | None:
+    match fields[EXPIRY_FIELD : CREATION_FIELD + 1]:
+        case [int(expiry), int(creation)]:
+            return expiry - creation
+    return None

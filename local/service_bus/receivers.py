@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from ..amqp import AmqpError, ErrorInfo, Outcome, OutgoingLink, Rejected
 from ..broker import Turn
-from .encoding import MAX_MESSAGE_SIZE, write_message
+from .encoding import MAX_DELIVERY_SIZE, write_message
 from .queue import Queue
 from .sessions import SessionLock
 from .settlement import settle
@@ -70,7 +70,7 @@ class Dispatcher:
         # What a link was given stays locked when it is gone, until the locks expire, as in the service.
         receiver = Receiver(link, self._queue, self._receivers.remove)
         self._receivers.append(receiver)
-        link.accept(receiver, MAX_MESSAGE_SIZE)
+        link.accept(receiver, MAX_DELIVERY_SIZE)
 
     def tick(self) -> None:
         """Let the queue catch up with time, which wakes the receivers when there is something for them."""

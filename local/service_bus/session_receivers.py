@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from ..amqp import LinkState, OutgoingLink
 from ..amqp.values import Symbol
 from ..broker import Clock, InvalidRequest, Turn
-from .encoding import MAX_MESSAGE_SIZE
+from .encoding import MAX_DELIVERY_SIZE
 from .faults import NoSessionAvailable, SessionLockLost
 from .queue import Queue
 from .receivers import Receiver
@@ -74,7 +74,7 @@ class SessionDispatcher:
         ticks = TICKS_AT_UNIX_EPOCH + lock.locked_until_ms * TICKS_PER_MILLISECOND
         link.accept(
             receiver,
-            MAX_MESSAGE_SIZE,
+            MAX_DELIVERY_SIZE,
             filters={SESSION_FILTER: lock.session_id},
             properties={LOCKED_UNTIL: ticks},
         )

@@ -2,9 +2,7 @@
 
 import json
 from base64 import b64encode
-from collections.abc import Mapping
 from datetime import UTC, datetime
-from decimal import Decimal
 from typing import Any
 
 from ..wire import TypedData
@@ -34,19 +32,13 @@ def moment(value: datetime) -> str:
 
 
 def plain(value: Any) -> Any:
-    """A JSON value for a property. The SDKs give AMQP strings as bytes, so bytes are tried as text."""
+    """A JSON value for a system property. The SDKs give AMQP strings as bytes, so bytes are tried as text."""
     match value:
         case bytes():
             try:
                 return value.decode()
             except UnicodeDecodeError:
                 return b64encode(value).decode()
-        case datetime():
-            return moment(value) + UTC_OFFSET
-        case Decimal() if value.is_finite():
-            return float(value)  # a JSON number, of which Python's worker library makes a float in any case
-        case Mapping():
-            return {text(key): plain(item) for key, item in value.items()}
         case None | bool() | int() | float() | str():
             return value
         case _:

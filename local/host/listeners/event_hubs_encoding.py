@@ -14,6 +14,8 @@ from azure.eventhub.amqp import AmqpMessageBodyType
 
 from ..wire import TypedData
 from .dotnet_json import UTC_OFFSET, json_data, moment, plain, string_data, text
+from .dotnet_properties import UnsupportedProperty, application_properties, converted
+from .sdk_messages import as_sent
 
 # System properties that AMQP carries as milliseconds since 1970 and .NET as DateTimeOffset.
 _TIMES = ("absolute-expiry-time", "creation-time", "x-opt-enqueued-time")
@@ -39,41 +41,56 @@ def body_value(events: Sequence[EventData], *, many: bool, data_type: str) -> Ty
 
 
 def trigger_metadata(events: Sequence[EventData], partition: dict[str, Any], *, many: bool) -> dict[str, TypedData]:
-    """The metadata by its .NET names; `partition` is the JSON object that describes the partition."""
+    """The metadata by its .NET names; `partition` is the JSON object that describes the partition.
+
+    Raises UnsupportedProperty.
+    """
     shared = {"TriggerPartitionContext": json_data(partition), "PartitionContext": json_data(partition)}
     return shared | (_of_many(events) if many else _of_one(events[0]))
 
 
 def _of_many(events: Sequence[EventData]) -> dict[str, TypedData]:
+    properties, system = zip(*map(_properties, events), strict=True)
     return {
         "PartitionKeyArray": _strings([_partition_key(event) for event in events]),
         "OffsetArray": _strings([str(_offset(event)) for event in events]),
         "OffsetStringArray": _strings([event.offset for event in events]),
         "SequenceNumberArray": TypedData(integers=tuple(event.sequence_number or 0 for event in events)),
         "EnqueuedTimeUtcArray": json_data([_enqueued(event) for event in events]),
-        "PropertiesArray": json_data([plain(event.properties or {}) for event in events]),
-        "SystemPropertiesArray": json_data([_system_properties(event) for event in events]),
+        "PropertiesArray": json_data(properties),
+        "SystemPropertiesArray": json_data(system),
     }
 
 
 def _of_one(event: EventData) -> dict[str, TypedData]:
+    properties, system = _properties(event)
     values = {
         "PartitionKey": string_data(_partition_key(event)),
         "Offset": string_data(str(_offset(event))),
         "OffsetString": string_data(event.offset),
         "SequenceNumber": json_data(event.sequence_number),
         "EnqueuedTimeUtc": json_data(_enqueued(event)),
-        "Properties": json_data(plain(event.properties or {})),
-        "SystemProperties": json_data(_system_properties(event)),
+        "Properties": json_data(properties),
+        "SystemProperties": json_data(system),
     }
     return {name: value for name, value in values.items() if value is not None}
 
 
-def _system_properties(event: EventData) -> dict[str, Any]:
-    properties = {text(name): plain(value) for name, value in event.system_properties.items()}
+def _properties(event: EventData) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the event's application properties and its system properties."""
+    sent = as_sent(event)
+    try:
+        return application_properties(sent), _system_properties(event, converted(sent.annotations))
+    except UnsupportedProperty as error:
+        raise UnsupportedProperty(f"event {event.sequence_number}: {error}") from error
+
+
+def _system_properties(event: EventData, annotations: dict[str, Any]) -> dict[str, Any]:
+    decoded = {text(name): value for name, value in event.system_properties.items()}
+    properties = {name: plain(value) for name, value in decoded.items()} | annotations
     for name in _TIMES:
-        if name in properties:
-            properties[name] = moment(datetime.fromtimestamp(properties[name] / 1000, UTC)) + UTC_OFFSET
+        if name in decoded:
+            properties[name] = moment(datetime.fromtimestamp(decoded[name] / 1000, UTC)) + UTC_OFFSET
     return properties | {
         "SequenceNumber": event.sequence_number,
         "Offset": _offset(event),

@@ -19,6 +19,7 @@ from ..bindings import TriggeredFunction
 from ..storage import STORAGE_DEADLINE
 from ..wire import Result, RetryContext
 from .base import Surroundings
+from .dotnet_properties import UnsupportedProperty
 from .event_hubs_encoding import UnsupportedBody, body_value, trigger_metadata
 from .retries import with_retries
 
@@ -151,10 +152,10 @@ class Partition:
         function, many = self._subscription.function, self._subscription.many
         try:
             value = body_value(batch, many=many, data_type=function.text("dataType"))
-        except UnsupportedBody as error:
+            metadata = trigger_metadata(batch, self._description(is_due), many=many)
+        except (UnsupportedBody, UnsupportedProperty) as error:
             result = Result("-", str(error))
         else:
-            metadata = trigger_metadata(batch, self._description(is_due), many=many)
             invoker = self._subscription.surroundings.invoker
             result = await invoker.invoke(function.function, function.parameter, value, metadata, retry)
         if result.error is not None:

@@ -10,6 +10,8 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
+from .sdk_messages import keep_encoded
+
 _TESTED = {"azure.servicebus": "7.15.", "azure.eventhub": "5.15."}
 """The patches use private methods, so other versions are left as they are."""
 
@@ -17,6 +19,7 @@ _TESTED = {"azure.servicebus": "7.15.", "azure.eventhub": "5.15."}
 @cache
 def apply() -> None:
     """Patch the Service Bus and Event Hubs SDKs, once in this process."""
+    keep_encoded()
     for sdk, version in _TESTED.items():
         if not import_module(sdk).__version__.startswith(version):
             continue

@@ -5,12 +5,15 @@ bodies) of Microsoft.Azure.WebJobs.Extensions.ServiceBus; the host sends numbers
 """
 
 import codecs
+from datetime import datetime, timedelta
 
 from azure.servicebus import ServiceBusReceivedMessage
 from azure.servicebus.amqp import AmqpMessageBodyType
 
 from ..wire import TypedData
-from .dotnet_json import UTC_OFFSET, json_data, moment, plain, string_data, text
+from .dotnet_json import UTC_OFFSET, json_data, moment, string_data, text
+from .dotnet_properties import application_properties
+from .sdk_messages import as_sent
 
 # DateTimeOffset.MaxValue: what .NET reports as the expiry of a message that never expires.
 _NEVER = "9999-12-31T23:59:59.9999999"
@@ -42,10 +45,13 @@ def body_value(message: ServiceBusReceivedMessage, data_type: str) -> TypedData:
 
 
 def trigger_metadata(message: ServiceBusReceivedMessage) -> dict[str, TypedData]:
-    """The metadata by its .NET names; what the message does not have is left out, as the host leaves nulls out."""
+    """The metadata by its .NET names; what the message does not have is left out, as the host leaves nulls out.
+
+    Raises UnsupportedProperty.
+    """
     enqueued = message.enqueued_time_utc
-    expires = message.expires_at_utc
-    properties = json_data(plain(message.application_properties or {}))
+    expires = _expiry(message)
+    properties = json_data(application_properties(as_sent(message)))
     values: dict[str, TypedData | None] = {
         # .NET counts deliveries from 1, AMQP counts earlier failures from 0.
         "DeliveryCount": json_data((message.delivery_count or 0) + 1),
@@ -71,6 +77,17 @@ def trigger_metadata(message: ServiceBusReceivedMessage) -> dict[str, TypedData]
         "PartitionKey": string_data(message.partition_key),
     }
     return {name: value for name, value in values.items() if value is not None}
+
+
+def _expiry(message: ServiceBusReceivedMessage) -> datetime | None:
+    """The header's time to live ends at 49.7 days, so .NET derives a longer one from two other fields."""
+    sent, enqueued = message.raw_amqp_message.properties, message.enqueued_time_utc
+    if not (enqueued and sent and sent.absolute_expiry_time and sent.creation_time):
+        return message.expires_at_utc
+    try:
+        return enqueued + timedelta(milliseconds=sent.absolute_expiry_time - sent.creation_time)
+    except OverflowError:
+        return None
 
 
 def _decoded(body: bytes) -> str:

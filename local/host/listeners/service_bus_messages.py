@@ -14,6 +14,7 @@ from azure.servicebus.exceptions import ServiceBusError
 from ..bindings import TriggeredFunction
 from ..errors import HostError
 from .base import Surroundings
+from .dotnet_properties import UnsupportedProperty
 from .service_bus_encoding import UnsupportedBody, body_value, trigger_metadata
 from .service_bus_lock import LockedMessage, keep_locked
 
@@ -67,11 +68,11 @@ class Messages:
     async def _invoke(self, received: ServiceBusReceivedMessage) -> bool:
         try:
             value = body_value(received, self._function.text("dataType"))
-        except UnsupportedBody as error:
+            metadata = trigger_metadata(received)
+        except (UnsupportedBody, UnsupportedProperty) as error:
             _log.error("%s: message %s: %s", self.name, received.message_id, error)
             return False
         function = self._function
-        metadata = trigger_metadata(received)
         result = await self.invoker.invoke(function.function, function.parameter, value, metadata)
         if result.error is not None:
             text = f"{result.error} {result.stack_trace.rstrip()}".replace("\n", "\\n")

@@ -32,7 +32,7 @@ def a_hub(**changes: Any) -> EventHub:
 
 
 def a_publication(*, count: int = 1, key: str | None = None) -> Publication:
-    return Publication([Message()] * count, [SIZE] * count, key)
+    return Publication([Message()] * count, [SIZE] * count, [key] * count)
 
 
 def an_encoded_event(body: bytes = b"", **fields: Any) -> bytes:

@@ -24,8 +24,8 @@ def test_single_event() -> None:
     encoded = an_encoded_event(b"body", annotations=keyed("sku-1"))
     publication = read_transfer(encoded, 0)
     assert (len(publication.contents), publication.sizes) == (1, [len(encoded)])
-    assert publication.partition_key == "sku-1"
-    assert read_transfer(an_encoded_event(), 0).partition_key is None
+    assert publication.partition_keys == ["sku-1"]
+    assert read_transfer(an_encoded_event(), 0).partition_keys == [None]
 
 
 @pytest.mark.parametrize("on_entries", [True, False])
@@ -34,21 +34,20 @@ def test_batch(on_entries: bool) -> None:
     entry = an_encoded_event(b"x", annotations=keyed("k") if on_entries else {})
     publication = read_transfer(an_encoded_batch(entry, entry, annotations=keyed("k")), BATCH_MESSAGE_FORMAT)
     assert len(publication.contents) == 2
-    assert publication.partition_key == "k"
+    assert publication.partition_keys == ["k", "k"]
 
 
 @pytest.mark.parametrize(
     "encoded",
     [
         an_encoded_batch(),
-        an_encoded_batch(an_encoded_event(annotations=keyed("a")), an_encoded_event(annotations=keyed("b"))),
         an_encoded_batch(an_encoded_event(annotations=keyed("a")), annotations=keyed("b")),
         an_encoded_batch(an_encoded_event(), annotations=keyed(7)),
         an_encoded_batch(an_encoded_event(), annotations=keyed({"a": "map"})),
         an_encoded_batch(an_encoded_event(), annotations=keyed("x" * 129)),
         an_encoded_batch(b"not AMQP"),
     ],
-    ids=["empty", "two keys", "another key", "a number", "a map", "too long", "no message"],
+    ids=["empty", "another key", "a number", "a map", "too long", "no message"],
 )
 def test_refused(encoded: bytes) -> None:
     """A batch that is not one for one partition is refused as a whole."""

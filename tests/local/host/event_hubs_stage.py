@@ -34,7 +34,7 @@ def topology() -> dict[str, Any]:
         for function, partitions in PARTITIONS.items()
         for stage in range(STAGES)
     }
-    return {"eventHubs": hubs}
+    return {"eventHubs": hubs, "eventHubsTier": "Premium"}
 
 
 @dataclass

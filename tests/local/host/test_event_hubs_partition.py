@@ -1,6 +1,7 @@
 """One partition by itself, with storage that fails."""
 
 import asyncio
+from types import SimpleNamespace
 
 from azure.core.exceptions import ServiceRequestError
 from azure.eventhub import EventData
@@ -51,6 +52,7 @@ class AllIsWell:
 def numbered(number: int) -> EventData:
     made = event()
     made.raw_amqp_message.annotations[b"x-opt-sequence-number"] = number
+    made._message = SimpleNamespace(encoded=b"")
     return made
 
 
