@@ -1,7 +1,6 @@
 """Reads and removes messages in the dead-letter queues of Service Bus queues and subscriptions."""
 
 import asyncio
-import json
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from contextlib import aclosing, suppress
@@ -14,13 +13,13 @@ from typing import Any
 
 from azure.servicebus import ServiceBusReceivedMessage, ServiceBusSubQueue
 from azure.servicebus.aio import ServiceBusReceiver
-from azure.servicebus.amqp import AmqpMessageBodyType
 from azure.servicebus.exceptions import MessageLockLostError
 
 from ..app import Declared, Service
-from ..idempotency import Delivery, IdempotentConsumer, Property, Reason
+from ..idempotency import Delivery, IdempotentConsumer, Reason
 from ..transports.resubmission import as_first_sent, producer_properties
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
+from .encoded_messages import Content, content_of, keeping_content
 from .errors import Gaps, InvalidRequest, ServiceUnavailable, gather
 from .failed_messages import FailedMessage, OpenMessage, Selection, SessionGap
 from .identification import aliases_of, deliveries_of, partition_of
@@ -41,7 +40,7 @@ opening a second connection for that.
 """
 MAX_NAMED_SESSIONS = 100
 """The number of sessions with a gap that `status` names per consumer. `find` caches the first message of each."""
-_ADDED_BY_BROKER = frozenset({"DeadLetterReason", "DeadLetterErrorDescription"})
+_REASON, _DESCRIPTION = _ADDED_BY_BROKER = "DeadLetterReason", "DeadLetterErrorDescription"
 _BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
 _MAX_TIME_TO_LIVE = timedelta(milliseconds=2**32 - 1)
 """The largest TTL that fits into the AMQP header. A message with a longer one gets the entity's default."""
@@ -200,7 +199,9 @@ class _Queue:
             del self._locked[message.sequence_number or 0]
 
         declared = self._services.consumers.get(self._consumer)
-        received = _delivery(getattr(declared, "source", self._entity.name), message)
+        content = content_of(message)
+        reason = str(content.properties.get(_REASON) or "")
+        received = _delivery(getattr(declared, "source", self._entity.name), message, content)
         properties = producer_properties(received.properties)
         delivery = replace(as_first_sent(received), properties=properties)
         return OpenMessage(
@@ -208,19 +209,22 @@ class _Queue:
                 name=f"{self._consumer}:{message.sequence_number}",
                 consumer=self._consumer,
                 source=self._entity.name,
-                reason=message.dead_letter_reason or "",
-                description=message.dead_letter_error_description or "",
+                reason=reason,
+                description=_description(content),
                 message_id=delivery.message_id,
                 since=_utc(message.enqueued_time_utc),
                 body_bytes=len(delivery.body),
                 aliases=aliases_of(declared, delivery),
-                gap=_session_gap(declared, delivery, message.dead_letter_reason or ""),
+                gap=_session_gap(declared, delivery, reason),
             ),
             delivery=delivery,
             remove=remove,
             broker_properties=_broker_properties(message),
             delivery_count=message.delivery_count,
             was_resubmitted=len(properties) < len(received.properties),
+            encoded_properties={name: content.encoded_properties[name] for name in properties},
+            lost=content.lost,
+            encoded=content.encoded if content.lost else b"",
         )
 
     async def aclose(self) -> None:
@@ -231,7 +235,8 @@ class _Queue:
                     await gather(map(self._release, messages))
         finally:
             if self._receiver:
-                await self._receiver.close()
+                with keeping_content():
+                    await self._receiver.close()
 
     async def _release(self, message: ServiceBusReceivedMessage) -> None:
         try:
@@ -243,7 +248,9 @@ class _Queue:
     async def _call(self, method: str, *arguments: object, **options: object) -> Any:
         async with self._services.calling(Service.SERVICE_BUS, str(self._entity), timeout=None):
             self._receiver = self._receiver or self._connect()
-            return await self._services.throttle.call(partial(getattr(self._receiver, method), *arguments, **options))
+            request = partial(getattr(self._receiver, method), *arguments, **options)
+            with keeping_content():
+                return await self._services.throttle.call(request)
 
     def _connect(self) -> ServiceBusReceiver:
         client, entity, dead = self._services.service_bus(), self._entity, ServiceBusSubQueue.DEAD_LETTER
@@ -269,16 +276,22 @@ def _session_gap(declared: Declared | None, message: Delivery, reason: str) -> S
     return SessionGap(message.session_id, next(iter(partitions), None))
 
 
-def _delivery(source: str, message: ServiceBusReceivedMessage) -> Delivery:
-    properties = {str(_text(name)): _text(value) for name, value in (message.application_properties or {}).items()}
+def _description(content: Content) -> str:
+    description = str(content.properties.get(_DESCRIPTION) or "")
+    parts = [*content.lost, *(f"property {name!r}" for name in content.undecodable_properties)]
+    return f"Its {' and '.join(parts)} cannot be decoded. {description}".rstrip() if parts else description
+
+
+def _delivery(source: str, message: ServiceBusReceivedMessage, content: Content) -> Delivery:
+    properties = {name: value for name, value in content.properties.items() if name not in _ADDED_BY_BROKER}
     return Delivery(
         source=source,
         message_id=None if message.message_id is None else str(message.message_id),
-        body=_body(message),
+        body=content.body,
         attempt=2,  # An attempt above 1 makes the consumer check for a marker before it runs the handler.
-        properties=MappingProxyType({name: each for name, each in properties.items() if name not in _ADDED_BY_BROKER}),
-        content_type=message.content_type,
-        subject=message.subject,
+        properties=MappingProxyType(properties),
+        content_type=_text(message.content_type),
+        subject=_text(message.subject),
         partition_key=message.partition_key,
         session_id=message.session_id,
         correlation_id=message.correlation_id,
@@ -294,41 +307,18 @@ def _broker_properties(message: ServiceBusReceivedMessage) -> dict[str, Any]:
     """
     sent, lifetime = message.raw_amqp_message.properties, message.time_to_live
     if not lifetime and sent and 0 < (sent.creation_time or 0) < (sent.absolute_expiry_time or 0):
-        lifetime = timedelta(milliseconds=(sent.absolute_expiry_time or 0) - (sent.creation_time or 0))
+        lifetime = timedelta(milliseconds=min((sent.absolute_expiry_time or 0) - (sent.creation_time or 0), 2**32))
     values = {name: getattr(message, name) for name in _BROKER_PROPERTIES}
     if lifetime and lifetime < _MAX_TIME_TO_LIVE:
         values["time_to_live"] = lifetime
     return {name: value for name, value in values.items() if value}
 
 
-def _body(message: ServiceBusReceivedMessage) -> bytes:
-    """Return the message body as bytes.
-
-    AMQP bodies of type `value` or `sequence` are converted to text or JSON, because Functions triggers cannot bind
-    them.
-    """
-    if message.body_type is AmqpMessageBodyType.DATA:
-        return b"".join(message.body)
-    value = list(message.body) if message.body_type is AmqpMessageBodyType.SEQUENCE else message.body
-    if value is None or isinstance(value, bytes):
-        return value or b""
-    return json.dumps(_decoded(value), default=str).encode()
-
-
-def _decoded(value: object) -> object:
-    if isinstance(value, dict):
-        return {str(_text(name)): _decoded(each) for name, each in value.items()}
-    return list(map(_decoded, value)) if isinstance(value, list) else _text(value)
-
-
-def _text(value: Any) -> Property:
-    """Decode a property to a string if it is valid UTF-8. The SDK returns AMQP strings as bytes."""
-    if not isinstance(value, bytes):
-        return value  # type: ignore[no-any-return]  # other types, such as UUID, are kept unchanged
-    try:
-        return value.decode()
-    except UnicodeDecodeError:
-        return value
+def _text(value: object) -> str | None:
+    """Convert a field that should be a string. The SDK returns bytes if the field is not valid UTF-8."""
+    if isinstance(value, bytes):
+        return value.decode(errors="replace")
+    return None if value is None else str(value)
 
 
 def _utc(moment: datetime | None) -> datetime:

@@ -70,6 +70,12 @@ class OpenMessage:
     """Service Bus properties that `Delivery` has no field for, keyed by their `ServiceBusMessage` attribute names."""
     delivery_count: int | None = None
     was_resubmitted: bool = False
+    encoded_properties: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    """The AMQP encoding of a dead-lettered message's application properties, which a copy carries unchanged."""
+    lost: Sequence[str] = ()
+    """The sections of a dead-lettered message that could not be decoded, and that `delivery` therefore lacks."""
+    encoded: bytes = field(default=b"", repr=False)
+    """The whole AMQP message, if any section is `lost`."""
 
     def details(self) -> dict[str, Any]:
         """Return metadata for display, without the body and property values, which may contain personal data."""

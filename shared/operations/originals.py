@@ -22,7 +22,13 @@ _CHUNK_BYTES = 60_000
 def snapshot(message: OpenMessage) -> dict[str, Any]:
     """All of a message's fields, including its body and properties."""
     delivery = message.delivery
-    content = {"properties": delivery.properties, "headers": delivery.headers, "meaning": delivery.meaning}
+    content = {
+        "properties": delivery.properties,
+        "encoded_properties": {name: value.hex() for name, value in message.encoded_properties.items()},
+        "encoded_message": message.encoded.hex(),
+        "headers": delivery.headers,
+        "meaning": delivery.meaning,
+    }
     return message.details() | {name: value for name, value in content.items() if value} | {"body": delivery.body}
 
 

@@ -4,7 +4,7 @@ import hashlib
 import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Protocol
 
@@ -14,10 +14,12 @@ from azure.servicebus.exceptions import MessageSizeExceededError
 
 from ..app import Declared, Service
 from ..idempotency import Busy, Delivery, Outgoing, Rejected, TransientFailure
+from ..relay.amqp import typed
 from ..relay.service_bus import message_of
 from ..transports.event_hubs import StreamConsumer
 from ..transports.resubmission import sent_again
 from ..transports.service_bus import QueueConsumer, Subscribed, SubscriptionConsumer
+from .encoded_messages import verbatim
 from .errors import InvalidRequest
 from .failed_messages import OpenMessage
 from .identification import as_broker_message, deliveries_of
@@ -111,8 +113,20 @@ class _ServiceBus:
             await self._send(messages[half:])
 
     def _message(self, copy: Copy) -> ServiceBusMessage:
-        message = message_of(_outgoing(copy, self._entity, self._declared.consumer.name))
-        for name, value in copy.original.broker_properties.items():
+        outgoing, original = _outgoing(copy, self._entity, self._declared.consumer.name), copy.original
+        before = {name: _sendable(value) for name, value in original.delivery.properties.items()}
+        unchanged = {
+            name: encoded
+            for name, encoded in original.encoded_properties.items()
+            if name in outgoing.properties and repr(outgoing.properties[name]) == repr(before[name])
+        }
+        # The size limits apply to the encoded values. The text of a binary value is a third longer.
+        message = message_of(replace(outgoing, properties={**outgoing.properties, **unchanged}))
+        message.application_properties = {
+            **(message.application_properties or {}),
+            **{name: verbatim(encoded) for name, encoded in unchanged.items()},
+        }
+        for name, value in original.broker_properties.items():
             setattr(message, name, value)
         return message
 
@@ -197,14 +211,22 @@ def _outgoing(copy: Copy, entity: str, consumer: str) -> Outgoing:
     identity = [failed.name, failed.since.isoformat(), message.source, message.message_id, consumer]
     edited = [message.partition_key, sorted(message.properties.items())]
     digest = hashlib.sha256(json.dumps([*identity, *edited], default=repr).encode() + message.body).hexdigest()
+    properties = {name: _sendable(value) for name, value in message.properties.items()}
     return Outgoing(
         message_id=f"resubmitted-{digest[:40]}",
         body=message.body,
         subject=message.subject,
         content_type=message.content_type,
-        properties={**message.properties, **sent_again(message, entity, consumer)},
+        properties={**properties, **sent_again(message, entity, consumer)},
         session_id=message.session_id,
         partition_key=message.partition_key,
         correlation_id=message.correlation_id,
         due=None,
     )
+
+
+def _sendable(value: Any) -> Any:
+    """Add the AMQP types that a parked event can need but the outbox does not: `ulong`, and those of list items."""
+    if isinstance(value, list):
+        return list(typed({str(index): _sendable(each) for index, each in enumerate(value)}).values())
+    return {"TYPE": "ULONG", "VALUE": value} if isinstance(value, int) and value >= 2**63 else value

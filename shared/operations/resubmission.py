@@ -17,6 +17,7 @@ from ..app import Declared, Service
 from ..idempotency.ordering.sessions import REPLACES
 from .audit import Audit, Subject
 from .edits import Edit, diff
+from .encoded_messages import BODY
 from .errors import InvalidRequest, first_line, gather
 from .failed_messages import FailedMessage, FailedMessages, OpenMessage
 from .identification import deliveries_of, search_terms
@@ -115,7 +116,7 @@ class Resubmission:
         deliveries = [deliveries_of(declared, copy.delivery) for copy in copies]
         async with self.services.calling(Service.COSMOS):
             predicted = await predict(declared.consumer, deliveries, beyond_retention=self.beyond_retention)
-        checked = [await _checked(redelivery, *pair) for pair in zip(copies, predicted, strict=True)]
+        checked = [await self._checked(redelivery, *pair) for pair in zip(copies, predicted, strict=True)]
         async with self.services.calling(Service.COSMOS):
             planned = [(copies[index], prediction) for index, prediction in await order.plan(deliveries, checked)]
         failures = await self._carry_out(self.audit, declared, redelivery, planned) if self.audit else {}
@@ -137,6 +138,17 @@ class Resubmission:
             first, *_ = deliveries_of(declared, message.delivery) or [message.delivery]
             delivery = replace(delivery, properties={**delivery.properties, REPLACES: first.message_id or ""})
         return Copy(message, delivery)
+
+    async def _checked(self, redelivery: Redelivery, copy: Copy, prediction: Prediction) -> Prediction:
+        if lost := [section for section in copy.original.lost if section != BODY or self.edit.body is None]:
+            remedy = "Replace it with --body, or discard the message" if lost == [BODY] else "Discard the message"
+            return Prediction(Advice.SKIP, f"Its {' and '.join(lost)} cannot be decoded. {remedy}.")
+        if prediction.advice is Advice.SEND:
+            try:
+                await redelivery.check(copy)
+            except ValueError as error:
+                return Prediction(Advice.SKIP, f"The broker would refuse it: {first_line(error)}.")
+        return prediction
 
     async def _carry_out(
         self, audit: Audit, declared: Declared, redelivery: Redelivery, planned: Sequence[tuple[Copy, Prediction]]
@@ -191,15 +203,6 @@ class Discard:
             async with self.audit.recording(DISCARDED, subjects):
                 await gather(each.remove(DISCARDED) for each in batch)
         return [Result(each.failed.name, Disposition.DISCARDED, "The audit trail keeps a copy.") for each in batch]
-
-
-async def _checked(redelivery: Redelivery, copy: Copy, prediction: Prediction) -> Prediction:
-    if prediction.advice is Advice.SEND:
-        try:
-            await redelivery.check(copy)
-        except ValueError as error:
-            return Prediction(Advice.SKIP, f"The broker would refuse it: {first_line(error)}.")
-    return prediction
 
 
 async def _in_batches(

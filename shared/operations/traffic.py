@@ -15,6 +15,7 @@ from ..idempotency import IdempotentConsumer
 from ..transports.event_hubs import StreamConsumer
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from .checkpoints import readings
+from .encoded_messages import keeping_content
 from .errors import Gaps, InvalidRequest, gather
 from .services import Services
 from .text import age
@@ -95,7 +96,8 @@ async def queued(services: Services, consumer: str, limit: int) -> list[ServiceB
         else:
             opening = client.get_subscription_receiver(declared.topic, declared.subscription)
         async with opening as receiver:
-            messages = await receiver.peek_messages(limit, timeout=_PEEK_TIMEOUT_SECONDS)
+            with keeping_content():
+                messages = await receiver.peek_messages(limit, timeout=_PEEK_TIMEOUT_SECONDS)
     return [each for each in messages if each.state is ServiceBusMessageState.ACTIVE]
 
 

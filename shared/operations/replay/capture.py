@@ -15,6 +15,7 @@ from ...idempotency import Delivery
 from ...transports.event_batch import arrivals_of
 from ...transports.event_hubs import StreamConsumer
 from ...transports.parking import Position
+from ..amqp_values import as_json
 from .avro import records_in
 from .records import Record
 
@@ -94,7 +95,7 @@ def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
         # A replayed event is probably a duplicate. Marking it as a redelivery makes the consumer look for a
         # deduplication marker before it runs the handler.
         attempt=2,
-        properties=MappingProxyType(event["Properties"] or {}),
+        properties=MappingProxyType({name: as_json(value) for name, value in (event["Properties"] or {}).items()}),
         system_properties=MappingProxyType(system),
         content_type=_text(system.get("content-type")),
         subject=_text(system.get("subject")),
