@@ -9,8 +9,9 @@ import sys
 from contextlib import redirect_stdout
 from pathlib import Path
 
-from ..app import DeclarationError, Runtime, declarations_of
+from ..app import DeclarationError, Runtime, SettingsError, declarations_of
 from ..app.host_rules import host_problems
+from ..app.names import name_settings, resolved_topology
 from ..operations.errors import InvalidRequest
 from ..operations.key_changes import compare_keys
 from .invocation import Invocation
@@ -27,13 +28,13 @@ def _plan(program: str) -> dict[str, object]:
     keys = compare_keys(declarations, declarations.topology.deployment)
     services = [service.name.lower() for service in declarations.services]
     return {
-        "topology": declarations.topology.to_json(),
+        "topology": resolved_topology(declarations, os.environ).to_json(),
         "connections": {service: getattr(declarations.connections, service) for service in services},
         "consumers": [
             f"{each.function_name}: {each.trigger.replace('_', ' ')} {each.source} {each.group}".strip()
             for each in declarations.consumers.values()
         ],
-        "required_settings": list(declarations.settings),
+        "required_settings": [*declarations.settings, *name_settings(declarations)],
         "warnings": [*keys.lines(program), *Runtime(declarations, {}).mistakes.reported, *map(str, problems)],
     }
 
@@ -44,3 +45,5 @@ if __name__ == "__main__":
         json.dump(_plan(sys.argv[1]), sys.stdout)
     except (InvalidRequest, DeclarationError) as error:
         sys.exit(str(error))
+    except SettingsError as error:
+        sys.exit(f'{error} Set app settings under "Values" in local.settings.json.')
