@@ -52,6 +52,7 @@ async def test_the_blocking_line_is_reported_with_the_remedy_while_it_blocks():
 
 async def test_a_healthy_call_survives_a_block_that_is_longer_than_its_deadline_lease_or_timeout():
     limits = [{"deadline": SHORT}, {"claims": Claims(lease=SHORT)}, {"timeout": SHORT}]
+    limits.append({"deadline": SHORT, "claims": Claims(lease=3 * SHORT)})  # no renewal is due before the deadline
     may_respond, calling = asyncio.Event(), [asyncio.Event() for _ in limits]
     mails = [
         asyncio.create_task(mailer(event, may_respond, **limit).consume(delivery(), patience=0))
@@ -59,9 +60,9 @@ async def test_a_healthy_call_survives_a_block_that_is_longer_than_its_deadline_
     ]
     for event in calling:
         await event.wait()
-    time.sleep(0.8)  # noqa: ASYNC251
+    time.sleep(1.6)  # noqa: ASYNC251
     may_respond.set()
-    assert await asyncio.gather(*mails) == [Processed("sent")] * 3
+    assert await asyncio.gather(*mails) == [Processed("sent")] * len(limits)
 
 
 async def test_a_lease_that_cannot_be_renewed_after_a_block_is_not_blamed_on_the_provider():
