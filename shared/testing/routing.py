@@ -155,8 +155,7 @@ def _targets(declarations: Declarations) -> Iterator[Target]:
             target = replace(target, sessions=topology.queue(each.source).requires_session)
         elif each.trigger is Trigger.SUBSCRIPTION:
             subscription = topology.topic(each.source).subscriptions[each.group]
-            subjects = [rule.correlation_filter.label for rule in subscription.rules.values()]
-            target = replace(target, sessions=subscription.requires_session, subjects=subjects)
+            target = replace(target, sessions=subscription.requires_session, subjects=subscription.subjects)
         yield replace(target, catches_up=bool(each.options.get("due")), every=each.options.get("every"))
     for name, resource in declarations.resources.items():
         for method in ("GET", "PUT") if resource.read else ("GET",):
