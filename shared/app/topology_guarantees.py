@@ -99,8 +99,8 @@ def _early_expiry(topology: Topology, declaration: ConsumerDeclaration, consumer
         yield Weakness(expiring, detail, Severity.MISTAKE)
     if kept.duration < _message_time_to_live(topology, declaration):
         detail = (
-            f"No marker outlives that. Those of {declaration.name} last {kept.duration.days} days, so a copy that is "
-            "delivered later, for example from a backlog, is processed again. Choose how long with retention=."
+            f"The markers of {declaration.name} last {kept.duration.days} days, so a copy that is delivered later, "
+            "for example from a backlog, is processed again. Choose that period with retention=."
         )
         severity = Severity.NOTE if declaration.options.get("retention") else Severity.WARNING
         yield Weakness(f"messages in {declaration.source} have an unlimited time to live", detail, severity)

@@ -54,7 +54,7 @@ def command(invocation: Invocation, folder: Path, source: str | None, infra: boo
     output = invocation.output
     output.json({"folder": folder.resolve(), "source": source, "created": created, "manual_steps": steps})
     shown = sorted({"".join(name.partition("/")[:2]) for name in created})
-    output.line(f"Created in {folder.resolve()}: {', '.join(shown)}" if created else "No file is missing.")
+    output.line(f"Created in {folder.resolve()}: {', '.join(shown)}" if created else "No file had to be created.")
     if infra and "requirements.txt" in created and source.startswith("file:"):
         output.line(f"The requirements point to {source}. Other machines need a URL that they can reach.")
     if steps:
