@@ -1,7 +1,7 @@
 """The input of the development server. It never imports the app: the command line describes it."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,12 @@ class Plan:
     """The app's own settings."""
     warnings: Sequence[str] = ()
     """Lines to show at start-up, about changed keys and likely mistakes."""
+    sources: Sequence[str] = ()
+    """What the consumers read. `send` reports the outcomes of messages to these."""
+    functions: Mapping[str, Sequence[Mapping[str, Any]]] = field(default_factory=dict)
+    """The bindings of each plain function, which is one that was declared with the SDK's own decorators."""
+    console: bool = True
+    """False if the app has only plain functions, about which the console has nothing to show."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,6 +14,7 @@ from ..app.host_rules import host_problems
 from ..app.names import name_settings, resolved_topology
 from ..operations.errors import InvalidRequest
 from ..operations.key_changes import compare_keys
+from .dev_functions import declaring, plain_function_plan
 from .invocation import Invocation
 from .main import reduce_garbage_collection
 from .output import Output
@@ -21,7 +22,7 @@ from .output import Output
 
 def _plan(program: str) -> dict[str, object]:
     with redirect_stdout(sys.stderr):  # the app may print on import
-        app = Invocation("dev", Output()).load_app()
+        app = declaring(loaded := Invocation("dev", Output()).load_app())
     declarations, problems = declarations_of(app), host_problems(app, os.environ, Path.cwd())
     if errors := [str(each) for each in problems if each.is_error]:
         raise InvalidRequest("\n".join(errors))
@@ -36,6 +37,7 @@ def _plan(program: str) -> dict[str, object]:
         ],
         "required_settings": [*declarations.settings, *name_settings(declarations)],
         "warnings": [*keys.lines(program), *Runtime(declarations, {}).mistakes.reported, *map(str, problems)],
+        **plain_function_plan(loaded),
     }
 
 

@@ -1,0 +1,34 @@
+"""Describes an app's plain functions to the `dev` command: those that were declared with the SDK's own decorators."""
+
+import json
+from typing import Any
+
+from ..app import DeclarationError, Declarations, declarations_of
+from ..app.discovery import GENERATED
+
+
+def declaring(app: object) -> object:
+    """Return `app`, or empty declarations in place of a `FunctionApp` that has only plain functions."""
+    try:
+        declarations_of(app)
+    except DeclarationError:
+        if any(each in GENERATED for each in getattr(app, "_function_builders", ())):
+            raise
+        return Declarations()
+    return app
+
+
+def plain_function_plan(app: object) -> dict[str, object]:
+    """Return the members of the plan that `dev` needs for plain functions."""
+    described = declaring(app)
+    return {
+        "functions": _bindings(app),
+        "sources": [each.source for each in declarations_of(described).consumers.values()],
+        "console": described is app,
+    }
+
+
+def _bindings(app: object) -> dict[str, list[dict[str, Any]]]:
+    """Return the bindings of each plain function by its name, in the format that the host receives."""
+    functions = [each._function for each in getattr(app, "_function_builders", ()) if each not in GENERATED]
+    return {each.get_function_name(): [json.loads(text) for text in each.get_raw_bindings()] for each in functions}
