@@ -385,11 +385,13 @@ module logAlerts 'modules/log-alerts.bicep' = if (!trial) {
     componentId: monitoring.outputs.componentId
     workspaceId: monitoring.outputs.workspaceId
     uses: uses
-    // Pass only these parts, because Resource Manager would evaluate a setting's default such as [1] as an expression.
+    // Pass only these parts, because Resource Manager would evaluate a setting or filter such as [1] as an expression.
     // The consumers refer to queues and topics by their declared names, but the metrics of a hub have its real name.
     topology: {
       queues: topology.?queues ?? {}
-      topics: topology.?topics ?? {}
+      topics: toObject(declared.topics, topic => topic.key, topic => {
+        subscriptions: toObject(items(topic.value.?subscriptions ?? {}), one => one.key, one => { maxDeliveryCount: one.value.maxDeliveryCount })
+      })
       eventHubs: toObject(hubs, hub => hub.key, hub => hub.value)
       deployment: { serviceBusConsumers: topology.?deployment.?serviceBusConsumers ?? {} }
     }

@@ -120,8 +120,8 @@ def _name_errors(declarations: Declarations) -> Iterator[str]:
         )
     if _has_older_templates(declarations):
         yield (
-            "infra/main.bicep is from an earlier release, and would take %Setting% for a literal name. Move infra/ "
-            "aside, run `idempotent-consumers init`, and copy your changes into the new templates."
+            "infra/main.bicep is from an earlier release, and would take %Setting% for a literal name. Update "
+            "infra/ from the folder that `init --infra` creates."
         )
     if not missing_names(declarations, os.environ):
         try:

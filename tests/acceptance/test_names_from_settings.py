@@ -1,0 +1,113 @@
+"""Runs an app whose names all come from settings under `dev`, and operates it with the commands and the console."""
+
+import html
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+import urllib.request
+from urllib.parse import urljoin
+
+import pytest
+from azure.cosmos import CosmosClient
+from azure.data.tables import TableClient
+
+from tests.app.test_names import APP, SETTINGS
+from tests.distribution.terminal import Dev
+from tests.docs.pages import ROOT
+
+CLI = [sys.executable, "-m", "shared.cli"]
+TIMEOUT_SECONDS = 120
+
+
+@pytest.fixture
+def folder(tmp_path):
+    for file in (APP, ROOT / "host.json"):
+        shutil.copy(file, tmp_path)
+    return tmp_path
+
+
+def start(folder, *arguments, **streams):
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    return subprocess.Popen([*CLI, *arguments], cwd=folder, env=environment, text=True, **streams)  # noqa: S603
+
+
+def run(folder, *arguments, body=None):
+    with start(folder, *arguments, "--json", stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        result = json.loads(process.communicate(json.dumps(body), TIMEOUT_SECONDS)[0])
+    assert "error" not in result, result
+    return result
+
+
+def eventually(read):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not (value := read()):
+        assert time.monotonic() < deadline
+        time.sleep(0.2)
+    return value
+
+
+def linked_pages(address):
+    """Yield the console's first page, and each page that is reached from it by links that contain a declared name."""
+    browser, addresses = urllib.request.build_opener(urllib.request.HTTPCookieProcessor()), [urljoin(address, "/")]
+    browser.open(address, timeout=TIMEOUT_SECONDS).close()
+    for each in addresses:
+        with browser.open(each, timeout=TIMEOUT_SECONDS) as response:
+            yield (page := response.read().decode())
+        links = {urljoin(address, html.unescape(link)) for link in re.findall('href="(/[^"]*%25[^"]*)"', page)}
+        addresses += sorted(links - {*addresses})[: 12 - len(addresses)]
+    assert len(addresses) > 1
+
+
+@pytest.fixture
+def console(folder):
+    """Start `dev`, and yield the address of its console."""
+    (folder / "local.settings.json").write_text(json.dumps({"Values": SETTINGS}))
+    with (folder / "dev.log").open("w") as log:
+        process = start(folder, "dev", "--free-ports", stdout=log, stderr=log)
+    try:
+        yield Dev(process, folder / "dev.log").until("Ready").partition("Console ")[2].split()[0]
+    finally:
+        process.send_signal(signal.SIGINT)
+        try:
+            process.wait(TIMEOUT_SECONDS)
+        finally:
+            process.kill()
+
+
+def test_dev_names_the_missing_settings(folder):
+    with start(folder, "dev", "--free-ports", stderr=subprocess.PIPE) as process:
+        error = process.communicate(timeout=TIMEOUT_SECONDS)[1]
+    assert process.returncode == 1
+    assert [name for name in (*SETTINGS, "local.settings.json") if name not in error] == []
+
+
+def test_the_app_and_the_commands_use_the_values(folder, console):
+    for id, step in {"o1": "count", "o2": "place"}.items():
+        order = {"customer": "c", "order": id, "refuse": step}
+        run(folder, "send", "%OrdersQueue%", "--id", id, "--wait", "0", body=order)
+    eventually(lambda: "%Totals%/%Stage%" in json.dumps(run(folder, "parked", "list")))
+    eventually(lambda: "%OrdersQueue%:" in json.dumps(run(folder, "dead-letters", "list")))
+    assert "%OrdersQueue%" in json.dumps(run(folder, "status"))
+    pages = "".join(linked_pages(console))
+    assert ("%OrdersQueue%" in pages, "%Totals%/%Stage%" in pages, "The test asked for it" in pages) == (True,) * 3
+
+    for command, id in {"parked": "o1", "dead-letters": "o2"}.items():
+        fixed = {"customer": "c", "order": id}
+        run(folder, command, "resubmit", "--all", "--why", "test", "--body", "-", body=fixed)
+    values = json.loads((folder / ".idempotent-consumers/settings.json").read_text())["Values"]
+    with (
+        CosmosClient.from_connection_string(values["CosmosConnection"]) as cosmos,
+        TableClient.from_connection_string(values["AzureWebJobsStorage"], "mails") as mails,
+    ):
+        orders = cosmos.get_database_client("shop").get_container_client("orders-test")
+        eventually(lambda: {"o1", "o1-counted", "o2", "o2-counted"} <= {each["id"] for each in orders.read_all_items()})
+        eventually(lambda: {"o1", "o2"} <= {each["RowKey"] for each in mails.list_entities()})
+
+    assert "from %OrdersQueue%" in json.dumps(run(folder, "explain", "o1"))
+    checks = eventually(lambda: "the last checkpoint is" in str(found := run(folder, "doctor")["checks"]) and found)
+    assert [each for each in checks if each["verdict"] in ("failed", "unknown")] == []
