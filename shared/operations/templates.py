@@ -6,7 +6,7 @@ Projects keep the templates that they started with, and older ones silently igno
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..app.topology import Topology
+from ..app.topology import Queue, Subscription, Topic, Topology
 
 
 def has_templates(folder: Path) -> bool:
@@ -36,11 +36,13 @@ def _newer_settings(topology: Topology) -> Iterator[tuple[str, str, str]]:
         yield "eventHubsTier", "event-hubs", "eventHubsTier"
     if any(each.default_ttl for each in topology.containers.values()):
         yield "defaultTtl", "cosmos", "?defaultTtl"
-    for entity in (*topology.queues.values(), *topology.topics.values()):
+    entities: list[Queue | Topic] = [*topology.queues.values(), *topology.topics.values()]
+    for entity in entities:
         if entity.duplicate_detection_history_time_window is None:
             yield "a duplicateDetectionHistoryTimeWindow of null", "service-bus", "?duplicateDetection"
     subscriptions = [each for topic in topology.topics.values() for each in topic.subscriptions.values()]
-    for reader in (*topology.queues.values(), *subscriptions):
+    readers: list[Queue | Subscription] = [*topology.queues.values(), *subscriptions]
+    for reader in readers:
         if reader.dead_lettering_on_message_expiration is False:
             yield "deadLetteringOnMessageExpiration", "service-bus", "?deadLettering"
     for each in subscriptions:
