@@ -26,6 +26,7 @@ def main() -> int:
     parser.add_argument("--log-level", help="Trace … Critical; wins over logging.logLevel.default of host.json")
     parser.add_argument("--no-settings-file", action="store_true", help="ignore local.settings.json")
     parser.add_argument("--interactive", action="store_true", help="print the app's output only, and stop quickly")
+    parser.add_argument("--trace", action="append", default=[], metavar="FUNCTION", help="log each of its successes")
     arguments = parser.parse_args()
     gc.freeze()  # the SDKs stay loaded: later collections, and those at exit, skip them
     try:
@@ -40,7 +41,9 @@ async def _run(arguments: argparse.Namespace) -> int:
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stopping.set)
     grace = interactive.STOP_GRACE if arguments.interactive else None
-    host = FunctionsHost(arguments.app, settings_file=not arguments.no_settings_file, stop_grace=grace)
+    host = FunctionsHost(
+        arguments.app, settings_file=not arguments.no_settings_file, stop_grace=grace, traced=arguments.trace
+    )
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(message)s", stream=sys.stderr)
     logging.getLogger(__package__).setLevel(log_level(arguments.log_level) if arguments.log_level else host.log_level)
     if arguments.interactive:

@@ -36,9 +36,12 @@ class AppSettings:
 
         def value(reference: re.Match[str]) -> str:
             name = reference.group(1)
-            if name not in self.values:
-                raise HostError(f"'%{name}%' does not resolve to a value: set the app setting {name}")
-            return self.values[name]
+            # .NET's configuration ignores case, and reads `A:B` from a setting named `A__B`.
+            wanted = name.lower().replace(":", "__")
+            for each in (name, *self.values):
+                if each in self.values and each.lower().replace(":", "__") == wanted:
+                    return self.values[each]
+            raise HostError(f"'%{name}%' does not resolve to a value: set the app setting {name}")
 
         return _REFERENCE.sub(value, text)
 
@@ -51,7 +54,8 @@ class AppSettings:
 
     def is_off(self, function: str) -> bool:
         """Whether a function's trigger is to be ignored ("How to disable functions in Azure Functions")."""
-        return self.values.get(f"{_WEBJOBS_PREFIX}.{function}.Disabled", "").lower() in {"true", "1"}
+        names = (separator.join((_WEBJOBS_PREFIX, function, "Disabled")) for separator in "._")
+        return any(self.values.get(name, "").lower() in {"true", "1"} for name in names)
 
 
 def _local_values(file: Path) -> dict[str, str]:

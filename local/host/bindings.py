@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from . import wire
+from .app_settings import AppSettings
 from .errors import HostError
 
-# The only output this host can deliver: the response of an HTTP trigger.
-_HTTP_RESPONSE = "http"
+HTTP_RESPONSE = "http"
 # Triggers whose invocations the host retries (Functions docs, "Error handling and retries").
 _RETRIED_TRIGGERS = ("cosmosDBTrigger", "eventHubTrigger", "timerTrigger")
 _STRATEGIES = ("fixed_delay", "exponential_backoff")
@@ -28,12 +28,14 @@ class TriggeredFunction:
     parameter: str
     # The trigger's own settings, such as `queueName`; texts still hold their `%SETTING%` references.
     trigger: dict[str, Any]
+    # The settings of each output binding.
+    outputs: tuple[dict[str, Any], ...] = ()
 
     @staticmethod
     def read(function: wire.Function) -> "TriggeredFunction":
         """Finds the trigger among the bindings.
 
-        Raises HostError for what this host would have to ignore: other inputs and outputs, retry policies that the
+        Raises HostError for what this host would have to ignore: input bindings, retry policies that the
         trigger does not have or that make no sense.
         """
         bindings = [json.loads(text) for text in function.raw_bindings]
@@ -41,17 +43,25 @@ class TriggeredFunction:
         if len(triggers) != 1:
             raise HostError(f"function {function.name} has {len(triggers)} triggers; a function has exactly one")
         trigger = triggers[0]
+        outputs = tuple(binding for binding in bindings if str(binding.get("direction")).lower() == "out")
         for binding in bindings:
-            if binding is not trigger and binding["type"] != _HTTP_RESPONSE:
+            if binding is not trigger and binding not in outputs:
                 raise HostError(
-                    f"function {function.name}: the local host has no {binding['type']} binding ({binding['name']})"
+                    f"function {function.name}: the local host has no {binding['type']} input ({binding['name']})"
                 )
             if binding.get("properties", {}).get("SupportsDeferredBinding"):
                 raise HostError(
                     f"function {function.name}: the local host has no SDK-type parameters ({binding['name']})"
                 )
         _refuse_retry_policy(function, trigger["type"])
-        return TriggeredFunction(function, trigger["type"], trigger["name"], trigger)
+        return TriggeredFunction(function, trigger["type"], trigger["name"], trigger, outputs)
+
+    def check_references(self, settings: AppSettings) -> None:
+        """Raises HostError if a binding has a `%NAME%` without a setting. The real host disables such a function."""
+        for binding in (self.trigger, *self.outputs):
+            for name, value in binding.items():
+                if isinstance(value, str) and name != "route":
+                    settings.resolve(value)
 
     def text(self, name: str) -> str:
         """A trigger setting as text, empty when absent."""

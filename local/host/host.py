@@ -5,16 +5,17 @@ async with FunctionsHost.running(app_dir, settings={"ServiceBusConnection": "…
 """
 
 import asyncio
+import logging
 import os
 import signal
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 from pathlib import Path
 
 from . import wire
 from .app_settings import AppSettings
-from .bindings import TriggeredFunction
 from .clock import Clock
 from .errors import HostError
 from .host_id import host_id
@@ -22,7 +23,9 @@ from .host_json import HostJson
 from .listeners import decimals, sdk_tuning
 from .listeners.base import Listener, Surroundings
 from .listeners.http import HttpRoute
-from .listeners.registry import HTTP_TRIGGER, listener_for, rewinds, runs_by_hand
+from .listeners.registry import HTTP_TRIGGER, rewinds, runs_by_hand
+from .outputs import OutputWriter
+from .selection import Selection, select
 from .settlement.registry import SettlementRegistry
 from .settlement.server import SettlementServer
 from .web import Controls, FunctionStatus, Status, WebServer, WorkerStatus
@@ -30,8 +33,15 @@ from .worker_process import MAX_MESSAGE_LENGTH, WorkerProcess
 
 # How long running invocations may go on after a stop was asked for; Core Tools gives up sooner.
 STOP_GRACE = timedelta(seconds=10)
-# The worker asks for its own web server with this capability (the FastAPI extension); requests would bypass us.
-_OWN_WEB_SERVER = "HttpUri"
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class HostStatus(Status):
+    """The status page, with the reason why each skipped function is not triggered."""
+
+    skipped: Mapping[str, str]
 
 
 class FunctionsHost:
@@ -44,9 +54,11 @@ class FunctionsHost:
         *,
         settings_file: bool = True,
         stop_grace: timedelta | None = None,
+        traced: Collection[str] = (),
     ) -> None:
         """Reads host.json and the settings; `settings` win over the environment, which wins over the file.
 
+        Each successful invocation of a function in `traced` is logged.
         Raises HostError when host.json or local.settings.json cannot be used.
         """
         self._app_dir = app_dir.resolve()
@@ -55,7 +67,8 @@ class FunctionsHost:
         self._stop_grace = stop_grace
         self._host_json = HostJson.read(self._app_dir, self._settings.values)
         self._clock = Clock()
-        self._functions: tuple[TriggeredFunction, ...] = ()
+        self._traced = traced
+        self._selection = Selection()
         self._parts = AsyncExitStack()
         self._worker: WorkerProcess | None = None
         self._serving = False
@@ -109,17 +122,20 @@ class FunctionsHost:
         """Moves the host's clock, by which locks are renewed, forward."""
         self._clock.advance(by)
 
-    def status(self) -> Status:
+    def status(self) -> HostStatus:
         """What GET /admin/host/status answers."""
         worker = self._worker
         error = self._refusal or (worker.error if worker else None)
         running = self._serving and worker is not None and worker.is_ready
-        return Status(
+        return HostStatus(
             state="Error" if error else "Running" if running else "Starting",
             worker=WorkerStatus(self.worker_pid(), worker.starts if worker else 0),
-            functions=tuple(FunctionStatus(each.function.name, each.trigger_type) for each in self._functions),
+            functions=tuple(
+                FunctionStatus(name, each.trigger_type) for name, each in self._selection.functions.items()
+            ),
             in_flight=self.in_flight,
             error=error,
+            skipped=self._selection.skipped,
         )
 
     async def start(self, port: int = 0) -> None:
@@ -136,13 +152,14 @@ class FunctionsHost:
         self._worker = WorkerProcess(
             self._app_dir, self._settings.values, settlement_port, self._host_json.function_timeout
         )
-        web = WebServer(self._worker, self._clock, self.status)
+        outputs = OutputWriter(self._worker, self._settings, self._host_json.queues, self._traced)
+        web = WebServer(outputs, self._clock, self.status)
         self.url = await web.start(port)
         self._parts.push_async_callback(web.stop)
         self._parts.push_async_callback(self._worker.stop)
         indexed = await self._worker.start()
         surroundings = Surroundings(
-            self._worker,
+            outputs,
             self._settings,
             self._host_json,
             registry,
@@ -150,7 +167,7 @@ class FunctionsHost:
             host_id(self._settings, self._app_dir),
         )
         try:
-            await self._listen(indexed, surroundings, web)
+            await self._listen(indexed, surroundings, outputs, web)
         except HostError as error:
             self._refusal = str(error)
             raise
@@ -161,18 +178,20 @@ class FunctionsHost:
         self._serving = False
         await self._parts.aclose()
 
-    async def _listen(self, indexed: wire.Indexed, surroundings: Surroundings, web: WebServer) -> None:
-        if _OWN_WEB_SERVER in indexed.capabilities:
-            raise HostError("the local host does not proxy HTTP streaming (azurefunctions-extensions-http-*)")
-        self._functions = tuple(TriggeredFunction.read(function) for function in indexed.functions)
-        http = [HttpRoute.of(each) for each in self._functions if each.trigger_type == HTTP_TRIGGER]
-        # All are made before any starts: an app with a trigger we refuse must not have taken a message.
-        others = [each for each in self._functions if each.trigger_type != HTTP_TRIGGER]
-        listeners = [listener_for(each, surroundings) for each in others]
+    async def _listen(
+        self, indexed: wire.Indexed, surroundings: Surroundings, outputs: OutputWriter, web: WebServer
+    ) -> None:
+        # All listeners are made before any starts: an app that is refused must not have taken a message.
+        self._selection = selection = select(indexed, surroundings)
+        outputs.functions = selection.functions
+        for name, reason in selection.skipped.items():
+            _log.info("%s is skipped: %s", name, reason)
+        enabled = selection.enabled(selection.functions)
+        http = [HttpRoute.of(each) for each in enabled if each.trigger_type == HTTP_TRIGGER]
+        listeners = list(selection.listeners.values())
         self._parts.push_async_callback(_stop_all, listeners, self._stop_grace)
-        disabled = [self._settings.is_off(each.function.name) for each in others]
-        await asyncio.gather(*(each.start() for each, off in zip(listeners, disabled, strict=True) if not off))
-        names = [each.function.name for each in self._functions]
+        await asyncio.gather(*(each.start() for each in selection.enabled(selection.listeners)))
+        names = [each.name for each in indexed.functions]
         web.serve(http, self._host_json.route_prefix, Controls(rewinds(listeners), runs_by_hand(listeners), names))
 
 

@@ -1,6 +1,5 @@
 """The parts of host.json that this host honours, with production's defaults (Functions docs, "host.json reference")."""
 
-import json
 import logging
 import re
 from collections.abc import Mapping
@@ -10,9 +9,11 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
+from ..settings_file import SettingsFileError, read_object
 from .errors import HostError
 from .event_hubs_options import EventHubsOptions
-from .sections import Section, boolean, number
+from .queues_options import QueuesOptions
+from .sections import Section, boolean, number, subsection
 from .timespan import timespan
 
 # .NET's LogLevel names and the Python levels they filter on; None switches everything off.
@@ -63,6 +64,7 @@ class HostJson:
     log_level: int = logging.INFO
     # None means that an invocation may run for any length of time.
     function_timeout: timedelta | None = _DEFAULT_TIMEOUT
+    queues: QueuesOptions = field(default_factory=QueuesOptions)
 
     @staticmethod
     def read(app_dir: Path, settings: Mapping[str, str] = MappingProxyType({})) -> "HostJson":
@@ -71,22 +73,23 @@ class HostJson:
         Raises HostError when it is missing, no JSON, or not schema version 2.0.
         """
         file = app_dir / "host.json"
+        if not file.exists():
+            raise HostError(f"no host.json in {app_dir}: this is not a Functions app folder")
         try:
-            content = Section(json.loads(file.read_text(encoding="utf-8-sig")))
-        except FileNotFoundError as error:
-            raise HostError(f"no host.json in {app_dir}: this is not a Functions app folder") from error
-        except ValueError as error:
-            raise HostError(f"host.json is not JSON: {error}") from error
+            content = Section(read_object(file))
+        except SettingsFileError as error:
+            raise HostError(str(error)) from error
         content.override(settings)
         if content.get("version") != "2.0":
             raise HostError('host.json must say "version": "2.0"')
-        extensions = content.get("extensions", {})
+        extensions = subsection(content, "extensions")
         return HostJson(
-            service_bus=_service_bus(extensions.get("serviceBus", {})),
-            event_hubs=EventHubsOptions.read(extensions.get("eventHubs", {})),
-            route_prefix=str(extensions.get("http", {}).get("routePrefix", "api")).strip("/"),
-            log_level=log_level(content.get("logging", {}).get("logLevel", {}).get("default", "Information")),
+            service_bus=_service_bus(subsection(extensions, "serviceBus")),
+            event_hubs=EventHubsOptions.read(subsection(extensions, "eventHubs")),
+            route_prefix=str(subsection(extensions, "http").get("routePrefix", "api")).strip("/"),
+            log_level=log_level(str(subsection(content, "logging", "logLevel").get("default", "Information"))),
             function_timeout=_function_timeout(content.get("functionTimeout")),
+            queues=QueuesOptions.read(subsection(extensions, "queues")),
         )
 
 
@@ -131,10 +134,10 @@ def _service_bus(section: Mapping[str, Any]) -> ServiceBusOptions:
         max_concurrent_calls_per_session=number(
             section, "maxConcurrentCallsPerSession", default.max_concurrent_calls_per_session
         ),
-        session_idle_timeout=default.session_idle_timeout if idle is None else timespan(idle),
+        session_idle_timeout=default.session_idle_timeout if idle is None else timespan(str(idle)),
         prefetch_count=number(section, "prefetchCount", default.prefetch_count),
         auto_complete_messages=boolean(section, "autoCompleteMessages", default.auto_complete_messages),
-        max_auto_lock_renewal=default.max_auto_lock_renewal if renewal is None else timespan(renewal),
+        max_auto_lock_renewal=default.max_auto_lock_renewal if renewal is None else timespan(str(renewal)),
     )
     sessions, calls_per_session = options.max_concurrent_sessions, options.max_concurrent_calls_per_session
     if min(options.max_concurrent_calls, sessions, calls_per_session) < 1:

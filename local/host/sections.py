@@ -52,6 +52,16 @@ class Section(Mapping[str, Any]):
         section._values[last] = value
 
 
+def subsection(section: Mapping[str, Any], *path: str) -> Mapping[str, Any]:
+    """The object at this path, or an empty one if it is absent or null. Raises HostError for any other value."""
+    for name in path:
+        inner = section.get(name)
+        if inner is not None and not isinstance(inner, Mapping):
+            raise HostError(f"{name} in host.json must be an object, not {inner!r}")
+        section = inner or {}
+    return section
+
+
 def boolean(section: Mapping[str, Any], name: str, default: bool) -> bool:
     """A truth value, which an app setting spells as text, in any case. Raises HostError for anything else."""
     match section.get(name, default):
@@ -68,5 +78,5 @@ def number(section: Mapping[str, Any], name: str, default: int) -> int:
     value = section.get(name, default)
     try:
         return int(value)
-    except (TypeError, ValueError) as error:
+    except (TypeError, ValueError, OverflowError) as error:
         raise HostError(f"{name} in host.json is a whole number, not {value!r}") from error

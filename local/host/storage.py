@@ -13,6 +13,7 @@ AZURITE = (
     "DefaultEndpointsProtocol=http;AccountName=devstoreaccount1;"
     "AccountKey=Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==;"
     "BlobEndpoint=http://127.0.0.1:10000/devstoreaccount1;"
+    "QueueEndpoint=http://127.0.0.1:10001/devstoreaccount1;"
 )
 # Seconds. Storage answers in milliseconds; whoever waits this long for an answer waits in vain.
 STORAGE_DEADLINE = 10.0
@@ -20,14 +21,14 @@ STORAGE_DEADLINE = 10.0
 STORAGE_BACKOFF = 1
 
 
-def storage_connection(settings: AppSettings, purpose: str) -> str:
+def storage_connection(settings: AppSettings, purpose: str, name: str = STORAGE) -> str:
     """The account's connection string; `purpose` says in the error what it would be for.
 
     Raises HostError when the setting is missing.
     """
-    text = settings.values.get(STORAGE)
+    text = settings.connection(name)
     if not text:
-        raise HostError(f"{purpose} needs storage: set the app setting {STORAGE} to a connection string")
+        raise HostError(f"{purpose} needs storage: set the app setting {name} to a connection string")
     return AZURITE if text.lower().rstrip(";") == "usedevelopmentstorage=true" else text
 
 

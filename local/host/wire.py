@@ -152,6 +152,8 @@ class Result:
     stack_trace: str = ""
     # What the function returned through its `$return` binding.
     returned: TypedData = TypedData()
+    # The values that the function set on its `func.Out` parameters, by name.
+    outputs: dict[str, TypedData] = dataclasses.field(default_factory=dict)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

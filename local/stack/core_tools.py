@@ -71,7 +71,7 @@ def prepared(app: Path, settings: Mapping[str, str], state: Path) -> Iterator[Co
     _remove_generated(file, copy)
     if os.path.lexists(file):
         with _linked(app) as folder:
-            host = settings_file.read_document(file).get("Host", {})
+            host = settings_file.read_object(file).get("host", {})
             _write(folder / file.name, isolated(settings_file.read_values(file), settings), host)
             yield CoreTools(folder, settings, linked=True)
         return

@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
@@ -35,13 +35,16 @@ class HostStatus:
     """Invocations running now."""
     error: str | None
     """Why the state is Error."""
+    skipped: Mapping[str, str] = field(default_factory=dict)
+    """The reason why each of these functions is not triggered."""
 
     @classmethod
     def from_json(cls, status: dict[str, Any]) -> Self:
         worker = status.get("worker") or {}
         names = tuple(each if isinstance(each, str) else str(each["name"]) for each in status["functions"])
         starts = int(worker.get("starts", 0))
-        return cls(status["state"], worker.get("pid"), starts, names, int(status["in_flight"]), status.get("error"))
+        error, skipped = status.get("error"), status.get("skipped", {})
+        return cls(status["state"], worker.get("pid"), starts, names, int(status["in_flight"]), error, skipped)
 
 
 @dataclass(frozen=True, slots=True)

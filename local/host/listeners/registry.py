@@ -8,16 +8,19 @@ from .base import ByHand, Listener, Rewind, Surroundings
 from .cosmos import CosmosListener
 from .event_hubs import EventHubsListener
 from .service_bus import service_bus_listener
+from .storage_queue import StorageQueueListener
 from .timer import TimerListener
 
 HTTP_TRIGGER = "httpTrigger"
+TIMER_TRIGGER = "timerTrigger"
 
 # HTTP is not here: all HTTP functions share the host's one server, see `http.py`.
 _LISTENERS: dict[str, Callable[[TriggeredFunction, Surroundings], Listener]] = {
     "cosmosDBTrigger": CosmosListener,
     "eventHubTrigger": EventHubsListener,
+    "queueTrigger": StorageQueueListener,
     "serviceBusTrigger": service_bus_listener,
-    "timerTrigger": TimerListener,
+    TIMER_TRIGGER: TimerListener,
 }
 
 
@@ -29,11 +32,8 @@ def listener_for(function: TriggeredFunction, surroundings: Surroundings) -> Lis
     try:
         make = _LISTENERS[function.trigger_type]
     except KeyError as error:
-        known = ", ".join(sorted([*_LISTENERS, HTTP_TRIGGER]))
-        raise HostError(
-            f"function {function.function.name}: the local host cannot listen to a {function.trigger_type} "
-            f"(it can: {known})"
-        ) from error
+        name = function.function.name
+        raise HostError(f"function {name}: the local host has no {function.trigger_type}") from error
     return make(function, surroundings)
 
 

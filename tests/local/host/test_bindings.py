@@ -34,7 +34,7 @@ def test_an_event_hubs_trigger_may_have_a_retry_policy() -> None:
     ("bindings", "retry", "words"),
     [
         ([], None, "0 triggers"),
-        ([TRIGGER, {"type": "serviceBus", "name": "out"}], None, r"no serviceBus binding \(out\)"),
+        ([TRIGGER, {"type": "sql", "name": "rows", "direction": "IN"}], None, r"no sql input \(rows\)"),
         ([TRIGGER | {"properties": {"SupportsDeferredBinding": True}}], None, "SDK-type"),
         ([TRIGGER], POLICY, "no retry policies for a serviceBusTrigger"),
         ([EVENTS], wire.RetryPolicy("sometimes", max_retry_count=3), "sometimes"),

@@ -87,12 +87,28 @@ def test_app_settings_override_host_json(tmp_path: Path) -> None:
         {"version": "2.0", "extensions": {"serviceBus": {"maxConcurrentSessions": 0}}},
         {"version": "2.0", "extensions": {"serviceBus": {"maxConcurrentCallsPerSession": 0}}},
         {"version": "2.0", "extensions": {"serviceBus": {"sessionIdleTimeout": "00:00:00"}}},
+        {"version": "2.0", "extensions": {"queues": {"batchSize": 33}}},
+        {"version": "2.0", "extensions": {"queues": {"newBatchThreshold": -1}}},
+        {"version": "2.0", "extensions": {"queues": {"maxDequeueCount": 0}}},
+        {"version": "2.0", "extensions": {"queues": {"visibilityTimeout": "8.00:00:00"}}},
+        {"version": "2.0", "extensions": {"queues": {"maxPollingInterval": "00:00:00.05"}}},
+        {"version": "2.0", "extensions": {"queues": {"messageEncoding": "utf8"}}},
+        {"version": "2.0", "extensions": {"queues": "fast"}},
     ],
 )
 def test_a_host_json_that_makes_no_sense_is_refused(tmp_path: Path, content: object) -> None:
     """A value that cannot be meant stops the host instead of becoming a default."""
     with pytest.raises(HostError):
         HostJson.read(write(tmp_path, "host.json", content))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_host_json_may_have_comments_trailing_commas_and_other_extensions(tmp_path: Path, encoding: str) -> None:
+    text = """{"version": "2.0", // a comment
+      "extensions": {"durableTask": {"hubName": "a//b"}, "http": null, /* another */ "queues": {"batchSize": 4,},},}"""
+    (tmp_path / "host.json").write_text(text, encoding=encoding)
+    queues = HostJson.read(tmp_path).queues
+    assert (queues.batch_size, queues.new_batch_threshold, queues.max_dequeue_count, queues.base64) == (4, 2, 5, True)
 
 
 def test_names_in_host_json_have_no_case(tmp_path: Path) -> None:

@@ -65,10 +65,6 @@ async def test_the_workers_own_checks_are_applied(make_app: Callable[[str], Path
     ("source", "words"),
     [
         (
-            '@app.blob_trigger("b", path="in", connection="C")\nasync def load(b: func.InputStream) -> None: ...',
-            "load.*blobTrigger",
-        ),
-        (
             '@app.timer_trigger("t", "often")\nasync def tick(t: func.TimerRequest) -> None: ...',
             "tick.*neither an NCRONTAB expression nor a time span",
         ),
@@ -77,29 +73,9 @@ async def test_the_workers_own_checks_are_applied(make_app: Callable[[str], Path
             "AzureWebJobsStorage",
         ),
         (
-            '@app.queue_trigger("m", queue_name="q", connection="C")\n'
-            "async def hear(m: func.QueueMessage) -> None: ...",
-            "hear.*queueTrigger",
-        ),
-        (
-            '@app.service_bus_queue_trigger("m", queue_name="q", connection="C", cardinality="many")\n'
-            "async def sit(m: func.ServiceBusMessage) -> None: ...",
-            "sit.*one at a time only",
-        ),
-        (
-            '@app.service_bus_topic_trigger("m", topic_name="t", subscription_name="", connection="C")\n'
-            "async def hark(m: func.ServiceBusMessage) -> None: ...",
-            "hark.*a topic and a subscription",
-        ),
-        (
             '@app.service_bus_queue_trigger("m", queue_name="q", connection="Nowhere")\n'
             "async def lost(m: func.ServiceBusMessage) -> None: ...",
             "app setting Nowhere",
-        ),
-        (
-            '@app.route("x")\n@app.queue_output("o", queue_name="q", connection="C")\n'
-            "async def put(req: func.HttpRequest, o: func.Out[str]) -> str: ...",
-            "put.*queue binding",
         ),
     ],
 )

@@ -108,6 +108,16 @@ def test_settings_are_read_as_core_tools_reads_them(app, encoding):
     assert read_values(file) == {"A": "true", "B": "2", "D": "é"}
 
 
+def test_escaped_emoji_and_decimals_keep_their_text(app):
+    (app / "local.settings.json").write_text('{"Values": {"A": "\\ud83d\\ude00", "B": 1.10,}}')
+    assert read_values(app / "local.settings.json") == {"A": "\N{GRINNING FACE}", "B": "1.10"}
+
+
+def test_a_settings_file_needs_no_values(app):
+    (app / "local.settings.json").write_text('{"IsEncrypted": false}')
+    assert read_values(app / "local.settings.json") == {}
+
+
 def test_a_syntax_error_in_the_settings_names_its_line(app):
     (app / "local.settings.json").write_text('{\n"Values" {}}')
     with pytest.raises(SettingsFileError, match=r"line 2 .* column 10"):

@@ -1,0 +1,130 @@
+"""Output bindings. As in the real host, they are written after a function returns, and a failed write fails it."""
+
+import asyncio
+import json
+import logging
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from azure.eventhub import EventData
+from azure.eventhub.aio import EventHubProducerClient
+from azure.servicebus import ServiceBusMessage
+
+from . import wire
+from .app_settings import AppSettings
+from .bindings import HTTP_RESPONSE, TriggeredFunction
+from .errors import HostError
+from .listeners.base import Invoker
+from .listeners.service_bus_connection import connected
+from .listeners.service_bus_source import SOCKET_POLL
+from .newtonsoft import written
+from .queues_options import QueuesOptions
+from .storage_queues import add_message, encoded, queue_client
+
+_WRITE_SECONDS = 60.0
+_SHOWN_CHARACTERS = 1000
+
+_log = logging.getLogger(f"{__package__}.functions")
+
+
+class OutputWriter:
+    """An `Invoker` that sends outputs to queues, topics and event hubs, and logs the values of all other outputs."""
+
+    def __init__(self, worker: Invoker, settings: AppSettings, queues: QueuesOptions, traced: Collection[str]) -> None:
+        """Each successful invocation of a function in `traced` is logged."""
+        self._worker = worker
+        self._settings = settings
+        self._queues = queues
+        self._traced = traced
+        self._writers = {"queue": self._to_queue, "serviceBus": self._to_service_bus, "eventHub": self._to_event_hub}
+        self.functions: Mapping[str, TriggeredFunction] = {}
+        """By name. The host sets them when the worker has indexed the app."""
+
+    async def ready(self) -> None:
+        await self._worker.ready()
+
+    async def invoke(
+        self,
+        function: wire.Function,
+        parameter: str,
+        value: wire.TypedData,
+        metadata: dict[str, wire.TypedData],
+        retry: wire.RetryContext = wire.NO_RETRIES,
+    ) -> wire.Result:
+        result = await self._worker.invoke(function, parameter, value, metadata, retry)
+        if result.error is not None:
+            return result
+        values = {**result.outputs, "$return": result.returned}
+        for binding in self.functions[function.name].outputs:
+            if (output := values.get(binding["name"], wire.TypedData())) == wire.TypedData():
+                continue
+            if binding["type"] == HTTP_RESPONSE:
+                result = replace(result, returned=output)
+                continue
+            try:
+                async with asyncio.timeout(_WRITE_SECONDS):
+                    _log.info("%s: %s", function.name, await self._write(binding, output))
+            except Exception as error:  # noqa: BLE001 - each SDK has its own errors
+                cause = str(error).partition("\n")[0] or type(error).__name__
+                failure = f"the {binding['type']} output {binding['name']} could not be written: {cause}"
+                _log.error("%s: %s", function.name, failure)
+                return wire.Result(result.invocation_id, failure)
+        if function.name in self._traced:
+            _log.info("%s: succeeded", function.name)
+        return result
+
+    async def _write(self, binding: Mapping[str, Any], output: wire.TypedData) -> str:
+        """Write or show one output, and describe what was done."""
+        name = binding.get("queueName") or binding.get("topicName") or binding.get("eventHubName") or ""
+        entity = self._settings.resolve(name)
+        write = self._writers.get(binding["type"])
+        if write is None or not entity or "{" in entity:  # binding expressions such as {id} are not evaluated
+            return f"{binding['type']} output {binding['name']} is not written locally: {_shown(output)}"
+        if bodies := _bodies(output):
+            await write(binding.get("connection") or "", entity, bodies)
+        return f"sent {len(bodies)} message{'' if len(bodies) == 1 else 's'} to {entity}"
+
+    async def _to_queue(self, connection: str, name: str, bodies: list[bytes]) -> None:
+        async with queue_client(self._settings, connection, name.lower()) as queue:
+            for body in bodies:
+                await add_message(queue, encoded(body, use_base64=self._queues.base64))
+
+    async def _to_service_bus(self, connection: str, name: str, bodies: list[bytes]) -> None:
+        async with (
+            connected(self._settings, connection) as client,
+            client.get_queue_sender(name, socket_timeout=SOCKET_POLL) as sender,  # a topic has the same kind of address
+        ):
+            for body in bodies:
+                await sender.send_messages(ServiceBusMessage(body))
+
+    async def _to_event_hub(self, connection: str, name: str, bodies: list[bytes]) -> None:
+        if not (text := self._settings.connection(connection)):
+            raise HostError(f"set the app setting {connection} to a connection string")
+        producer = EventHubProducerClient.from_connection_string(text, eventhub_name=name, socket_timeout=SOCKET_POLL)
+        async with producer:
+            for body in bodies:
+                await producer.send_event(EventData(body))
+
+
+def _content(output: wire.TypedData) -> str | bytes:
+    return output.binary if output.binary is not None else output.string or output.json or ""
+
+
+def _bodies(output: wire.TypedData) -> list[bytes]:
+    """The host sends one message for each element of a JSON array, even if the function set the array as a string."""
+    if isinstance(content := _content(output), bytes):
+        return [content]
+    with suppress(ValueError, RecursionError):
+        if isinstance(items := json.loads(content), list):
+            return [(item if isinstance(item, str) else written(item)).encode() for item in items]
+    return [content.encode()]
+
+
+def _shown(output: wire.TypedData) -> str:
+    """The start of the value on one line, with unprintable characters escaped."""
+    content = _content(output)
+    unit = "bytes" if isinstance(content, bytes) else "characters"
+    rest = f" ... ({len(content):,} {unit})" if len(content) > _SHOWN_CHARACTERS else ""
+    return f"{content[:_SHOWN_CHARACTERS]!r}{rest}"
