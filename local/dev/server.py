@@ -7,7 +7,9 @@ import re
 import signal
 import sys
 import tempfile
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
+from dataclasses import asdict
 from importlib.util import cache_from_source
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -16,6 +18,9 @@ import aiohttp
 import watchfiles
 
 from .. import settings_file
+from ..host.app_settings import AppSettings
+from ..host.errors import HostError
+from ..host.host_json import HostJson
 from ..stack import FREE, WELL_KNOWN, ControlFailed, PartFailed, core_tools, run_until_signal
 from ..stack.following import following, show
 from ..stack.host import ANNOUNCEMENT, start_host
@@ -24,13 +29,16 @@ from ..stack.launcher import Launcher
 from ..stack.part import Command, Part, first_failure
 from ..stack.signals import SIGNAL_EXIT_BASE
 from .azurite import azurite_program
+from .connections import before_import, with_replacements, without_database
+from .entities import STORAGE_QUEUE, Entity, entities_of
+from .listing import function_listing
 from .locks import exclusive
 from .plan import Options, Plan
 from .processes import output_of
 from .services import Services
 
 IMPORT_SECONDS = 60.0
-_FAILURES = (PartFailed, ControlFailed, settings_file.SettingsFileError)
+_FAILURES = (PartFailed, ControlFailed, HostError, settings_file.SettingsFileError)
 
 
 def serve(options: Options) -> int:
@@ -93,32 +101,53 @@ class _Server:
     async def _load(self) -> None:
         options = self._options
         own = settings_file.read_values(options.app / settings_file.NAME) | dict(os.environ)
-        described = await output_of("Loading the app", options.describe, options.app, IMPORT_SECONDS, isolated(own, {}))
-        plan = Plan(**json.loads(described))
-        provided = {**await self._services.provide(plan), **options.settings}
-        settings = isolated(own, provided)
-        shared = {name: settings[name] for name in settings if name not in os.environ or name in plan.required_settings}
-        self._services.publish(shared | provided, options.settings_file)
         if ignored := excluded(own, ()):
             show(f"Ignoring Azure connections in your settings: {', '.join(ignored)}")
+        at_import = isolated(own, before_import(own, await self._services.running()))
+        described = await output_of("Loading the app", options.describe, options.app, IMPORT_SECONDS, at_import)
+        plan = Plan(**json.loads(described))
+        entities = entities_of(plan, AppSettings(at_import))
+        provided = {**await self._services.provide(plan, entities), **options.settings}
+        provided = with_replacements(own, await self._services.running(), provided)
+        settings = isolated(own, provided)
+        shared = {name: settings[name] for name in settings if name not in os.environ or name in plan.required_settings}
+        self._services.publish(
+            shared | provided, _for_send(plan, entities, options.app, settings), options.settings_file
+        )
         if missing := [name for name in plan.required_settings if name not in settings]:
             show(missing_settings_advice(missing, options.app / settings_file.NAME))
         for warning in plan.warnings:
             show(warning)
-        console = await Part.start(Command("console", options.console, r"http://\S+\n", options.app, {}), options.state)
-        self._version.push_async_callback(console.stop)
-        await (self._start_host(settings) if options.host else self._prepare_core_tools(provided))
+        console = await self._start_console() if plan.console else None
+        skipped: Mapping[str, str] = {}
+        if options.host:
+            skipped = await self._start_host(plan, settings)
+        else:
+            await self._prepare_core_tools(provided)
         show("Services   " + ", ".join(sorted(part.name for part in self._launcher.parts)))
-        show("Consumers  " + "\n           ".join(plan.consumers))
-        show(f"Console    {(await console.announced())[0]}Ready. Ctrl-C stops everything.")
+        for section in function_listing(plan, entities, skipped):
+            show(section)
+        address = f"Console    {(await console.announced())[0]}" if console else ""
+        show(f"{address}Ready. Ctrl-C stops everything.")
         if options.host:
             await self._version.enter_async_context(following(options.state / "host.log", _show_app_output))
 
-    async def _start_host(self, settings: dict[str, str]) -> None:
+    async def _start_console(self) -> Part:
+        options = self._options
+        console = await Part.start(Command("console", options.console, r"http://\S+\n", options.app, {}), options.state)
+        self._version.push_async_callback(console.stop)
+        return console
+
+    async def _start_host(self, plan: Plan, settings: dict[str, str]) -> Mapping[str, str]:
+        """Returns the reason why each skipped function does not run."""
+        unconnected = without_database(plan, AppSettings(settings))
+        settings = settings | {f"AzureWebJobs.{name}.Disabled": "true" for name in unconnected}
+        flags = ("--interactive", *(f"--trace={name}" for name in plan.functions))
         self._version.push_async_callback(self._launcher.stop, "host")
-        host = await start_host(self._launcher, self._host_port, self._options.app, settings, "--interactive")
+        host = await start_host(self._launcher, self._host_port, self._options.app, settings, *flags)
         self._host_port = urlsplit(host.url).port or 0
         show(f"HTTP       {host.url}")
+        return {**(await host.status()).skipped, **unconnected}
 
     async def _prepare_core_tools(self, settings: dict[str, str]) -> None:
         if settings != self._core_tools_settings:
@@ -150,6 +179,19 @@ class _Server:
         if file.name == settings_file.NAME:
             return self._options.host  # otherwise the file is generated, or Core Tools has read it already
         return file.suffix == ".py" or file.name in ("host.json", "topology.json")
+
+
+def _for_send(plan: Plan, entities: Sequence[Entity], app: Path, settings: Mapping[str, str]) -> dict[str, object]:
+    consumed = []
+    for source in plan.sources:
+        with suppress(HostError):
+            consumed.append(AppSettings(settings).resolve(source))
+    has_queues = any(each.kind == STORAGE_QUEUE for each in entities)
+    return {
+        "Entities": [asdict(each) for each in entities],
+        "Consumed": consumed,
+        "QueuesUseBase64": has_queues and HostJson.read(app, settings).queues.base64,
+    }
 
 
 def missing_settings_advice(names: list[str], file: Path) -> str:

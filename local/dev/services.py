@@ -3,15 +3,17 @@
 import asyncio
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from azure.core.exceptions import ResourceNotFoundError
+from azure.core.exceptions import ResourceExistsError, ResourceNotFoundError
 from azure.data.tables.aio import TableServiceClient
 from azure.storage.blob.aio import ContainerClient
+from azure.storage.queue.aio import QueueServiceClient
 
 from ..stack import Cosmos, EventHubs, Monitor, Ports, ServiceBus
 from ..stack.azurite import Azurite, start_azurite
@@ -22,6 +24,7 @@ from ..stack.following import show
 from ..stack.launcher import Launcher
 from ..stack.monitor import start_monitor
 from ..stack.service_bus import start_service_bus
+from .entities import STORAGE_QUEUE, Entity, extended
 from .plan import Plan
 
 CHECKPOINTS = "azure-webjobs-eventhub"
@@ -42,28 +45,38 @@ class Services:
         self._storage: Azurite | None = None
         self._monitor: Monitor | None = None
 
-    async def provide(self, plan: Plan) -> dict[str, str]:
+    async def running(self) -> dict[str, str]:
+        """The connection string of each running service. Storage is started, so that an import can already use it."""
+        storage = self._storage or await self._start_storage()
+        return {"storage": storage.connection_string} | {
+            name: service.connection_string for name, service in self._running.items()
+        }
+
+    async def provide(self, plan: Plan, entities: Sequence[Entity]) -> dict[str, str]:
         """Start missing services, add new entities, and return the app settings. Raises PartFailed, ControlFailed."""
+        plan = replace(plan, topology=extended(plan.topology, entities))
+        connections = {each.connection: each.service for each in entities}
+        connections |= {setting: service for service, setting in plan.connections.items()}
         self._topology_file.write_text(json.dumps(plan.topology, indent=2), encoding="utf-8")
         try:
             async with asyncio.TaskGroup() as group:
-                storage = group.create_task(self._provide_storage(plan))
+                group.create_task(self._provide_storage(plan, entities))
                 monitor = group.create_task(self._provide_monitor())
-                for broker in plan.connections.keys() & {"service_bus", "event_hubs"}:
+                for broker in {*connections.values()} & {"service_bus", "event_hubs"}:
                     group.create_task(self._provide_broker(broker, plan))
                 if "cosmos" in plan.connections:
                     group.create_task(self._provide_database(plan))
         except ExceptionGroup as failures:
             raise failures.exceptions[0] from None
-        strings = {name: service.connection_string for name, service in self._running.items()}
+        strings = await self.running()
         return {
             "FUNCTIONS_WORKER_RUNTIME": "python",
-            "AzureWebJobsStorage": storage.result(),
-            **{setting: strings.get(service, storage.result()) for service, setting in plan.connections.items()},
+            "AzureWebJobsStorage": strings["storage"],
+            **{setting: strings[service] for setting, service in connections.items()},
             **monitor.result().settings(),
         }
 
-    def publish(self, settings: Mapping[str, str], file: Path) -> None:
+    def publish(self, settings: Mapping[str, str], for_send: Mapping[str, object], file: Path) -> None:
         """Write the file through which other commands find these services."""
         content = {
             "IsEncrypted": False,
@@ -71,27 +84,34 @@ class Services:
             "Pid": os.getpid(),
             "Controls": {each.channel.part: each.channel.base for each in self._running.values()},
             "DeliveryLog": self._monitor and str(self._monitor.logs),
+            **for_send,
         }
         draft = file.with_suffix(".tmp")
         draft.touch(mode=0o600)  # it repeats the user's own settings
         draft.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
         draft.replace(file)
 
-    async def _provide_storage(self, plan: Plan) -> str:
-        if self._storage is None:
-            ports = (self._ports.azurite_blob, self._ports.azurite_queue, self._ports.azurite_table)
-            (folder := self._data / "storage").mkdir(exist_ok=True)
-            self._storage = await start_azurite(self._launcher, ports, program=self._azurite_program, data=folder)
-            # Event hubs start empty, so a checkpoint from an earlier run would skip new events.
-            checkpoints = ContainerClient.from_connection_string(self._storage.connection_string, CHECKPOINTS)
-            async with asyncio.timeout(CONTROL_SECONDS), checkpoints:
-                with suppress(ResourceNotFoundError):
-                    await checkpoints.delete_container()
-        tables = TableServiceClient.from_connection_string(self._storage.connection_string)
-        async with asyncio.timeout(CONTROL_SECONDS), tables:
+    async def _start_storage(self) -> Azurite:
+        ports = (self._ports.azurite_blob, self._ports.azurite_queue, self._ports.azurite_table)
+        (folder := self._data / "storage").mkdir(exist_ok=True)
+        self._storage = await start_azurite(self._launcher, ports, program=self._azurite_program, data=folder)
+        # Event hubs start empty, so a checkpoint from an earlier run would skip new events.
+        checkpoints = ContainerClient.from_connection_string(self._storage.connection_string, CHECKPOINTS)
+        async with asyncio.timeout(CONTROL_SECONDS), checkpoints:
+            with suppress(ResourceNotFoundError):
+                await checkpoints.delete_container()
+        return self._storage
+
+    async def _provide_storage(self, plan: Plan, entities: Sequence[Entity]) -> None:
+        storage = (await self.running())["storage"]
+        tables = TableServiceClient.from_connection_string(storage)
+        queues = QueueServiceClient.from_connection_string(storage)
+        async with asyncio.timeout(CONTROL_SECONDS), tables, queues:
             for name in plan.topology.get("tables", ()):
                 await tables.create_table_if_not_exists(name)
-        return self._storage.connection_string
+            for name in {each.name for each in entities if each.kind == STORAGE_QUEUE}:
+                with suppress(ResourceExistsError):
+                    await queues.create_queue(name)
 
     async def _provide_monitor(self) -> Monitor:
         self._monitor = self._monitor or await start_monitor(self._launcher, self._ports.monitor)

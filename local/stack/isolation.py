@@ -14,8 +14,8 @@ _LOOPBACK = re.compile(r"://(localhost|127\.0\.0\.1|\[::1\])([:/;]|$)", re.IGNOR
 
 def excluded(own: Mapping[str, str], provided: Collection[str]) -> list[str]:
     """The names in `own` that a local run must not see: any form of a provided setting, and Azure connections."""
-    replaced = {_connection(name) for name in provided if "__" not in name}
-    return sorted(name for name, value in own.items() if _connection(name) in replaced or _is_remote(name, value))
+    replaced = {connection_of(name) for name in provided if "__" not in name}
+    return sorted(name for name, value in own.items() if connection_of(name) in replaced or _is_remote(name, value))
 
 
 def isolated(own: Mapping[str, str], provided: Mapping[str, str]) -> dict[str, str]:
@@ -24,7 +24,7 @@ def isolated(own: Mapping[str, str], provided: Mapping[str, str]) -> dict[str, s
     return {**{name: value for name, value in own.items() if name not in unsafe}, **provided}
 
 
-def _connection(name: str) -> str:
+def connection_of(name: str) -> str:
     """The connection that a setting belongs to, under every spelling that the Functions host accepts."""
     path = name.lower().replace(":", "__").removeprefix("connectionstrings__")
     return path.partition("__")[0].removeprefix("azurewebjobs")

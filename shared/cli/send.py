@@ -1,16 +1,22 @@
 """The `send` command sends one or more copies of a message to a queue, topic or event hub."""
 
+import asyncio
+import dataclasses
+from collections.abc import AsyncIterator
 from typing import Any, BinaryIO
 from uuid import uuid4
 
 import click
+from click.core import ParameterSource
 
 from ..idempotency import Outgoing
-from ..operations.dev_deliveries import DevDeliveries
-from ..operations.sending import send_copies
+from ..operations.dev_deliveries import DevDeliveries, Result
+from ..operations.dev_entities import STORAGE_QUEUE, DevEntities, DevEntity
+from ..operations.sending import send_copies, send_to_function, unknown_entity
 from ..operations.target import DEV_SETTINGS
-from .invocation import ExitCode
+from .invocation import ExitCode, Invocation, common_options
 from .operating import Operator, operator_command
+from .output import Output
 
 _MAX_BODY_BYTES = 1024 * 1024
 """The largest event size that Event Hubs Standard allows. Service Bus Standard allows only 256 KB."""
@@ -54,28 +60,72 @@ def _properties(_context: click.Context, _parameter: click.Parameter, pairs: tup
     help="Seconds to wait for each copy's outcome.",
 )
 @click.option("--bypass-detection", is_flag=True, help="Carry the id in a property, so that the broker drops no copy.")
-@operator_command
-async def command(
-    operator: Operator, entity: str, file: bytes, times: int, wait: int, bypass_detection: bool, **fields: Any
-) -> ExitCode:
+@common_options
+@click.pass_obj
+def command(
+    invocation: Invocation, entity: str, file: bytes, times: int, wait: int, bypass_detection: bool, **fields: Any
+) -> ExitCode | None:
     """Send FILE or standard input, unchanged and up to 1 MiB, to a queue, topic or event hub.
 
-    If the app is running under the `dev` command, the outcome of each copy is printed. The exit code is then 1 if a
-    copy was rejected or is still pending.
+    If the app is running under the `dev` command, the outcome of each copy at each consumer is printed. The exit code
+    is then 1 if a copy was rejected or is still pending. ENTITY can then also be a function with one of the SDK's own
+    triggers, or the entity that it reads, including a Storage queue.
     """
-    invocation, message = operator.invocation, Outgoing(body=file, due=None, **fields)
-    observed = wait and invocation.target.is_dev
-    dev = DevDeliveries(invocation.folder / DEV_SETTINGS) if observed else None
+    message, other_names = Outgoing(body=file, due=None, **fields), set[str]()
+    if invocation.target.is_dev:
+        entities = DevEntities(invocation.folder / DEV_SETTINGS, invocation.target.settings)
+        if found := entities.find(entity):
+            return asyncio.run(_to_function(invocation, found, message, times, bypass_detection))
+        if (other_names := entities.names) and not entities.consumed:
+            raise unknown_entity(entity, other_names)
+    options = {"times": times, "wait": wait, "bypass_detection": bypass_detection, "other_names": other_names}
+    return _to_consumers(entity=entity, message=message, **options)
+
+
+async def _to_function(
+    invocation: Invocation, entity: DevEntity, message: Outgoing, times: int, bypass_detection: bool
+) -> ExitCode:
+    out, dev = invocation.output, DevDeliveries(invocation.folder / DEV_SETTINGS)
+    out.line(f"Target: {invocation.target.name}, {entity.kind} {entity.name}")
+    has_id = entity.kind != STORAGE_QUEUE
+    if not has_id and (ignored := _given_message_options()):
+        out.note(f"Ignoring {', '.join(ignored)}: a Storage queue message has only a body.")
+    copies = await _show(
+        out, send_to_function(entity, message, times=times, dev=dev, bypass_detection=bypass_detection)
+    )
+    message_id = message.message_id if has_id else None
+    out.json({"target": str(invocation.target), "message_id": message_id, "copies": copies, "notes": []})
+    return ExitCode.OK
+
+
+def _given_message_options() -> list[str]:
+    context, names = click.get_current_context(), {each.name for each in dataclasses.fields(Outgoing)}
+    return [
+        each.opts[0]
+        for each in context.command.params
+        if each.name in names and context.get_parameter_source(each.name) is ParameterSource.COMMANDLINE
+    ]
+
+
+@operator_command
+async def _to_consumers(operator: Operator, entity: str, message: Outgoing, wait: int, **options: Any) -> ExitCode:
+    invocation = operator.invocation
+    dev = DevDeliveries(invocation.folder / DEV_SETTINGS) if wait and invocation.target.is_dev else None
     operator.show_target()
-    copies = []
-    async for results in send_copies(
-        operator.services.runtime, entity, message, times=times, dev=dev, wait=wait, bypass_detection=bypass_detection
-    ):
-        copies.append(results)
-        for each in results:
-            consumer = f" (consumer {each.consumer})" if each.consumer else ""
-            operator.out.line(f"Copy {len(copies)}: {each.outcome}{consumer}. {each.detail}".rstrip())
+    copies = await _show(
+        operator.out, send_copies(operator.services.runtime, entity, message, dev=dev, wait=wait, **options)
+    )
     operator.out.line(f"History: {invocation.command_line(['explain', message.message_id])}")
     operator.finish({"message_id": message.message_id, "copies": copies})
     unfinished = any(result.outcome in ("rejected", "pending") for results in copies for result in results)
     return ExitCode.ATTENTION if unfinished else ExitCode.OK
+
+
+async def _show(out: Output, sending: AsyncIterator[list[Result]]) -> list[list[Result]]:
+    copies = []
+    async for results in sending:
+        copies.append(results)
+        for each in results:
+            consumer = f" (consumer {each.consumer})" if each.consumer else ""
+            out.line(f"Copy {len(copies)}: {each.outcome}{consumer}. {each.detail}".rstrip())
+    return copies

@@ -49,7 +49,8 @@ class DevDeliveries:
         try:
             url, timeout = f"{self._controls['service-bus']}/statistics", aiohttp.ClientTimeout(_CONTROL_SECONDS)
             async with aiohttp.request("GET", url, timeout=timeout, raise_for_status=True) as response:
-                return dict((await response.json())[kind][destination.name])
+                by_name = {name.lower(): each for name, each in (await response.json())[kind].items()}
+                return dict(by_name[destination.name.lower()])
         except KeyError as error:
             raise ServiceUnavailable(f"dev has not created {destination.name} yet. Check its output.") from error
         except (aiohttp.ClientError, TimeoutError) as error:

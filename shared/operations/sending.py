@@ -1,18 +1,24 @@
 """Sends copies of one message to a queue, topic or event hub, and reports the outcome of each."""
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from typing import Any
 from uuid import uuid4
 
 from ..app import Declarations, Runtime
 from ..app.declarations import SOURCE_KINDS
-from ..idempotency import Destination, Outgoing, TransientFailure
+from ..idempotency import Destination, DestinationKind, Outgoing, TransientFailure
+from ..relay.brokers import Brokers
+from ..relay.namespace import KeyedNamespace
 from ..relay.sender import Sender, SendingRefused
 from ..transports.resubmission import MESSAGE_ID
 from .dev_deliveries import DevDeliveries, Result
+from .dev_entities import STORAGE_QUEUE, DevEntity
 from .errors import InvalidRequest, ServiceUnavailable
+from .storage_queue_sender import StorageQueueSender
 
 _SEND_SECONDS = 30.0
 _DROPPED = "Service Bus has seen this id in its duplicate detection window. --bypass-detection delivers it to the app."
@@ -27,29 +33,27 @@ async def send_copies(
     dev: DevDeliveries | None,
     wait: float,
     bypass_detection: bool,
+    other_names: Collection[str] = (),
 ) -> AsyncIterator[list[Result]]:
     """Send the message `times` times, yielding the results of each copy before sending the next.
 
     If the app runs locally, `dev` reports how each consumer handled the copy. If `dev` is None, the result is just
-    "sent". Raises `InvalidRequest` or `ServiceUnavailable`.
+    "sent". The error for an unknown entity also suggests `other_names`. Raises `InvalidRequest` or
+    `ServiceUnavailable`.
     """
     try:
         destination = runtime.topology.destination(entity)
     except LookupError as error:
         topology = runtime.topology
-        known = ", ".join(sorted({*topology.queues, *topology.topics, *topology.event_hubs})) or "none"
-        raise InvalidRequest(f"{entity!r} is not one of the app's queues, topics or event hubs: {known}.") from error
+        raise unknown_entity(
+            entity, {*topology.queues, *topology.topics, *topology.event_hubs, *other_names}
+        ) from error
     if destination.requires_session and not message.session_id:
         raise InvalidRequest(f"{entity} requires sessions. Pass --session ID.")
     sender = runtime.clients.brokers.sender(destination)
     try:
         for _ in range(times):
-            # The correlation id distinguishes the copies in the log. The consumer ignores it, both when it detects a
-            # duplicate and when it compares the duplicate's content with the original's.
-            copy = replace(message, correlation_id=message.correlation_id or str(uuid4()))
-            if bypass_detection:
-                identity = {MESSAGE_ID: message.message_id}
-                copy = replace(copy, message_id=str(uuid4()), properties={**message.properties, **identity})
+            copy = _copy_of(message, bypass_detection)
             before = await dev.counters(destination) if dev else {}
             await _send(sender, copy)
             if dev is None:
@@ -64,6 +68,43 @@ async def send_copies(
                 yield [Result("sent", detail="No consumer of this app receives it. Subscriptions may need --subject.")]
     finally:
         await sender.close()
+
+
+async def send_to_function(
+    entity: DevEntity, message: Outgoing, *, times: int, dev: DevDeliveries, bypass_detection: bool
+) -> AsyncIterator[list[Result]]:
+    """Like `send_copies`, for the local entity of a plain function. Its outcome appears only in the output of `dev`."""
+    if entity.requires_session and not message.session_id:
+        raise InvalidRequest(f"{entity.name} requires sessions. Pass --session ID.")
+    namespace = partial(KeyedNamespace, entity.connection_string)
+    destination = None if entity.kind == STORAGE_QUEUE else Destination(entity.name, DestinationKind(entity.kind))
+
+    async def dropped() -> object:
+        return destination and (await dev.counters(destination)).get("dropped_as_duplicate")
+
+    async with AsyncExitStack() as opened:
+        brokers = Brokers(namespace, namespace)
+        opened.push_async_callback(brokers.close)
+        sender = brokers.sender(destination) if destination else StorageQueueSender(entity)
+        opened.push_async_callback(sender.close)
+        for _ in range(times):
+            before = await dropped()
+            await _send(sender, _copy_of(message, bypass_detection))
+            yield [Result("sent") if await dropped() == before else Result("dropped", detail=_DROPPED)]
+
+
+def unknown_entity(entity: str, known: Collection[str]) -> InvalidRequest:
+    names = ", ".join(sorted(known)) or "none"
+    return InvalidRequest(f"{entity!r} is not one of the app's queues, topics or event hubs: {names}.")
+
+
+def _copy_of(message: Outgoing, bypass_detection: bool) -> Outgoing:
+    # The correlation id distinguishes the copies in the log. The consumer ignores it, both when it detects a
+    # duplicate and when it compares the duplicate's content with the original's.
+    copy = replace(message, correlation_id=message.correlation_id or str(uuid4()))
+    if not bypass_detection:
+        return copy
+    return replace(copy, message_id=str(uuid4()), properties={**message.properties, MESSAGE_ID: message.message_id})
 
 
 async def _send(sender: Sender, message: Outgoing) -> None:

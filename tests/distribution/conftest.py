@@ -1,12 +1,16 @@
 """Fixtures that build and install the wheel once, from a copy of the project without the retail sample app."""
 
+import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 from typing import Any
 
 import pytest
+
+from local.dev.azurite import MANIFESTS, cache_folder
 
 ROOT = Path(__file__).parents[2]
 APPS = Path(__file__).with_name("apps")
@@ -55,3 +59,24 @@ def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="session")
 def installed(python: Path) -> Path:
     return next(python.parents[1].glob("lib/*/site-packages/idempotent_consumers"))
+
+
+@pytest.fixture(scope="session")
+def environment(wheel, tmp_path_factory):
+    """Install the wheel in a new virtual environment, and return the environment variables for using it.
+
+    To avoid downloads, the new environment reuses the Python packages and the Azurite that are already installed.
+    """
+    home = tmp_path_factory.mktemp("home")
+    run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
+    run(sys.executable, "-m", "pip", "--python", home / "venv", "install", "--no-deps", "--no-compile", wheel)
+    (next(home.glob("venv/lib/*/site-packages")) / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    (home / "venv/bin/pytest").write_text('#!/bin/sh\nexec python -P -m pytest "$@"\n')
+    (home / "venv/bin/pytest").chmod(0o755)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CACHE_HOME", str(home / "cache"))
+        patch.setenv("PATH", str(home / "venv/bin"), prepend=os.pathsep)
+        patch.delenv("PYTHONPATH", raising=False)
+        cache_folder().mkdir(parents=True)
+        (cache_folder() / "node_modules").symlink_to(MANIFESTS / "node_modules")
+        return dict(os.environ)

@@ -1,19 +1,16 @@
 """Follows docs/getting-started.md with the built wheel, outside the checkout."""
 
 import json
-import os
 import re
 import shlex
-import sys
 import sysconfig
 
 import psutil
 import pytest
 
-from local.dev.azurite import MANIFESTS, cache_folder
 from tests.infra.compiler import compile_bicep
 
-from .conftest import ROOT, run
+from .conftest import ROOT
 from .terminal import Terminal
 
 PAGE = (ROOT / "docs/getting-started.md").read_text()
@@ -24,27 +21,6 @@ def documented(words):
     """Return the one shell command in the tutorial that contains `words`."""
     [line] = [line for line in "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines() if words in line]
     return line
-
-
-@pytest.fixture(scope="module")
-def environment(wheel, tmp_path_factory):
-    """Install the wheel in a new virtual environment, and return the environment variables for using it.
-
-    To avoid downloads, the new environment reuses the Python packages and the Azurite that are already installed.
-    """
-    home = tmp_path_factory.mktemp("home")
-    run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
-    run(sys.executable, "-m", "pip", "--python", home / "venv", "install", "--no-deps", "--no-compile", wheel)
-    (next(home.glob("venv/lib/*/site-packages")) / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
-    (home / "venv/bin/pytest").write_text('#!/bin/sh\nexec python -P -m pytest "$@"\n')
-    (home / "venv/bin/pytest").chmod(0o755)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("XDG_CACHE_HOME", str(home / "cache"))
-        patch.setenv("PATH", str(home / "venv/bin"), prepend=os.pathsep)
-        patch.delenv("PYTHONPATH", raising=False)
-        cache_folder().mkdir(parents=True)
-        (cache_folder() / "node_modules").symlink_to(MANIFESTS / "node_modules")
-        return dict(os.environ)
 
 
 @pytest.fixture
