@@ -51,7 +51,8 @@ async def test_a_ttl_for_all_documents_is_refused(database: Database) -> None:
     """A default TTL on the container would expire business documents as well as markers."""
     text = await refused(database, "/orderId", 3600)
     assert "expire after 3600 s" in text
-    assert "--ttl -1" in text
+    assert '"defaultTtl": 3600' in text
+    assert "--ttl -1" not in text, "that command would end the owner's data retention"
 
 
 async def test_all_problems_are_reported_in_one_error(database: Database) -> None:
