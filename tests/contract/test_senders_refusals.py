@@ -4,6 +4,7 @@ The exception decides how the message is retried. After `SendingRefused`, it is 
 all. After `TransientFailure`, it is retried indefinitely.
 """
 
+import asyncio
 from dataclasses import dataclass
 
 import pytest
@@ -124,12 +125,23 @@ class Identity:
 async def test_without_a_key_a_credential_is_used_and_closed(
     kind: DestinationKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    identity = Identity()
+    identity, reached = Identity(), asyncio.Event()
+
+    def hang_up(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        reached.set()
+        writer.close()
+
     monkeypatch.setattr(namespace, "DefaultAzureCredential", lambda: identity)
-    brokers = brokers_of(kind)(lambda: KeylessNamespace("localhost"))
-    client = brokers.sender(Destination("somewhere", kind))
-    with pytest.raises(TransientFailure):
-        await client.send([outgoing()])
-    await client.close()
-    await brokers.close()
+    async with await asyncio.start_server(hang_up, "127.0.0.1", 0) as server:
+        # With TLS, the SDKs ignore a port in the host name and always use this constant.
+        for sdk in ("servicebus", "eventhub"):
+            port = server.sockets[0].getsockname()[1]
+            monkeypatch.setattr(f"azure.{sdk}._pyamqp.aio._connection_async.SECURE_PORT", port)
+        brokers = brokers_of(kind)(lambda: KeylessNamespace("127.0.0.1"))
+        client = brokers.sender(Destination("somewhere", kind))
+        with pytest.raises(TransientFailure):
+            await client.send([outgoing()])
+        await client.close()
+        await brokers.close()
+    assert reached.is_set()
     assert identity.closed
