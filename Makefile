@@ -22,7 +22,7 @@ UNIT_TESTS := $(addprefix tests/,idempotency app transports relay stores parking
 SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/acceptance/test_*.py)) \
 	$(wildcard tests/simulation/test_*.py tests/retail/test_function_app.py tests/retail/deployment/test_package.py) \
 	$(wildcard tests/compat/test_forks.py tests/idempotency/retries/test_scenarios_slow.py) \
-	$(wildcard tests/testing/test_edge_cases_slow.py) tests/distribution tests/local
+	$(wildcard tests/testing/test_edge_cases_slow.py) tests/distribution tests/local tests/real_services
 SETTINGS := local/.run/settings.json
 
 # Run two jobs at a time, so that the Python packages and Azurite install in parallel.
@@ -35,10 +35,10 @@ check = @printf '\n── %s\n' '$(1)'; $(2) || { printf '\nmake stopped: %s fai
 export PYTHONDONTWRITEBYTECODE :=
 
 # Reject a parameter in lowercase, such as orders=10, because make would silently ignore it.
-$(foreach name,orders duplicates crashes events seed minutes jobs verbose free_ports again,$(if $(filter command%,$(origin $(name))), \
+$(foreach name,orders duplicates crashes events seed minutes jobs verbose free_ports again settings,$(if $(filter command%,$(origin $(name))), \
 	$(error $(name)=$($(name)): write the parameter name in uppercase)))
 
-.PHONY: help run lint types check test test-slow explore test-oldest bench docs up services func send console clean prerequisites old-topology
+.PHONY: help run lint types check test test-slow test-azure explore test-oldest bench docs up services func send console clean prerequisites old-topology
 
 help:
 	@echo 'make run          Run the sample with duplicates and crashes; verify the results'
@@ -47,6 +47,7 @@ help:
 	@echo 'make check        Lint, type check and run the unit tests of the library'
 	@echo 'make test         Lint, type check and run the quick tests [JOBS=$(JOBS) processes]'
 	@echo 'make test-slow    Run the other tests: end-to-end, long simulations, packaging, local services'
+	@echo 'make test-azure   Run the contract tests against the Azure services in SETTINGS=file'
 	@echo 'make explore      Run the property tests and simulations with new seeds [MINUTES=$(MINUTES)]'
 	@echo 'make test-oldest  Test on Python 3.12 with the oldest supported dependencies'
 	@echo 'make bench        Run the benchmarks (minutes; use an idle machine)'
@@ -83,6 +84,11 @@ test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY) types lint $(TESTS_COMPILE
 
 test-slow: $(PYTHON_READY) $(AZURITE_READY) $(TESTS_COMPILED)
 	$(call check,slow tests,$(PYTEST) -n $(JOBS) $(SLOW_TESTS))
+
+# SETTINGS must be given, because its default names the local services.
+test-azure: $(PYTHON_READY)
+	$(if $(filter command%,$(origin SETTINGS)),,$(error Name the services to check: make test-azure SETTINGS=file))
+	@$(SEEDED_PYTHON) -m tests.real_services "$$SETTINGS"
 
 explore: $(PYTHON_READY) $(AZURITE_READY)
 	@$(SEEDED_PYTHON) -m tests.explore --minutes $(MINUTES)

@@ -34,6 +34,10 @@ providers._get_local_constants = lambda: providers._local_constants
 gc.set_threshold(50_000)
 
 
+def pytest_configure(config):
+    config.addinivalue_line("markers", "assumption(text): `make test-azure` runs this test; see contract/assumes.py")
+
+
 def pytest_xdist_make_scheduler(config, log):
     return GroupScheduling(config, log) if config.getvalue("dist") == "loadfile" else None
 
@@ -44,15 +48,20 @@ def pytest_collection_modifyitems(config, items):
         items.sort(key=lambda item: rank(item.nodeid))
 
 
-def pytest_collection_finish():
+def pytest_collection_finish(session):
     gc.freeze()  # modules and test items live until the end, so the garbage collector can skip them
 
     # The local Functions host patches the Service Bus and Event Hubs SDKs when a test starts it in this process.
-    # Apply those patches now, so that results do not depend on the order of the tests.
-    if {"azure.servicebus", "azure.eventhub"} & sys.modules.keys():
+    # Apply those patches now, so that results do not depend on the order of the tests. Real services are checked
+    # with the SDKs' own way of connecting, which the app uses.
+    if {"azure.servicebus", "azure.eventhub"} & sys.modules.keys() and not _uses_azure(session.config):
         from local.host.listeners import sdk_tuning  # imported only when needed, because it is slow to load
 
         sdk_tuning.apply()
+
+
+def _uses_azure(config):
+    return config.pluginmanager.has_plugin("test-azure")
 
 
 def pytest_runtest_setup(item):
@@ -69,13 +78,14 @@ def pytest_terminal_summary(terminalreporter):
 
 
 @pytest.fixture(scope="session", autouse=True)
-def ca_bundle():
+def ca_bundle(pytestconfig):
     """Hide the machine's CA bundle from child processes, so that they start faster, and yield its path.
 
     A process that imports aiohttp parses the bundle twice, even if it never uses TLS. Only the tests that download
-    packages need TLS, and they pass the path to their child processes.
+    packages need TLS, and they pass the path to their child processes. `make test-azure` keeps the bundle.
     """
     path = ssl.get_default_verify_paths().cafile or os.devnull
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("SSL_CERT_FILE", os.devnull)
+        if not _uses_azure(pytestconfig):
+            patch.setenv("SSL_CERT_FILE", os.devnull)
         yield path

@@ -8,6 +8,7 @@ GROUPS = (
     "acceptance/test_(crashes|http|orders|outbox.py|payments|prices|replay|sessions|stock|stream)",
     "acceptance/test_fatal_messages",
     "distribution/",
+    "real_services/",
     "idempotency/retries/test_scenarios_slow",
     "acceptance/test_runbook",
     "simulation/test_schedules_together",

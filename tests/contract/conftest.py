@@ -1,8 +1,12 @@
-"""Fixtures for the store contract tests. All these tests share one local Cosmos DB emulator and one Azurite server."""
+"""Fixtures for the store contract tests.
 
+All these tests share one local Cosmos DB emulator and one Azurite server, unless `make test-azure` runs them.
+"""
+
+import asyncio
 import os
-from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -20,10 +24,14 @@ from local.stack import PartFailed
 from local.stack.azurite import start_azurite
 from local.stack.launcher import Launcher
 from shared.idempotency import Event, SystemClock
+from shared.parking.storage_account import KeyedAccount, StorageAccount, connect
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 from shared.stores.memory import MemoryStore
 from shared.stores.table import TableStore
+
+from .azure_services import AZURE, AzureServices, Place
+from .closing import closing
 
 TOPOLOGY = Path(__file__).parents[2] / "topology.json"
 
@@ -37,20 +45,27 @@ class ShiftedClock(SystemClock):
     def now(self) -> datetime:
         return super().now() + timedelta(seconds=self.ahead)
 
+    async def advance(self, seconds: float) -> None:
+        self.ahead += seconds
+
 
 @dataclass
 class Database:
-    """The local Cosmos DB emulator and a client that is connected to it."""
+    """A Cosmos DB account and a client that is connected to it."""
 
-    server: Cosmos
+    server: Cosmos | None
+    """The local emulator, or None for an account in Azure."""
     client: CosmosClient
     container: ContainerProxy
     clock: ShiftedClock = field(default_factory=ShiftedClock)
 
-    def advance(self, seconds: float) -> None:
-        """Move the clocks of the database and of the stores forward together."""
-        self.server.clock.advance(seconds)
-        self.clock.ahead += seconds
+    async def advance(self, seconds: float) -> None:
+        """Move the clocks of the database and of the stores forward together. In Azure, wait instead."""
+        if self.server:
+            self.server.clock.advance(seconds)
+            await self.clock.advance(seconds)
+        else:
+            await asyncio.sleep(seconds)
 
     def requests(self, partition: str, operation: str | None = None) -> list[Entry]:
         """Return the requests that the emulator logged for one partition.
@@ -72,7 +87,7 @@ class Subject:
 
     store: MemoryStore | CosmosStore | TableStore
     events: list[Event]
-    advance: Callable[[float], None]
+    advance: Callable[[float], Awaitable[None]]
     charges: bool
     """Whether the store reports the cost of each request in Cosmos DB request units (RU)."""
     partition: str = field(default_factory=lambda: uuid4().hex)
@@ -82,18 +97,31 @@ class Subject:
     def is_table(self) -> bool:
         return isinstance(self.store, TableStore)
 
+    @property
+    def container(self) -> str:
+        return self.store.table.table_name if self.is_table else "orders"
+
     def requests_to_read(self, documents: int) -> list[str]:
         """Return the names of the database requests that the store should make to read this many documents at once."""
         return ["read"] * documents if self.is_table else ["read_many"]
 
 
+@pytest.fixture(scope="package")
+def azure(pytestconfig: pytest.Config) -> AzureServices | None:
+    """The real services of `make test-azure`, or None if the tests run against the stand-ins."""
+    return pytestconfig.stash.get(AZURE, None)
+
+
 @pytest_asyncio.fixture(scope="package", loop_scope="package")
-async def database() -> AsyncIterator[Database]:
-    async with (
-        Cosmos.serving(topology=TOPOLOGY) as server,
-        open_client(Account.from_connection_string(server.connection_string)) as client,
-    ):
-        container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
+async def database(azure: AzureServices | None) -> AsyncIterator[Database]:
+    async with AsyncExitStack() as exits:
+        if azure:
+            server, place = None, azure.cosmos
+        else:
+            server = await exits.enter_async_context(Cosmos.serving(topology=TOPOLOGY))
+            place = Place(Account.from_connection_string(server.connection_string), "retail")
+        client = await exits.enter_async_context(open_client(place.connection))
+        container = await open_container(client, place.name, "orders", partition_key_path="/orderId")
         yield Database(server, client, container)
 
 
@@ -128,18 +156,31 @@ async def storage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[str
         yield azurite.connection_string
 
 
+@pytest.fixture(scope="package")
+def tables(azure: AzureServices | None, request: pytest.FixtureRequest) -> Place[StorageAccount]:
+    return azure.storage if azure else Place(KeyedAccount(request.getfixturevalue("storage")), "t")
+
+
+@asynccontextmanager
+async def new_table(tables: Place[StorageAccount]) -> AsyncIterator[TableClient]:
+    async with closing(connect(tables.connection, table=tables.name + uuid4().hex)) as clients:
+        await clients.table.create_table()
+        yield clients.table
+
+
 @pytest_asyncio.fixture(scope="package", loop_scope="package")
-async def orders_table(storage: str) -> AsyncIterator[TableClient]:
-    async with TableClient.from_connection_string(storage, "orders", retry_total=0) as client:
-        await client.create_table()
+async def orders_table(tables: Place[StorageAccount]) -> AsyncIterator[TableClient]:
+    async with new_table(tables) as client:
         yield client
 
 
 @pytest.fixture
-def table(database: Database, orders_table: TableClient) -> Subject:
+def table(orders_table: TableClient) -> Subject:
+    """Table storage has no TTL. Rows expire by the store's clock, so that clock can be advanced even in Azure."""
     events: list[Event] = []
-    store = TableStore(table=orders_table, partition_property="orderId", clock=database.clock, hook=events.append)
-    return Subject(store, events, database.advance, charges=False, document_bytes=480 * 1024)
+    clock = ShiftedClock()
+    store = TableStore(table=orders_table, partition_property="orderId", clock=clock, hook=events.append)
+    return Subject(store, events, clock.advance, charges=False, document_bytes=480 * 1024)
 
 
 @pytest.fixture(params=["memory", "cosmos", "table"])
@@ -154,6 +195,7 @@ def indexed(request: pytest.FixtureRequest, memory: Subject, cosmos: Subject) ->
 
 
 @pytest.fixture(autouse=True)
-def clear_faults(database: Database) -> None:
+def clear_faults(azure: AzureServices | None, request: pytest.FixtureRequest) -> None:
     """Remove any injected faults that an earlier test left unused."""
-    database.server.faults.clear()
+    if not azure:
+        request.getfixturevalue("database").server.faults.clear()

@@ -1,53 +1,90 @@
-"""Starts local queues, topics and event hubs for the sender tests, and reads messages back as a trigger would."""
+"""Opens the queues, topics and event hubs of the sender tests, and reads messages back as a trigger would."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, replace
+from typing import Any, Self
+from uuid import uuid4
 
 from azure.eventhub import EventData
 from azure.eventhub.aio import EventHubConsumerClient, PartitionContext
 from azure.functions.eventhub import EventHubTriggerConverter
 from azure.functions.servicebus import ServiceBusMessageInConverter
-from azure.servicebus import ServiceBusReceivedMessage
-from azure.servicebus.aio import ServiceBusClient
+from azure.servicebus import ServiceBusReceivedMessage, ServiceBusReceiveMode
+from azure.servicebus.aio import ServiceBusClient, ServiceBusReceiver
 from azure_functions_runtime.bindings.datumdef import Datum
 
 from local.broker import Service
 from local.event_hubs import EventHubs as LocalEventHubs
 from local.host.listeners import event_hubs_encoding, service_bus_encoding
+from local.host.listeners.sdk_messages import keep_encoded
 from local.host.wire import TypedData
 from local.host.worker.convert import to_library
 from local.service_bus import ServiceBus as LocalServiceBus
 from shared.idempotency import Delivery, Destination, DestinationKind, Outgoing
 from shared.relay.brokers import Brokers
-from shared.relay.namespace import KeyedNamespace
+from shared.relay.namespace import KeyedNamespace, Namespace
 from shared.relay.sender import Sender
 from shared.transports.event_batch import arrivals_in
 from shared.transports.service_bus import deliveries
+from tests.outgoing import outgoing
 
-RECEIVE_TIMEOUT = 10.0  # seconds to wait for an expected message
+from .azure_services import PREFIX, AzureServices, Place
+from .closing import closing
+
+RECEIVE_TIMEOUT = 30.0  # seconds to wait for an expected message
+LONGEST_SCHEDULE = 5  # seconds for which a test may schedule a message in Azure
 WINDOW = "PT10M"  # the duplicate detection window
 SUBSCRIPTION = "reader"
 LIMIT = 1_000_000  # the largest body, in bytes, that is parsed when a message is read back
+TAKE = ServiceBusReceiveMode.RECEIVE_AND_DELETE  # an interrupted test leaves no locked messages
 
-QUEUES = {"queue": {"duplicateDetectionHistoryTimeWindow": WINDOW}, "sessions": {"requiresSession": True}}
-TOPICS = {"topic": {"duplicateDetectionHistoryTimeWindow": WINDOW, "subscriptions": {SUBSCRIPTION: {}}}}
-HUBS = {"hub": {"partitionCount": 4, "messageRetention": "P1D", "consumerGroups": ["$Default"]}}
+TOPOLOGY = {
+    "queues": {
+        f"{PREFIX}-queue": {"duplicateDetectionHistoryTimeWindow": WINDOW},
+        f"{PREFIX}-sessions": {"requiresSession": True},
+    },
+    "topics": {f"{PREFIX}-topic": {"duplicateDetectionHistoryTimeWindow": WINDOW, "subscriptions": {SUBSCRIPTION: {}}}},
+    "eventHubs": {f"{PREFIX}-hub": {"partitionCount": 4, "messageRetention": "P1D", "consumerGroups": ["$Default"]}},
+}
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
     """A destination under test, with its broker, a sender, and a way to receive from it."""
 
-    broker: Service
+    broker: Service | None
+    """The local broker, or None for a namespace in Azure."""
+    name: str
     sender: Sender
     elsewhere: Callable[[str], Sender]
-    """Creates a sender for another destination name on the same broker."""
-    read: Callable[[int], Awaitable[list[Delivery]]]
-    """Receives the given number of messages, in arrival order."""
+    """Creates a sender for another destination of the tests, such as `sessions`, on the same broker."""
+    receive: Callable[[], Awaitable[Sequence[Delivery]]]
+    """Waits for the next messages."""
     largest: int
     """The broker's message size limit in bytes."""
+    receiver: Callable[[str], ServiceBusReceiver] | None = None
+    """Creates a receiver for another queue of the tests."""
+    id_prefix: str = ""
+
+    def for_one_test(self) -> Self:
+        """In Azure, give the test message ids of its own, because the entities remember earlier runs."""
+        return self if self.broker else replace(self, id_prefix=f"{uuid4().hex}-")
+
+    def outgoing(self, message_id: str = "1", body: bytes = b"{}", **changes: Any) -> Outgoing:
+        return outgoing(self.id_prefix + message_id, body, **changes)
+
+    async def read(self, count: int) -> list[Delivery]:
+        """Receive this many messages of the test, in arrival order, and remove the prefix from their ids."""
+        found: list[Delivery] = []
+        try:
+            async with asyncio.timeout(RECEIVE_TIMEOUT):
+                while len(found) < count:
+                    found += [each for each in await self.receive() if each.message_id.startswith(self.id_prefix)]
+        except TimeoutError:
+            raise AssertionError(f"{len(found)} of {count} messages arrived in {RECEIVE_TIMEOUT:g} s") from None
+        return [replace(each, message_id=each.message_id.removeprefix(self.id_prefix)) for each in found]
 
     async def send_all(self, messages: Sequence[Outgoing]) -> list[int]:
         """Call the sender until all messages are sent, and return the number of messages in each request."""
@@ -60,73 +97,86 @@ class Target:
 
 
 @asynccontextmanager
-async def service_bus(kind: DestinationKind) -> AsyncIterator[Target]:
-    """Start a local Service Bus broker, and yield one of its queues or topics."""
-    name = kind.value
-    async with LocalServiceBus.serving({"queues": QUEUES, "topics": TOPICS}) as broker:
-        brokers = _brokers(broker)
-        sender = brokers.sender(Destination(name, kind))
-        async with ServiceBusClient.from_connection_string(broker.connection_string) as client:
-            topic = kind is DestinationKind.TOPIC
-            receiver = (
-                client.get_subscription_receiver(name, SUBSCRIPTION) if topic else client.get_queue_receiver(name)
-            )
+async def service_bus(kind: DestinationKind, azure: AzureServices | None) -> AsyncIterator[Target]:
+    """Yield a queue or topic in Azure, or on a new local broker."""
+    keep_encoded()
+    async with AsyncExitStack() as exits:
+        broker = None if azure else await exits.enter_async_context(LocalServiceBus.serving(TOPOLOGY))
+        place = azure.service_bus if azure else Place(KeyedNamespace(broker.connection_string), PREFIX)
+        name, topic = f"{place.name}-{kind.value}", kind is DestinationKind.TOPIC
+        brokers = await exits.enter_async_context(closing(brokers_of(place.connection)))
+        # The senders' client has no retries. The reader needs them, because a test drops its connection.
+        if isinstance(place.connection, KeyedNamespace):
+            client = ServiceBusClient.from_connection_string(place.connection.connection_string)
+        else:
+            identity = await exits.enter_async_context(place.connection.identity())
+            client = ServiceBusClient(place.connection.host, identity)
+        await exits.enter_async_context(client)
+        async with client.get_topic_sender(name) if topic else client.get_queue_sender(name) as link:
+            largest = (await link.create_message_batch()).max_size_in_bytes
+        receiver = (
+            client.get_subscription_receiver(name, SUBSCRIPTION, receive_mode=TAKE)
+            if topic
+            else client.get_queue_receiver(name, receive_mode=TAKE)
+        )
 
-            async def read(count: int) -> list[Delivery]:
-                found: list[Delivery] = []
-                async with asyncio.timeout(RECEIVE_TIMEOUT):
-                    while len(found) < count:
-                        for message in await receiver.receive_messages(count, max_wait_time=RECEIVE_TIMEOUT):
-                            await receiver.complete_message(message)
-                            found += _delivered(message, name)
-                return found
+        async def receive() -> list[Delivery]:
+            messages = await receiver.receive_messages(100, max_wait_time=RECEIVE_TIMEOUT)
+            return [delivery for message in messages for delivery in _delivered(message, name)]
 
-            yield Target(
-                broker, sender, lambda other: brokers.sender(Destination(other, kind)), read, largest=256 * 1024
-            )
-            await sender.close()
-            await brokers.close()
+        yield Target(
+            broker=broker,
+            name=name,
+            sender=await exits.enter_async_context(closing(brokers.sender(Destination(name, kind)))),
+            elsewhere=lambda other: brokers.sender(Destination(f"{place.name}-{other}", kind)),
+            receive=receive,
+            largest=largest,
+            receiver=lambda other: client.get_queue_receiver(f"{place.name}-{other}", receive_mode=TAKE),
+        )
 
 
 @asynccontextmanager
-async def event_hub() -> AsyncIterator[Target]:
-    """Start a local Event Hubs broker, and yield its hub."""
-    async with LocalEventHubs.serving({"eventHubs": HUBS}) as broker:
-        brokers = _brokers(broker)
-        sender = brokers.sender(Destination("hub", DestinationKind.EVENT_HUB))
+async def event_hub(azure: AzureServices | None) -> AsyncIterator[Target]:
+    """Yield a hub in Azure, or on a new local broker."""
+    keep_encoded()
+    async with AsyncExitStack() as exits:
+        broker = None if azure else await exits.enter_async_context(LocalEventHubs.serving(TOPOLOGY))
+        place = azure.event_hubs if azure else Place(KeyedNamespace(broker.connection_string), PREFIX)
+        name, kind = f"{place.name}-hub", DestinationKind.EVENT_HUB
+        brokers = await exits.enter_async_context(closing(brokers_of(place.connection)))
+        async with brokers.event_hubs().client(name) as producer:
+            largest = (await producer.create_batch()).max_size_in_bytes
         received: asyncio.Queue[tuple[str, EventData]] = asyncio.Queue()
 
         async def on_event(partition: PartitionContext, event: EventData) -> None:
             received.put_nowait((partition.partition_id, event))
 
-        consumer = EventHubConsumerClient.from_connection_string(
-            broker.connection_string, consumer_group="$Default", eventhub_name="hub", retry_backoff_factor=0.05
-        )
+        async def receive() -> list[Delivery]:
+            return [_arrived(*await received.get())]
+
+        if isinstance(place.connection, KeyedNamespace):
+            consumer = EventHubConsumerClient.from_connection_string(
+                place.connection.connection_string, "$Default", eventhub_name=name, retry_backoff_factor=0.05
+            )
+        else:
+            identity = await exits.enter_async_context(place.connection.identity())
+            consumer = EventHubConsumerClient(place.connection.host, name, "$Default", identity)
+        await exits.enter_async_context(consumer)
         reading = asyncio.create_task(consumer.receive(on_event=on_event, starting_position="-1"))
-
-        async def read(count: int) -> list[Delivery]:
-            async with asyncio.timeout(RECEIVE_TIMEOUT):
-                return [_arrived(*await received.get()) for _ in range(count)]
-
+        exits.push_async_callback(asyncio.wait, [reading])
+        exits.callback(reading.cancel)
         yield Target(
-            broker,
-            sender,
-            lambda other: brokers.sender(Destination(other, DestinationKind.EVENT_HUB)),
-            read,
-            largest=1024 * 1024,
+            broker=broker,
+            name=name,
+            sender=await exits.enter_async_context(closing(brokers.sender(Destination(name, kind)))),
+            elsewhere=lambda other: brokers.sender(Destination(f"{place.name}-{other}", kind)),
+            receive=receive,
+            largest=largest,
         )
-        await sender.close()
-        await brokers.close()
-        reading.cancel()
-        await asyncio.wait([reading])
-        await consumer.close()
 
 
-def _brokers(broker: Service) -> Brokers:
-    def namespace() -> KeyedNamespace:
-        return KeyedNamespace(broker.connection_string)
-
-    return Brokers(service_bus=namespace, event_hubs=namespace)
+def brokers_of(namespace: Namespace) -> Brokers:
+    return Brokers(service_bus=lambda: namespace, event_hubs=lambda: namespace)
 
 
 def _delivered(message: ServiceBusReceivedMessage, source: str) -> tuple[Delivery, ...]:

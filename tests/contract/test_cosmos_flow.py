@@ -24,6 +24,7 @@ from shared.idempotency import (
 from tests.clock import ManualClock
 from tests.counter import DAY, add, delivery, open_entity, parse
 
+from . import assumes
 from .conftest import Database, Subject
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
@@ -87,6 +88,7 @@ async def test_the_requests_that_a_duplicate_costs(database: Database, cosmos: S
     assert (await requests_for(uncached, 2), await requests_for(uncached, 1)) == (["Read"], ["Batch", "Read"])
 
 
+@assumes.duplicate_markers
 async def test_a_second_delivery_is_a_duplicate(cosmos: Subject) -> None:
     """A duplicate returns the result that was stored for the first copy, whatever its delivery count.
 
@@ -159,6 +161,7 @@ async def test_a_commit_that_lands_late_changes_nothing(database: Database, cosm
     assert await total(cosmos) == 5
 
 
+@assumes.duplicate_markers
 async def test_one_of_many_concurrent_copies_is_processed(cosmos: Subject) -> None:
     """Of sixteen concurrent copies, fifteen are reported as duplicates, and all return the same result."""
     outcomes = await asyncio.gather(*(consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET) for _ in range(16)))
@@ -202,9 +205,9 @@ async def test_an_entity_is_its_own_marker(database: Database, cosmos: Subject) 
 
 async def test_a_message_is_processed_again_after_its_marker_expires(cosmos: Subject) -> None:
     await consumer(cosmos).consume(delivery())
-    cosmos.advance(DAY.seconds - 60)
+    await cosmos.advance(DAY.seconds - 60)
     assert isinstance(await consumer(cosmos).consume(delivery()), Duplicate)
-    cosmos.advance(61)
+    await cosmos.advance(61)
     assert await consumer(cosmos).consume(delivery()) == Processed({"total": 10})
 
 

@@ -1,4 +1,4 @@
-"""Tests against local brokers that every sender delivers messages in order and unchanged, and reports failures."""
+"""Tests that every sender delivers messages in order and unchanged, and reports failures."""
 
 from collections.abc import AsyncIterator
 
@@ -7,8 +7,9 @@ import pytest_asyncio
 
 from shared.idempotency import DestinationKind, SendRefusal, TransientFailure
 from shared.relay.sender import SendingRefused
-from tests.outgoing import outgoing
 
+from . import assumes
+from .azure_services import AzureServices
 from .destinations import Target, event_hub, service_bus
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -19,22 +20,29 @@ OVERHEAD = 37
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module", params=list(DestinationKind))
-async def target(request: pytest.FixtureRequest) -> AsyncIterator[Target]:
+async def destination(request: pytest.FixtureRequest, azure: AzureServices | None) -> AsyncIterator[Target]:
     kind: DestinationKind = request.param
-    async with event_hub() if kind is DestinationKind.EVENT_HUB else service_bus(kind) as target:
+    async with event_hub(azure) if kind is DestinationKind.EVENT_HUB else service_bus(kind, azure) as target:
         yield target
 
 
+@pytest.fixture
+def target(destination: Target) -> Target:
+    return destination.for_one_test()
+
+
+@assumes.order
 async def test_many_messages_share_one_request_and_arrive_in_order(target: Target) -> None:
     ids = [f"many-{number}" for number in range(100)]
-    assert await target.send_all([outgoing(id) for id in ids]) == [100]
+    assert await target.send_all([target.outgoing(id) for id in ids]) == [100]
     assert [delivery.message_id for delivery in await target.read(100)] == ids
 
 
+@assumes.properties
 async def test_a_message_arrives_as_it_was_published(target: Target) -> None:
     """The body is byte-identical, and 64-bit integers, floats and booleans keep their types."""
     properties = {"tenant": "é", "big": 2**62, "small": -1, "share": 0.5, "rush": True}
-    message = outgoing(
+    message = target.outgoing(
         "whole",
         b"\x1f\x8b\x00\xff",
         correlation_id="c-9",
@@ -53,9 +61,10 @@ async def test_a_message_arrives_as_it_was_published(target: Target) -> None:
     assert delivery.properties["raw"] == "/wA="  # the host delivers bytes as base64
 
 
+@assumes.order
 async def test_one_request_holds_messages_of_one_key(target: Target) -> None:
     """A request holds only messages with the first message's partition key. Order is kept only within a key."""
-    messages = [outgoing(f"keys-{number}", partition_key=key) for number, key in enumerate("abab")]
+    messages = [target.outgoing(f"keys-{number}", partition_key=key) for number, key in enumerate("abab")]
     assert await target.sender.send(messages) == [messages[0], messages[2]]
     assert await target.sender.send(messages[1::2]) == messages[1::2]
     received = [delivery.message_id for delivery in await target.read(4)]
@@ -63,23 +72,27 @@ async def test_one_request_holds_messages_of_one_key(target: Target) -> None:
     assert [id for id in received if id in ("keys-1", "keys-3")] == ["keys-1", "keys-3"]
 
 
+@assumes.message_limits
 async def test_messages_that_exceed_one_batch_are_sent_in_several_in_order(target: Target) -> None:
-    messages = [outgoing(f"large-{number}", bytes(target.largest * 2 // 5), partition_key="k") for number in range(5)]
+    messages = [
+        target.outgoing(f"large-{number}", bytes(target.largest * 2 // 5), partition_key="k") for number in range(5)
+    ]
     assert await target.send_all(messages) == [2, 2, 1]
     assert [delivery.message_id for delivery in await target.read(5)] == [f"large-{number}" for number in range(5)]
 
 
 async def test_a_message_that_fits_no_batch_is_sent_alone(target: Target) -> None:
     """The message is within the broker's limit, but exceeds it once the batch's overhead is added."""
-    messages = [outgoing("alone", bytes(target.largest - OVERHEAD)), outgoing("next")]
+    messages = [target.outgoing("alone", bytes(target.largest - OVERHEAD)), target.outgoing("next")]
     assert await target.sender.send(messages) == messages[:1]
     assert await target.sender.send(messages[1:]) == messages[1:]
     assert {delivery.message_id for delivery in await target.read(2)} == {"alone", "next"}
 
 
+@assumes.message_limits
 async def test_an_oversized_message_is_permanently_refused(target: Target) -> None:
     """After the refusal, the same sender can still send the next message."""
-    messages = [outgoing("too-large", bytes(target.largest)), outgoing("behind")]
+    messages = [target.outgoing("too-large", bytes(target.largest)), target.outgoing("behind")]
     with pytest.raises(SendingRefused) as refused:
         await target.sender.send(messages)
     assert (refused.value.reason, refused.value.heals_within) == (SendRefusal.TOO_LARGE, 0)
@@ -87,6 +100,7 @@ async def test_an_oversized_message_is_permanently_refused(target: Target) -> No
     assert [delivery.message_id for delivery in await target.read(1)] == ["behind"]
 
 
+@assumes.missing_destination
 async def test_a_missing_destination_is_a_possibly_temporary_refusal(target: Target) -> None:
     """The broker's error can mean that the queue or hub is missing, or that access is denied.
 
@@ -94,7 +108,7 @@ async def test_a_missing_destination_is_a_possibly_temporary_refusal(target: Tar
     """
     sender = target.elsewhere("missing")
     with pytest.raises(SendingRefused) as refused:
-        await sender.send([outgoing()])
+        await sender.send([target.outgoing()])
     assert refused.value.is_of_destination
     assert refused.value.heals_within > 600
     await sender.close()
@@ -102,10 +116,10 @@ async def test_a_missing_destination_is_a_possibly_temporary_refusal(target: Tar
 
 async def test_a_dropped_connection_is_reopened_without_a_failure(target: Target) -> None:
     """Brokers close idle connections, so a dropped connection must not make the next send fail."""
-    await target.sender.send([outgoing("before", partition_key="k")])
+    await target.sender.send([target.outgoing("before", partition_key="k")])
     assert [delivery.message_id for delivery in await target.read(1)] == ["before"]
     target.broker.drop_connections()
-    await target.sender.send([outgoing("after", partition_key="k")])
+    await target.sender.send([target.outgoing("after", partition_key="k")])
     assert [delivery.message_id for delivery in await target.read(1)] == ["after"]
 
 
@@ -114,7 +128,7 @@ async def test_an_unreachable_broker_is_a_transient_failure(target: Target) -> N
     target.broker.refuse_connections(refuse=True)
     for _ in range(2):
         with pytest.raises(TransientFailure):
-            await target.sender.send([outgoing("held")])
+            await target.sender.send([target.outgoing("held")])
     target.broker.refuse_connections(refuse=False)
-    await target.sender.send([outgoing("held")])
+    await target.sender.send([target.outgoing("held")])
     assert [delivery.message_id for delivery in await target.read(1)] == ["held"]

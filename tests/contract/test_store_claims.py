@@ -10,6 +10,7 @@ import pytest
 
 from shared.idempotency import Create, Delete, Document, PreconditionFailed, Replace, Upsert
 
+from . import assumes
 from .conftest import Subject
 from .documents import body, commit, create, found
 
@@ -27,6 +28,7 @@ async def claims(subject: Subject, until: float, since: float = 0) -> list[tuple
     return [each for each in results if each[0].startswith(subject.partition)]
 
 
+@assumes.etags
 async def test_a_commit_returns_etags_that_the_next_write_can_use(subject: Subject) -> None:
     """A commit returns one ETag for each operation; for a delete it is empty.
 
@@ -49,6 +51,7 @@ async def test_a_commit_returns_etags_that_the_next_write_can_use(subject: Subje
     assert await body(subject, "claim") == {"id": "claim", "n": 3}
 
 
+@assumes.etags
 async def test_a_commit_with_the_old_etag_of_a_renewed_claim_writes_nothing(subject: Subject) -> None:
     (etag,) = await subject.store.commit(subject.partition, [create("claim", n=1)])
     await commit(subject, Replace("claim", {"id": "claim", "n": 2}, etag))
@@ -58,6 +61,7 @@ async def test_a_commit_with_the_old_etag_of_a_renewed_claim_writes_nothing(subj
     assert (await body(subject, "claim"), await body(subject, "order")) == ({"id": "claim", "n": 2}, None)
 
 
+@assumes.queries
 async def test_claims_are_found_by_the_time_they_end(indexed: Subject) -> None:
     """The query searches all partitions and returns only leased markers, ordered by when their lease expires."""
     ends = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}

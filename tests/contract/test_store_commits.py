@@ -7,12 +7,14 @@ import pytest
 
 from shared.idempotency import CommitConflict, Conflict, Delete, Malformed, PreconditionFailed, StoreCall
 
+from . import assumes
 from .conftest import Subject
 from .documents import body, commit, create, found, replace, upsert
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
+@assumes.etags
 async def test_replace_and_delete_succeed_with_the_current_etag(subject: Subject) -> None:
     await commit(subject, create("a", n=1), create("b"))
     first = await found(subject, "a")
@@ -23,6 +25,7 @@ async def test_replace_and_delete_succeed_with_the_current_etag(subject: Subject
     assert await body(subject, "b") is None
 
 
+@assumes.atomic_batches
 async def test_a_commit_can_create_and_delete_the_same_document(subject: Subject) -> None:
     """The library uses a create followed by a delete to make a commit fail if a given document already exists."""
     await commit(subject, create("a"), Delete("a", None), create("b"))
@@ -44,6 +47,7 @@ async def test_invalid_unicode_raises_malformed(subject: Subject) -> None:
     assert await body(subject, "a") is None
 
 
+@assumes.etags
 async def test_an_older_etag_is_refused(subject: Subject) -> None:
     await commit(subject, create("a", n=1))
     old = await found(subject, "a")
@@ -56,6 +60,7 @@ async def test_an_older_etag_is_refused(subject: Subject) -> None:
     assert await body(subject, "other") is None
 
 
+@assumes.etags
 async def test_a_deleted_document_cannot_be_replaced_or_deleted(subject: Subject) -> None:
     await commit(subject, create("a"))
     old = await found(subject, "a")
@@ -66,6 +71,7 @@ async def test_a_deleted_document_cannot_be_replaced_or_deleted(subject: Subject
         assert refused.value.index == 0
 
 
+@assumes.etags
 async def test_a_deleted_document_can_be_created_again(subject: Subject) -> None:
     """The recreated document gets a new ETag, so the ETag that was read before the delete no longer matches."""
     await commit(subject, create("a", life=1))
@@ -77,6 +83,7 @@ async def test_a_deleted_document_can_be_created_again(subject: Subject) -> None
     assert await body(subject, "a") == {"id": "a", "life": 2}
 
 
+@assumes.atomic_batches
 @pytest.mark.parametrize("failing", [0, 1, 3])
 async def test_one_failed_operation_rolls_back_the_commit(subject: Subject, failing: int) -> None:
     """The failing operation can be at any position in the commit, and the error gives its index."""
@@ -93,6 +100,7 @@ async def test_one_failed_operation_rolls_back_the_commit(subject: Subject, fail
     assert await found(subject, "kept") == kept
 
 
+@assumes.atomic_batches
 async def test_operations_are_applied_in_order(subject: Subject) -> None:
     """A second create of the same id conflicts with the first."""
     await commit(subject, create("a", n=1), upsert("a", n=2))
@@ -103,6 +111,7 @@ async def test_operations_are_applied_in_order(subject: Subject) -> None:
     assert await body(subject, "b") is None
 
 
+@assumes.duplicate_markers
 async def test_exactly_one_of_many_concurrent_creates_succeeds(subject: Subject) -> None:
     """Of 32 concurrent commits of one marker, 31 get a conflict and write nothing. Deduplication relies on this."""
 
@@ -122,6 +131,7 @@ async def test_exactly_one_of_many_concurrent_creates_succeeds(subject: Subject)
     assert effects == [winner]
 
 
+@assumes.duplicate_markers
 async def test_a_read_with_the_bookmark_of_a_conflict_sees_the_conflicting_document(subject: Subject) -> None:
     await commit(subject, create("marker", n=1))
     with pytest.raises(Conflict) as refused:
@@ -132,6 +142,7 @@ async def test_a_read_with_the_bookmark_of_a_conflict_sees_the_conflicting_docum
     assert document.body["n"] == 1
 
 
+@assumes.etags
 async def test_a_commit_does_not_modify_its_operations(subject: Subject) -> None:
     """A retry must send the same operations, including their ETags."""
     await commit(subject, create("a", n=1))
@@ -142,6 +153,7 @@ async def test_a_commit_does_not_modify_its_operations(subject: Subject) -> None
     assert await body(subject, "a") == {"id": "a", "n": 2}
 
 
+@assumes.statuses
 async def test_every_request_is_reported_once_with_its_status_and_charge(subject: Subject) -> None:
     await commit(subject, create("a"), create("b"))
     await subject.store.read(subject.partition, "a")
@@ -152,12 +164,13 @@ async def test_every_request_is_reported_once_with_its_status_and_charge(subject
         await commit(subject, Delete("a", "another"))
     calls = [event for event in subject.events if isinstance(event, StoreCall)]
     assert [(call.operation, call.container, call.status) for call in calls] == [
-        ("commit", "orders", 200),
-        ("read", "orders", 200),
-        ("read", "orders", 404),
-        ("commit", "orders", 409),
-        *[("read", "orders", 200)] * subject.is_table,  # Table storage reads the conflicting row to see if it expired
-        ("commit", "orders", 412),
+        ("commit", subject.container, 200),
+        ("read", subject.container, 200),
+        ("read", subject.container, 404),
+        ("commit", subject.container, 409),
+        # Table storage reads the conflicting row to see if it expired.
+        *[("read", subject.container, 200)] * subject.is_table,
+        ("commit", subject.container, 412),
     ]
     assert len(calls) == len(subject.events)
     assert all((call.request_charge > 0) == subject.charges for call in calls)

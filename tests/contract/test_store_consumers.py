@@ -7,6 +7,8 @@ import pytest
 from shared.idempotency import Duplicate, EntityAsMarker, Processed
 from tests.counter import Bench, delivery, many
 
+from . import assumes
+
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
@@ -18,6 +20,7 @@ async def count(message, work):
     return counter["total"] + 1
 
 
+@assumes.etags
 async def test_concurrent_messages_for_one_key_share_commits(subject):
     consumer = Bench(handler=count).consumer(store=subject.store)
     waiting, totals = iter(many(320, account=subject.partition)), []
@@ -31,6 +34,7 @@ async def test_concurrent_messages_for_one_key_share_commits(subject):
     assert len(subject.events) <= 0.5 * 320
 
 
+@assumes.documents
 @pytest.mark.parametrize("id", [".", "..", "...", "two\nlines"])
 async def test_an_id_that_is_special_in_a_url_does_not_look_like_an_outage(subject, id):
     consumer = Bench(handler=count).consumer(store=subject.store)
@@ -39,6 +43,7 @@ async def test_an_id_that_is_special_in_a_url_does_not_look_like_an_outage(subje
         assert await consumer.consume(message, patience=0) == Processed(total)
 
 
+@assumes.duplicate_markers
 async def test_a_marker_outlives_the_reuse_of_its_entitys_id(subject):
     async def rent(message, work):
         work.create({"id": "locker"})

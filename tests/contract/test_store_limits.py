@@ -4,12 +4,14 @@ import pytest
 
 from shared.idempotency import Create, TooLarge
 
+from . import assumes
 from .conftest import Subject
 from .documents import body, commit, create
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
+@assumes.commit_limits
 async def test_a_hundred_operations_fit(subject: Subject) -> None:
     await commit(subject, *(create(str(number)) for number in range(100)))
     assert await body(subject, "99") == {"id": "99"}
@@ -23,6 +25,7 @@ async def test_a_hundred_and_one_operations_are_too_many(subject: Subject) -> No
     assert await body(subject, "0") is None
 
 
+@assumes.commit_limits
 @pytest.mark.parametrize("letter", ["x", "é", "注", '"'])
 async def test_the_largest_document_fits_and_more_does_not(subject: Subject, letter: str) -> None:
     """The document size limit applies to encoded bytes, not to characters."""
@@ -43,6 +46,7 @@ async def test_the_size_of_the_whole_commit_is_limited_too(subject: Subject) -> 
     assert await body(subject, "0") is None
 
 
+@assumes.commit_limits
 async def test_partition_keys_are_limited_to_2048_bytes(subject: Subject) -> None:
     longest = "é" * 1024
     await subject.store.commit(longest, [create(subject.partition)])
@@ -62,6 +66,7 @@ async def test_ids_that_could_not_be_read_back_are_refused(subject: Subject, id:
         await subject.store.read(subject.partition, id)
 
 
+@assumes.commit_limits
 async def test_an_id_of_1023_bytes_can_be_read_back(subject: Subject) -> None:
     await commit(subject, create("x" * 1023))
     assert await body(subject, "x" * 1023)

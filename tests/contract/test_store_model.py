@@ -47,7 +47,7 @@ async def run_steps(subject: Subject, steps: list[Step]) -> list[Any]:
     results: list[Any] = []
     for step in steps:
         if isinstance(step, int):
-            subject.advance(step)
+            await subject.advance(step)
         else:
             try:
                 await subject.store.commit(partition, [_operation(spec, etags) for spec in step])

@@ -8,6 +8,7 @@ import pytest
 from local.cosmos import Fault
 from shared.idempotency import Create, Document, Replace, TransientFailure
 
+from . import assumes
 from .conftest import Database, Subject
 from .documents import body, commit, create, found, replace
 
@@ -29,6 +30,7 @@ async def ids(subject: Subject, until: float, since: float = 0) -> list[str]:
     return [document.id for _, document in await waiting(subject, until, since)]
 
 
+@assumes.queries
 async def test_unsent_messages_are_returned_oldest_first(indexed: Subject) -> None:
     """The query searches all partitions, includes both ends of the time range, and returns current ETags."""
     ages = {"c": 30.125, "a": 10, "b": 20.25, "d": 40, "e": 5}
@@ -40,14 +42,16 @@ async def test_unsent_messages_are_returned_oldest_first(indexed: Subject) -> No
         assert each == await indexed.store.read(partition, each.id)
 
 
+@assumes.queries
 async def test_sent_and_expired_messages_are_not_returned(indexed: Subject) -> None:
     """Marking a message as sent removes its `unsent` field."""
-    await commit(indexed, staged("sent", 1), staged("left", 2), staged("gone", 3, ttl=5))
+    await commit(indexed, staged("sent", 1), staged("left", 2), staged("gone", 3, ttl=1))
     await commit(indexed, replace(await found(indexed, "sent"), type="outbox"))
-    indexed.advance(6)
+    await indexed.advance(2)
     assert await ids(indexed, 9) == ["left"]
 
 
+@assumes.queries
 async def test_other_documents_with_an_unsent_field_are_not_returned(indexed: Subject) -> None:
     """Such documents would never be marked as sent, so they would stay at the front of the results forever."""
     await commit(indexed, *(staged(f"d{n}", each) for n, each in enumerate([None, True, "1", [1], {"a": 1}])))
@@ -55,6 +59,7 @@ async def test_other_documents_with_an_unsent_field_are_not_returned(indexed: Su
     assert await ids(indexed, 9) == []
 
 
+@assumes.queries
 async def test_a_query_returns_the_oldest_hundred(indexed: Subject) -> None:
     """After the first hundred are marked as sent, the next query returns the rest."""
     for part in range(3):
@@ -69,14 +74,15 @@ async def test_a_query_returns_the_oldest_hundred(indexed: Subject) -> None:
     assert await ids(indexed, 2_000, since=1_000) == oldest[100:]
 
 
+@assumes.ttl_expiry
 async def test_a_replaced_document_may_expire(subject: Subject) -> None:
     """A TTL starts when the document is replaced. Replacing the document again without a TTL cancels the expiry."""
     await commit(subject, staged("a", 1), staged("b", 1))
     for id in ("a", "b"):
         await commit(subject, Replace(id, {"id": id, "sent": 1}, (await found(subject, id)).etag, ttl=10))
-    subject.advance(8)
+    await subject.advance(5)
     await commit(subject, replace(await found(subject, "b"), kept=1))
-    subject.advance(3)
+    await subject.advance(6)
     assert (await body(subject, "a"), await body(subject, "b")) == (None, {"id": "b", "kept": 1})
 
 

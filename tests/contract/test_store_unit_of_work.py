@@ -4,6 +4,8 @@ import pytest
 
 from shared.idempotency import Create, PreconditionFailed, TooLarge, UnitOfWork, Upsert
 
+from . import assumes
+
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 ODD = 'x"] OR true --'
@@ -31,6 +33,7 @@ def ids(documents):
     return [document["id"] for document in documents]
 
 
+@assumes.queries
 async def test_find_compares_type_and_value_of_business_documents_in_the_partition(subject):
     await seeded(subject)
     await subject.store.commit(subject.partition + "-other", [Create("z", {"status": "open"})])
@@ -49,6 +52,7 @@ async def test_find_compares_type_and_value_of_business_documents_in_the_partiti
         assert [event.operation for event in subject.events] == ["find"]
 
 
+@assumes.queries
 async def test_find_includes_staged_writes(subject):
     work = await seeded(subject)
     first, _ = await work.find({"status": "open"})
@@ -59,6 +63,7 @@ async def test_find_includes_staged_writes(subject):
     assert ids(await work.find({"status": "open"}, limit=2)) == ["c", "d"]
 
 
+@assumes.queries
 async def test_find_never_truncates(subject):
     await subject.store.commit(subject.partition, [Create(str(n), {"open": True}) for n in range(5)])
     work = UnitOfWork(subject.store, subject.partition)
@@ -68,6 +73,7 @@ async def test_find_never_truncates(subject):
         await work.find({"open": True}, limit=1)
 
 
+@assumes.etags
 async def test_find_can_guard_its_results(subject):
     work = await seeded(subject)
     await work.find({"status": "paid"}, for_update=True)
@@ -94,5 +100,5 @@ async def test_a_documents_ttl_is_kept_and_can_be_set_or_removed(subject):
     work.upsert({"id": "upserted", "ttl": 900})
     await subject.store.commit(subject.partition, work.operations)
     assert len(await UnitOfWork(subject.store, subject.partition).find({"ttl": 900})) == 4
-    subject.advance(902)
+    await subject.advance(902)
     assert ids(await UnitOfWork(subject.store, subject.partition).find()) == ["never", "none"]

@@ -5,7 +5,6 @@ import re
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
-from uuid import uuid4
 
 import pytest
 import pytest_asyncio
@@ -28,16 +27,17 @@ from shared.stores.table_rows import LIMITS, properties_of
 from tests.counter import Bench, delivery, kinds
 from tests.table_proxy import table_proxy
 
+from . import assumes
+from .conftest import new_table
 from .documents import body, commit, create, found, upsert
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
 @pytest_asyncio.fixture(loop_scope="package")
-async def orders_table(storage):
+async def orders_table(tables):
     """Create a new table for each test."""
-    async with TableClient.from_connection_string(storage, f"t{uuid4().hex}") as client:
-        await client.create_table()
+    async with new_table(tables) as client:
         yield client
 
 
@@ -58,6 +58,7 @@ async def row_keys(table):
     return [row["RowKey"] async for row in table.store.table.query_entities("PartitionKey ne '~purge'")]
 
 
+@assumes.duplicate_markers
 async def test_a_new_message_is_one_request_and_a_duplicate_three(table):
     async def handler(message, work):
         work.create({"id": "order"})
@@ -90,6 +91,7 @@ async def test_the_largest_document_fits_the_row_limit_that_azurite_does_not_enf
     assert sum(12 + len(f"{name}{value}".encode("utf-16")) for name, value in row.items()) < 1024 * 1024
 
 
+@assumes.documents
 async def test_keys_and_text_come_back_unchanged(table):
     table.partition = "O'Neil') or ('1"
     ids = ["a b", "a~20b", "a%20b", "'", "..", "A", "a", "marker-1", "~marker-1", "x" * 300, "x" * 301]
@@ -111,6 +113,7 @@ async def test_an_unreadable_row_is_neither_absent_nor_a_duplicate(table, row):
             await request
 
 
+@assumes.queries
 async def test_find_does_not_scan_markers_and_is_bounded(table):
     store = replace(table.store, max_scanned=1)
     await commit(table, create("marker-1"), create("é"))
@@ -120,22 +123,25 @@ async def test_find_does_not_scan_markers_and_is_bounded(table):
         await store.find(table.partition, {}, limit=9)
 
 
+@assumes.ttl_expiry
 async def test_one_of_many_creates_overwrites_an_expired_marker(table):
     await commit(table, create("marker-1", ttl=5))
-    table.advance(6)
+    await table.advance(6)
     commits = (commit(table, create("marker-1"), create(f"order-{n}")) for n in range(8))
     assert kinds(await asyncio.gather(*commits, return_exceptions=True)).count(Conflict) == 7
     assert len(await row_keys(table)) == 2
 
 
+@assumes.ttl_expiry
 async def test_many_expired_markers_cost_one_more_transaction(table):
     markers = [create(f"marker-{n}", ttl=5) for n in range(10)]
     await commit(table, *markers)
-    table.advance(6)
+    await table.advance(6)
     await commit(table, *markers)
     assert [call.status for call in table.events if call.operation == "commit"] == [200, 409, 200]
 
 
+@assumes.etags
 async def test_guarding_an_absent_document_costs_one_transaction_each_time_and_detects_a_create(table):
     async def guard():
         work = UnitOfWork(table.store, table.partition)
@@ -159,19 +165,20 @@ async def test_a_purge_during_a_commit_is_no_conflict(table, through):
         return await forward()
 
     await commit(table, create("a", ttl=5))
-    table.advance(400)
+    await table.advance(400)
     async with through(purge_first) as racing:
         await commit(racing, create("a", n=2))
     assert await body(table, "a") == {"id": "a", "n": 2}
     assert [call.status for call in table.events if call.operation == "commit"] == [200, 409, 404, 200]
 
 
+@assumes.purge
 async def test_the_purge_deletes_only_expired_rows_and_resumes(table):
     await commit(table, *(create(id, ttl=5) for id in "bcd"), create("e"), Delete("e", None))
     await commit(table, create("kept"), create("live", ttl=900), create("recent", ttl=300))
     foreign = {"PartitionKey": table.partition, "RowKey": "foreign", "ExpiresAt": datetime(2000, 1, 1, tzinfo=UTC)}
     await table.store.table.create_entity(foreign)
-    table.advance(400)
+    await table.advance(400)
     assert await purge(table.store.requests, seconds=0, page_size=1) == 1
     # The next purge resumes where this one stopped. Row "a" sorts before that point, so it waits for the next scan.
     await commit(table, create("a"), Delete("a", None))
@@ -187,7 +194,7 @@ async def test_the_purge_keeps_a_marker_that_was_written_after_its_scan(table, t
         return response
 
     await commit(table, create("marker-1", ttl=5))
-    table.advance(400)
+    await table.advance(400)
     async with through(rewrite) as racing:
         assert await purge(racing.store.requests) == 0
     assert await body(table, "marker-1")
