@@ -63,7 +63,7 @@ def _properties(_context: click.Context, _parameter: click.Parameter, pairs: tup
 @common_options
 @click.pass_obj
 def command(
-    invocation: Invocation, entity: str, file: bytes, times: int, wait: int, bypass_detection: bool, **fields: Any
+    invocation: Invocation, /, entity: str, file: bytes, times: int, wait: int, bypass_detection: bool, **fields: Any
 ) -> ExitCode | None:
     """Send FILE or standard input, unchanged and up to 1 MiB, to a queue, topic or event hub.
 

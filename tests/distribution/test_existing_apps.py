@@ -46,7 +46,7 @@ def test_a_service_bus_blueprint_on_a_plain_app_gets_every_copy(environment, tmp
         app.send_and_kill_worker("book --id b", {"cents": 7})
         app.dev.until("stays locked")
         app.expire_service_bus_locks()
-        app.dev.until("book: succeeded")
+        app.dev.until("archived: booked b")
         with closing(sqlite3.connect(app.folder / "ledger.db")) as database:
             assert database.execute("SELECT * FROM deposits").fetchall() == [("a", 5), ("a", 5), ("b", 7)]
         app.send("receipts", "by hand")

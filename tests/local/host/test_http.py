@@ -89,6 +89,7 @@ async def test_the_status_page_counts_what_is_in_flight(make_app: Callable[[str]
             "functions": [{"name": name, "trigger": "httpTrigger"} for name in ("echo", "broken", "leave", "hang")],
             "in_flight": 1,
             "error": None,
+            "skipped": {},
         }
         host.kill_worker()
         assert (await hanging).status == 502

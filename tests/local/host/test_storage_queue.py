@@ -43,6 +43,13 @@ async def work(m: func.QueueMessage) -> str:
 def unwritable(m: func.QueueMessage) -> str:
     return "lost"
 
+@app.queue_trigger("m", "parameters", "Own")
+@app.queue_output("out", "set-values", "Own")
+def sets(m: func.QueueMessage, out: func.Out[str]) -> None:
+    out.set(f"attempt {m.dequeue_count}")
+    if m.dequeue_count == 1:
+        raise ValueError("after the output was set")
+
 @app.queue_trigger("m", "blobs", "Own")
 @app.blob_output("$return", "copies/{rand-guid}", "Own")
 def copy(m: func.QueueMessage) -> str:
@@ -119,7 +126,7 @@ async def queues(storage, tmp_path_factory):
     settings = {"AzureWebJobsOwn": storage, "WORK__QUEUE": "Work"}
     settings |= {"AzureWebJobs.switched_off.Disabled": "true", "AzureWebJobs_hidden_Disabled": "1"}
     async with QueueServiceClient.from_connection_string(storage) as service:
-        for name in ("work", "unwritable", "blobs", "idle"):
+        for name in ("work", "unwritable", "parameters", "blobs", "idle"):
             await service.create_queue(name)
         async with FunctionsHost.running(folder, settings) as host:
             yield Stage(host, service, folder)
@@ -196,6 +203,12 @@ async def test_an_output_is_encoded_and_an_array_becomes_several_messages(queues
     await queues.send(f"return{value}")
     await queues.drained()
     assert [base64.b64decode(each) for each in await queues.take("results")] == bodies
+
+
+async def test_an_out_parameter_is_written_only_when_the_function_returns(queues):
+    await queues.send("any", "parameters")
+    await queues.drained("parameters")
+    assert [base64.b64decode(each) for each in await queues.take("set-values")] == [b"attempt 2"]
 
 
 async def test_an_output_that_cannot_be_written_fails_the_invocation(queues, caplog):
