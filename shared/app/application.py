@@ -2,6 +2,7 @@
 
 import logging
 import os
+import threading
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from pathlib import Path
@@ -15,9 +16,11 @@ from .classic_worker import supply_settlement
 from .declarations import Declarations
 from .decorators import ConsumerApi
 from .discovery import GENERATED, default_topology_file, given_topology_file, read_topology
-from .errors import DeclarationError
+from .errors import DeclarationError, SettingsError
 from .host_rules import host_problems
 from .old_topology import old_file_conflict
+from .once.bindings import connect
+from .once.runner import BackgroundRunner, Runner
 from .runtime import Runtime
 from .settings import Connections, Service
 from .topology import Topology
@@ -26,13 +29,15 @@ from .triggers import functions_for
 from .validation import SDK_DECORATOR, check_distinct
 
 _logger = logging.getLogger("idempotency.app")
+_STARTING = threading.Lock()
 
 
 class _Registry(ConsumerApi):
-    declarations: Declarations
     _function_builders: list[FunctionBuilder]
     _closed_reason: str | None = None
     """The error message to raise if a consumer is declared too late, such as after start-up. None until then."""
+    _parent: "_Registry | None" = None
+    _runner: BackgroundRunner | None = None
 
     def _configure(
         self,
@@ -74,9 +79,23 @@ class _Registry(ConsumerApi):
         if isinstance(function_container, IdempotentBlueprint):
             self._declare(function_container.declarations)
             function_container._closed_reason = _ALREADY_REGISTERED
+            function_container._parent = self
         self._function_builders.extend(function_container._function_builders.copy())
 
     register_blueprint = register_functions
+
+    def _once_runner(self, name: str) -> Runner:
+        if self._parent:
+            return self._parent._once_runner(name)
+        with _STARTING:
+            if self._runner is None or name not in self._runner.runtime.declarations.once:
+                connection = self.declarations.connections.storage
+                if not any(each.casefold().partition("__")[0] == connection.casefold() for each in os.environ):
+                    raise SettingsError(
+                        f"@app.once needs the setting {connection}. In a test, use Harness(app).call(function, ...)."
+                    )
+                self._runner = BackgroundRunner(Runtime(self.declarations, os.environ))
+            return self._runner
 
     def _validate_type(self, func: Any) -> FunctionBuilder:
         """Refuse a consumer's handler. Every decorator of the SDK passes its function through this method."""
@@ -90,6 +109,8 @@ class _Registry(ConsumerApi):
             raise DeclarationError(self._closed_reason)
         merged = self.declarations.merged(addition)
         check_distinct(merged.consumers.values())
+        for name in merged.once.keys() & merged.consumers.keys():
+            raise DeclarationError(f"A consumer and a `once` function are both named {name!r}. Rename the new one.")
         self._check(merged)
         self.declarations = merged
 
@@ -111,11 +132,13 @@ class _Registry(ConsumerApi):
         if conflict := old_file_conflict(declarations):
             _logger.warning("%s", conflict)
         report_topology(self.runtime)
+        own = self._function_builders.copy() if declarations.once else []
+        connect(declarations.once.values(), own, self.runtime.mistakes)
         functions = functions_for(self.runtime, qualify_timers=qualify_timers)
         for problem in host_problems(self, os.environ):
             self.runtime.mistakes.report(str(problem))
         supply_settlement(functions)
-        GENERATED.update(dict.fromkeys(functions, declarations))
+        GENERATED.update(dict.fromkeys([*functions, *own], declarations))
         return functions
 
 

@@ -19,6 +19,7 @@ from .declarations import Declarations
 from .errors import SettingsError
 from .handles import Container, Table
 from .names import resolve
+from .once.declaration import DEFAULT_TABLE
 from .partitioning import stores_library_documents
 from .settings import (
     ConnectionSettings,
@@ -107,7 +108,13 @@ class AzureClients:
 
         clients = self.storage(table=self.resolve(table.name))
         self._opened.push_async_callback(clients.close)
-        return TableStore(table=clients.table, partition_property=table.partition_property, hook=hook, clock=clock)
+        return TableStore(
+            table=clients.table,
+            partition_property=table.partition_property,
+            hook=hook,
+            clock=clock,
+            creates_table=table == DEFAULT_TABLE,
+        )
 
     def storage(
         self, container: str = storage_account.CONTAINER, table: str = storage_account.TABLE

@@ -13,6 +13,8 @@ import azure.functions as func
 from ..idempotency import Body, Destination, DestinationKind, Effect, Json
 from .errors import DeclarationError
 from .handles import Container, Setting, Table
+from .once.declaration import DEFAULT_TABLE
+from .once.protected import Protected
 from .settings import Connections, Service
 from .topology import Topology
 from .topology_merge import TopologyMerge
@@ -149,6 +151,8 @@ class Declarations:
     settings: Mapping[str, Setting] = field(default_factory=dict)
     endpoints: Mapping[str, Endpoint] = field(default_factory=dict)
     """The built-in endpoints, keyed by function name (`health` or `openapi`)."""
+    once: Mapping[str, Protected] = field(default_factory=dict)
+    """The functions that are protected with `once`, by name."""
     hand_wired: Callable[..., Iterable[Any]] | None = None
     """For an app written for version 0.1, the function that builds its consumers without decorators.
 
@@ -171,6 +175,7 @@ class Declarations:
             resources=_union("resource", self.resources, other.resources, "Give one of them another name=."),
             settings=_union("setting", self.settings, other.settings),
             endpoints=_union("endpoint", self.endpoints, other.endpoints, "Remove one of them."),
+            once=_union("function", self.once, other.once, "Give one of them another name in @app.once."),
         )
 
     @property
@@ -186,7 +191,7 @@ class Declarations:
         kinds |= {destination.kind for each in self.consumers.values() for destination in each.publishes}
         used = {
             Service.COSMOS: self.containers.keys() - self.tables.keys(),
-            Service.STORAGE: triggers & _PARKING_TRIGGERS or self.tables,
+            Service.STORAGE: triggers & _PARKING_TRIGGERS or self.tables or self.once,
             Service.SERVICE_BUS: kinds & {DestinationKind.QUEUE, DestinationKind.TOPIC},
             Service.EVENT_HUBS: DestinationKind.EVENT_HUB in kinds,
         }
@@ -215,7 +220,8 @@ class Declarations:
         configured = self.configured or Topology()
         merge = TopologyMerge(replace(configured, database="") if self.database else configured, self.database)
         for container in self.containers.values():
-            merge.container(container, container.indexed)
+            if container != DEFAULT_TABLE:
+                merge.container(container, container.indexed)
         for entity in self.entities.values():
             merge.entity(entity.kind, entity.name, entity.requires_session or None)
         for each in self.consumers.values():

@@ -2,19 +2,27 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Protocol, Unpack
+from datetime import timedelta
+from functools import partial
+from typing import Any, Literal, Protocol, Unpack
 
 import azure.functions as func
+from azure.functions.decorators.function_app import FunctionBuilder
 from pydantic import BaseModel
 
 from ..idempotency import Body, DestinationKind, WhenRefused
 from ..idempotency.partition_key import PartitionKey
 from .declarations import ROUTE_PARAMETER, Declarations, Endpoint, ResourceDeclaration, Trigger
-from .errors import DeclarationError
+from .errors import DeclarationError, require
 from .handles import Container, Dependency, Entity, Setting, Table
+from .once.declaration import DEFAULT_TABLE, OnceDeclaration
+from .once.protected import ATTRIBUTE, Protected
+from .once.runner import Runner
 from .options import EventHubOptions, HttpOptions, QueueOptions, SubscriptionOptions, TimerOptions, WebhookOptions
 from .resources import document_reader, is_document_id, projection
 from .validation import declare
+
+_TWICE = "A consumer's handler is already idempotent. Remove @app.once."
 
 
 class Decorator(Protocol):
@@ -29,8 +37,13 @@ class ConsumerApi(ABC):
     An invalid declaration raises `DeclarationError`.
     """
 
+    declarations: Declarations
+
     @abstractmethod
     def _declare(self, addition: Declarations) -> None: ...
+
+    @abstractmethod
+    def _once_runner(self, name: str) -> Runner: ...
 
     def container(self, name: str, *, partition_key: str | Sequence[str], indexed: Sequence[str] = ()) -> Container:
         """Declare a Cosmos DB container for business documents and their deduplication markers.
@@ -149,6 +162,59 @@ class ConsumerApi(ABC):
         """Run a handler on an NCRONTAB schedule. Each scheduled time, passed as an `Occurrence`, is processed once."""
         return self._consumer(Trigger.TIMER, schedule, "", options)
 
+    def once(
+        self,
+        name: str,
+        *,
+        identity: Callable[[Any], object],
+        fingerprint: Callable[[Any], object] | None = None,
+        in_doubt: Literal["repeat", "stop"] = "repeat",
+        outputs: Literal["repeat", "skip"] = "repeat",
+        container: Container = DEFAULT_TABLE,
+        retention: timedelta = timedelta(days=28),
+        wait: timedelta = timedelta(minutes=4),
+    ) -> Decorator:
+        """Run any function once for each identity. A copy gets the recorded result, and a concurrent copy waits for it.
+
+        This is not atomic: if the worker crashes while the function runs, part of the work may have been done.
+
+        * `name`: part of the key. It must be unique in the storage account, and must not change.
+        * `identity`: returns the id from the trigger's argument, or from the first argument of a helper function.
+        * `fingerprint`: returns the content that a copy must repeat. A reused id with other content is then parked.
+        * `in_doubt`: whether the work is repeated after a crash, or the key is stopped until an operator decides.
+        * `outputs`: whether a copy sets the output bindings to their recorded values again.
+        * `container`: where the keys are kept. The default is a table in the app's storage account.
+        * `retention`: how long a finished key is kept.
+        * `wait`: how long a call waits for a concurrent copy or for the store, before it raises `TransientFailure`.
+        """
+
+        def protect(target: Any, /) -> Any:
+            # Above an SDK decorator, the function inside its builder is the one that the worker calls.
+            built = target._function if isinstance(target, FunctionBuilder) else None
+            function = built.get_user_function() if built else target
+            try:
+                require(all(function is not each.handler for each in self.declarations.consumers.values()), _TWICE)
+                declaration = OnceDeclaration(
+                    name=name,
+                    function=function,
+                    identity=identity,
+                    fingerprint=fingerprint,
+                    in_doubt=in_doubt,
+                    outputs=outputs,
+                    container=container,
+                    retention=retention,
+                    wait=wait,
+                )
+            except DeclarationError as error:
+                raise DeclarationError(f"{getattr(function, '__name__', 'once')}: {error}") from None
+            protected = Protected(declaration, partial(self._once_runner, name))
+            self._declare(Declarations(once={name: protected}, containers={container.name: container}))
+            if built:
+                built._func = protected.wrapper
+            return target if built else protected.wrapper
+
+        return protect
+
     def resource(
         self,
         route: str,
@@ -217,6 +283,7 @@ class ConsumerApi(ABC):
 
         def register[H: Callable[..., Any]](handler: H, /) -> H:
             try:
+                require(not hasattr(handler, ATTRIBUTE), _TWICE)
                 consumer = declare(trigger, source, group, handler, given)
             except DeclarationError as error:
                 raise DeclarationError(f"{getattr(handler, '__name__', 'handler')}: {error}") from error.__cause__

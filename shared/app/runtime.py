@@ -9,8 +9,19 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
-from ..idempotency import Clock, Destination, Hook, IdempotentConsumer, SystemClock, TransientFailure, reconcile
+from ..idempotency import (
+    Clock,
+    Destination,
+    Hook,
+    IdempotentConsumer,
+    InboxMarker,
+    Parked,
+    SystemClock,
+    TransientFailure,
+    reconcile,
+)
 from ..idempotency.mistakes import LikelyMistake, Mistakes
+from ..idempotency.once import Once
 from ..idempotency.partition_key import PartitionKey
 from ..parking.table import TableParkingLot
 from ..relay.outlet import Outlet
@@ -19,7 +30,7 @@ from ..relay.sender import Sender
 from ..stores.late import LateStore, SearchedStore
 from ..telemetry import Telemetry
 from ..transports.http_resource import HttpResource
-from ..transports.parking import ParkingLot
+from ..transports.parking import ParkedEvent, ParkingLot
 from ..transports.service_bus import QueueConsumer, Subscribed, SubscriptionConsumer
 from .clients import AzureClients
 from .consumers import Consumer, ConsumerFactory, Declared
@@ -30,6 +41,7 @@ from .errors import DeclarationError, SettingsError
 from .handles import Container, Dependency, Table
 from .host_settings import invocation_limit
 from .names import resolve, resolved_topology
+from .once.declaration import OnceDeclaration
 from .renaming import unread_queues
 from .resources import ModelReader
 from .round_trip import problems_of, problems_of_class
@@ -139,6 +151,24 @@ class Runtime:
             table = self.declarations.tables[name]
             self._tables[name] = self.clients.open_table(table, self._hook, self._adapters.clock)
         return self._tables[name]
+
+    def once(self, declaration: OnceDeclaration) -> Once:
+        """Return the keys of a function that is protected with `once`."""
+        return Once(
+            name=declaration.name,
+            store=self.stores[declaration.container.name],
+            placement=InboxMarker(declaration.retention_window),
+            wait=declaration.wait.total_seconds(),
+            stop_in_doubt=declaration.in_doubt == "stop",
+            clock=self._adapters.clock,
+            random=self._adapters.random,
+            hook=self._hook,
+        )
+
+    async def park(self, event: ParkedEvent) -> None:
+        """Save a message that a `once` function has rejected. Raises `TransientFailure`."""
+        if await self.parking.park(event):
+            self._hook(Parked(consumer=event.consumer, delivery=event.delivery, reason=event.reason))
 
     def container_of(self, declared: Declared) -> str:
         """Return the name of a consumer's container."""

@@ -5,6 +5,7 @@ of its bindings: no `functools.wraps`, no defaults, and `typing.List` instead of
 """
 
 import json
+import re
 import typing
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
@@ -57,7 +58,8 @@ def functions_for(runtime: Runtime, *, qualify_timers: bool = False) -> list[Fun
         if users:
             functions.job(f"{name}_{users[0].function_name}" if qualify_timers else name, schedule, job)
     if declarations.tables:
-        owner, *_ = *(each.function_name for each in consumers), *declarations.resources, *declarations.tables
+        names = *(each.function_name for each in consumers), *declarations.resources, *declarations.once
+        owner = re.sub(r"[^\w-]", "_", (*names, *declarations.tables)[0])
         functions.job(f"purge_tables_{owner}" if qualify_timers else "purge_tables", PURGE_SCHEDULE, runtime.purge)
     if endpoint := declarations.endpoints.get("health"):
         functions.health(endpoint)

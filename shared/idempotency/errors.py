@@ -10,6 +10,7 @@ Any other exception is unexpected. The message is retried, and then rejected as 
 """
 
 from enum import StrEnum
+from typing import Any
 
 
 class Reason(StrEnum):
@@ -203,6 +204,9 @@ class CommitConflict(Exception):
         super().__init__(message)
         self.index = index
         self.bookmark = bookmark
+
+    found: Any = None
+    """The conflicting `Document`, if the store has read it anyway. This saves the caller a request."""
 
 
 class Conflict(CommitConflict):

@@ -51,7 +51,7 @@ class TableStore(Unindexed):
     """
 
     table: TableClient
-    """The client for the table, which must already exist. The caller closes the client."""
+    """The client for the table. The caller closes the client."""
     partition_property: str
     """The partition key path, such as `orderId`. The store sets this field in every document."""
     clock: Clock = field(default_factory=SystemClock)
@@ -62,6 +62,8 @@ class TableStore(Unindexed):
     """The request timeout in seconds, which is twice the service's time limit for one page of a query."""
     max_scanned: int = 10_000
     """The most documents that one call of `find` may read while it searches a partition for matches."""
+    creates_table: bool = False
+    """Whether the first write creates the table if it is missing."""
     _expired: dict[Place, str] = field(init=False, repr=False, compare=False, default_factory=dict)
     """The ETags of expired rows that reads have found. With the ETag, a create can overwrite such a row in one request.
 
@@ -73,7 +75,7 @@ class TableStore(Unindexed):
     @property
     def requests(self) -> TableRequests:
         """Direct access to the table's rows, for deleting expired rows and for the operator commands."""
-        return TableRequests(self.table, self.clock, self.hook, self.timeout)
+        return TableRequests(self.table, self.clock, self.hook, self.timeout, self.creates_table)
 
     def partition_key(self, partition: str) -> str:
         """Encode a partition key value as it is stored in the table's `PartitionKey` column."""

@@ -9,7 +9,7 @@ from itertools import batched
 from typing import Any
 
 from azure.core import MatchConditions
-from azure.core.exceptions import ClientAuthenticationError
+from azure.core.exceptions import ClientAuthenticationError, ResourceExistsError, ResourceNotFoundError
 from azure.data.tables import TableEntity
 from azure.data.tables.aio import TableClient
 
@@ -40,6 +40,10 @@ _REMEDIES = {
 }
 
 
+class _NoTable(Exception):
+    pass
+
+
 class RowMismatch(Exception):
     """A request's condition failed because a row exists, is missing or has changed. Nothing was written."""
 
@@ -61,9 +65,11 @@ class TableRequests:
     clock: Clock
     hook: Hook
     timeout: float
+    creates_table: bool = False
+    """Whether a missing table counts as empty, and is created by the first write."""
 
     async def get(self, operation: str, partition_key: str, row_key: str) -> Row | None:
-        with suppress(RowMismatch):
+        with suppress(RowMismatch, _NoTable):
             async with self._request(operation):
                 return _row(await self.client.get_entity(partition_key, row_key))
         return None
@@ -74,15 +80,37 @@ class TableRequests:
         Raises `RowMismatch` if a condition fails, `TooLarge` if a size limit is exceeded, and `Doubtful` if it is
         unknown whether the transaction was committed.
         """
+        with suppress(_NoTable):
+            return await self._submit(operation, actions)
+        async with self._request("create table"):
+            with suppress(ResourceExistsError):  # Another worker was first, or the table is still being deleted.
+                await self.client.create_table()
+        with suppress(_NoTable):
+            return await self._submit(operation, actions)
+        raise TransientFailure(f"Table {self.client.table_name} is being deleted, and will then be created again.")
+
+    async def _submit(self, operation: str, actions: Sequence[Any]) -> list[str]:
         async with self._request(operation, writes=True):
+            if self.creates_table and [action[0] for action in actions] == ["create"]:
+                return [await self._insert(actions[0][1])]
             # The SDK's retries are off, because a retried transaction could conflict with its own first attempt.
             results = await self.client.submit_transaction(actions, retry_total=0)
             return [result.get("etag", "") for result, _ in zip(results, actions, strict=True)]
 
+    async def _insert(self, row: Mapping[str, Any]) -> str:
+        """Insert without a transaction, because Azurite never responds to a transaction on a missing table."""
+        try:
+            return str((await self.client.create_entity(row, retry_total=0))["etag"])
+        except (ResourceExistsError, ResourceNotFoundError) as error:
+            # This SDK method omits the error code. The store reads an existing row, which confirms the conflict.
+            code = "EntityAlreadyExists" if isinstance(error, ResourceExistsError) else "TableNotFound"
+            error.error_code = code  # type: ignore[union-attr]
+            raise
+
     async def delete(self, operation: str, row: Row) -> bool:
         """Delete a row unless it has changed, and return whether it is gone."""
         keys = row.properties["PartitionKey"], row.properties["RowKey"]
-        with suppress(RowMismatch):
+        with suppress(RowMismatch, _NoTable):
             async with self._request(operation):
                 await self.client.delete_entity(*keys, etag=row.etag, match_condition=MatchConditions.IfNotModified)
             return True
@@ -95,8 +123,10 @@ class TableRequests:
         query: Any = self.client.query_entities(where, results_per_page=size, **options)
         pages = query.by_page(continuation_token=start)
         while True:
-            async with self._request(operation):
-                rows = [_row(entity) async for entity in await anext(pages)]
+            rows = []
+            with suppress(_NoTable):
+                async with self._request(operation):
+                    rows = [_row(entity) async for entity in await anext(pages)]
             yield rows, pages.continuation_token
             if not pages.continuation_token:
                 return
@@ -113,6 +143,8 @@ class TableRequests:
             status = HTTPStatus.UNAUTHORIZED.value if denied else getattr(error, "status_code", None) or 0
             code = getattr(error, "error_code", None) or type(error).__name__
             code = getattr(code, "value", code)
+            if code == "TableNotFound" and self.creates_table:
+                raise _NoTable from error
             if code in _ROW_CODES:
                 raise RowMismatch(getattr(error, "index", 0), exists=status == HTTPStatus.CONFLICT) from error
             if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE or code in _SIZE_CODES:

@@ -48,7 +48,9 @@ class Write:
         """Raise `CommitConflict` if the stored row does not meet this write's precondition, such as its ETag."""
         document = row.document(now) if row else None
         if not _allowed(self.first, document.etag if document else None):
-            raise conflict(self.index, self.first)
+            error = conflict(self.index, self.first)
+            error.found = document
+            raise error
 
 
 def fold(

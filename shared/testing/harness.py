@@ -1,10 +1,14 @@
 """Defines `Harness`, which runs an app in memory, one test scenario at a time."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+import inspect
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, TypedDict, Unpack
 
+from ..app import declarations_of
+from ..app.once.bindings import connect
+from ..app.once.runner import RUNNER
 from ..idempotency import Outcome, Property, Rejected, TransientFailure
 from .calls import Invocation, from_user_code
 from .duplicate_detection import ADVICE, DuplicateDetection
@@ -69,6 +73,7 @@ class Harness:
         """
         fakes = FakeEffects(effects or {}, real=real_effects)
         self._sandbox = Sandbox(app, fakes, dependencies, settings, now)
+        self._app = app
         self._route = route
         self._mentioned: set[str] = set()
         self._detection = DuplicateDetection(self._sandbox.topology)
@@ -126,6 +131,21 @@ class Harness:
             await self.advance(due - self.now)
         (invocation,) = await self._submit(tick)
         return invocation.outcomes
+
+    async def call(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Call a `once` function, or a function that calls one, and return its result. The keys are kept in memory.
+
+        The function runs on the test's own thread and event loop. Replace whatever else it uses, as in any unit test.
+        """
+        builders = list.copy(getattr(self._app, "_function_builders", []))
+        connect(declarations_of(self._app).once.values(), builders, self._sandbox.mistakes)
+        self._mention_reports()
+        token = RUNNER.set(self._sandbox.once)
+        try:
+            result = function(*args, **kwargs)
+            return await result if inspect.isawaitable(result) else result
+        finally:
+            RUNNER.reset(token)
 
     async def advance(self, duration: timedelta) -> None:
         """Move the clock forward: markers and documents expire, and delayed messages arrive. Timers do not run.
@@ -209,15 +229,18 @@ class Harness:
             self._published += published
             accepted = list(filter(self._is_accepted, published))
             self._unrouted += accepted if self._route else []
-        for problem in self._sandbox.take_reports():
-            if problem not in self._mentioned and not self._sandbox.mistakes.strict:
-                self._mentioned.add(problem)
-                mention(problem)
+        self._mention_reports()
         invocations = [task.result() for task in tasks]
         for each in invocations:
             if each.error and not (each.response and isinstance(each.error, TransientFailure)):
                 raise from_user_code(each.error)
         return invocations
+
+    def _mention_reports(self) -> None:
+        for problem in self._sandbox.take_reports():
+            if problem not in self._mentioned and not self._sandbox.mistakes.strict:
+                self._mentioned.add(problem)
+                mention(problem)
 
     def _is_accepted(self, message: PublishedMessage) -> bool:
         if self._detection.accepts(message.destination, message.message_id, self.now, message):

@@ -13,6 +13,7 @@ from typing import Any
 
 from ..app import Adapters, Runtime, declarations_of
 from ..app.consumers import Consumer
+from ..app.once.runner import RUNNER
 from ..app.triggers import functions_for
 from ..idempotency import (
     DeliveryEnded,
@@ -31,6 +32,7 @@ from .calls import INVOCATION, Call, Gate, Invocation
 from .effects import FakeEffects
 from .loop import Loop, VirtualClock
 from .messages import PublishedMessage, RejectedMessage, Response
+from .once import MemoryRunner
 from .routing import Envelope, Router, known
 from .store import GatedStore, GatedTable
 from .threads import OneThreadAtATime
@@ -66,7 +68,7 @@ class Sandbox:
             raise ValueError("now= needs a time zone. Pass tzinfo=UTC.")
         if not all(isinstance(each, tuple | list) and len(each) == 3 for each in documents):
             raise TypeError("Each entry of documents= must be (container, partition, document).")
-        declarations = declarations_of(app)
+        self._declarations = declarations = declarations_of(app)
         consumers = declarations.consumers.values()
         self.destinations = {*declarations.entities, *(to.name for each in consumers for to in each.publishes)}
         self.effect_names = {effect.name for each in consumers for effect in each.effects}
@@ -111,6 +113,9 @@ class Sandbox:
         """Restore the initial documents, and clear everything recorded since, so that a new test run can start."""
         self.rejected: list[RejectedMessage] = []
         self._published: list[tuple[Invocation, PublishedMessage]] = []
+        self.once = (
+            MemoryRunner(self._declarations, self.clock, self.rejected.append) if self._declarations.once else None
+        )
         self._jitter.seed(0)
         self.loop.reset()
         self.effects.reset()
@@ -144,6 +149,7 @@ class Sandbox:
         Call this from a task on `self.loop`.
         """
         INVOCATION.set(invocation)
+        RUNNER.set(self.once)
         SIGNATURE_CLOCK.set(self._signature_clock)
         try:
             if envelope.target.trigger:

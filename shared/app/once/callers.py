@@ -1,0 +1,74 @@
+"""Finds the Azure functions that call a `once` helper, and keeps them from acknowledging an item that it has not run.
+
+A loop over a batch often logs each item's exception and continues. That would also swallow an outage of the store.
+"""
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from types import CodeType
+from typing import Any
+
+from ...idempotency import TransientFailure
+from .wrapping import wrap
+
+_GUARDED = "_idempotent_guarded"
+UNFINISHED: ContextVar[list[TransientFailure] | None] = ContextVar("idempotent_consumers.unfinished", default=None)
+"""The failures for which `once` did not run a function during the current invocation."""
+
+
+def guarded(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Make the function fail if a `once` call in it has given up, even if the function has caught that exception."""
+
+    def call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        with _raising_unfinished():
+            return function(*args, **kwargs)
+
+    async def call_async(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        with _raising_unfinished():
+            return await function(*args, **kwargs)
+
+    if getattr(function, _GUARDED, False):
+        return function
+    wrapper = wrap(function, call, call_async)
+    setattr(wrapper, _GUARDED, True)
+    return wrapper
+
+
+@contextmanager
+def _raising_unfinished() -> Iterator[None]:
+    failures: list[TransientFailure] = []
+    outer = UNFINISHED.get()
+    UNFINISHED.set(failures)
+    try:
+        yield
+    finally:
+        UNFINISHED.set(outer)
+    if failures:
+        raise failures[0]
+
+
+def refers_to(function: Callable[..., Any], target: Callable[..., Any]) -> bool:
+    """Whether the function's code names `target`, directly or through other functions that it names."""
+    found = [inspect.unwrap(function)]
+    for each in found:  # The list grows to hold every function of the app that can be reached.
+        if inspect.isfunction(each) and "site-packages" not in each.__code__.co_filename:
+            found += {inspect.unwrap(value) for value in _named_values(each) if inspect.isfunction(value)} - {*found}
+    return inspect.unwrap(target) in found
+
+
+def _named_values(function: Any) -> list[object]:
+    names = set(_names(function.__code__))
+    values = [function.__globals__[name] for name in names if name in function.__globals__]
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # The variable has no value yet.
+            values.append(cell.cell_contents)
+    return values + [inspect.getattr_static(value, name, None) for value in values for name in names]
+
+
+def _names(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names(constant)

@@ -1,0 +1,71 @@
+"""Validates and records the arguments of `@app.once`."""
+
+import inspect
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import timedelta
+from math import ceil
+from typing import Any, Literal
+
+from ...idempotency import RetentionWindow
+from ..errors import require
+from ..handles import Container, Table
+
+DEFAULT_TABLE = Table("OnceKeys", "/id")
+"""The table in the app's storage account that holds the keys by default. It is created on first use."""
+_NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,99}", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class OnceDeclaration:
+    """A function, together with the arguments of its `once` decorator."""
+
+    name: str
+    function: Callable[..., Any]
+    identity: Callable[[Any], object]
+    fingerprint: Callable[[Any], object] | None
+    in_doubt: Literal["repeat", "stop"]
+    outputs: Literal["repeat", "skip"]
+    container: Container
+    retention: timedelta
+    wait: timedelta
+
+    def __post_init__(self) -> None:
+        function = self.function
+        require(
+            isinstance(self.name, str) and _NAME.fullmatch(self.name),
+            'Name the work with up to 100 letters, digits, - . or _, as in @app.once("send-invoice", identity=...).',
+        )
+        require(callable(function), "Put @app.once on a function.")
+        require(
+            not (inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)),
+            "A generator does its work after it has returned, so `once` cannot protect it. Use an ordinary function.",
+        )
+        for option, given in {"identity": self.identity, "fingerprint": self.fingerprint or str}.items():
+            require(
+                callable(given) and not inspect.iscoroutinefunction(given),
+                f"Pass {option}= a function without `async`, such as lambda message: message.get_json()[...].",
+            )
+        require(self.in_doubt in ("repeat", "stop"), 'Pass in_doubt="repeat" or in_doubt="stop".')
+        require(self.outputs in ("repeat", "skip"), 'Pass outputs="repeat" or outputs="skip".')
+        require(isinstance(self.container, Container), "Pass container=app.container(name, partition_key=...).")
+        require(
+            isinstance(self.retention, timedelta) and timedelta() < self.retention <= timedelta(days=24_855),
+            "Pass retention= as a positive timedelta of at most 68 years.",
+        )
+        require(
+            isinstance(self.wait, timedelta) and self.wait >= timedelta(), "Pass wait= as a timedelta of zero or more."
+        )
+        require(self.first_parameter, "The function needs a parameter, from which identity= reads the key.")
+
+    @property
+    def first_parameter(self) -> str | None:
+        """The name of the first parameter, not counting a method's `self` or `cls`."""
+        parameters = inspect.signature(self.function).parameters.values()
+        named = (each.name for each in parameters if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD))
+        return next((name for name in named if name not in ("self", "cls")), None)
+
+    @property
+    def retention_window(self) -> RetentionWindow:
+        return RetentionWindow(ceil(self.retention.total_seconds()))

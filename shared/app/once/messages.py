@@ -1,0 +1,133 @@
+"""Reads a key, a fingerprint and the content to park from whatever a `once` function was called with."""
+
+import json
+import traceback
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import azure.functions as func
+
+from ...idempotency import DeduplicationKey, Delivery, Fingerprint, Malformed, NoStableKey, Rejected, Rejection
+from ...idempotency.once import NO_FINGERPRINT, SOURCE
+from ...idempotency.serialization import to_json
+from ...transports.parking import ParkedEvent, Position
+from .declaration import OnceDeclaration
+
+KEY_PROPERTY = "idempotency.key"
+"""The property of a parked message that holds the digest of its key."""
+_BROKER_FIELDS = ("content_type", "subject", "session_id", "partition_key", "correlation_id")
+
+
+def key_of(declaration: OnceDeclaration, message: object) -> DeduplicationKey:
+    """Raises a `Rejection` for any failure, because a retry would fail in the same way."""
+    try:
+        return DeduplicationKey.of(declaration.name, SOURCE, declaration.identity(message))
+    except NoStableKey as error:
+        cause = error.description.replace("Set one in the producer, or declare identity=.", "identity= returned none.")
+        raise NoStableKey(cause) from None
+    except Exception as error:  # noqa: BLE001
+        raise _rejection(NoStableKey, "identity", error) from None
+
+
+def fingerprint_of(declaration: OnceDeclaration, message: object) -> Fingerprint:
+    if declaration.fingerprint is None:
+        return NO_FINGERPRINT
+    try:
+        return Fingerprint.of(_as_bytes(declaration.fingerprint(message), _unknown_type))
+    except Exception as error:  # noqa: BLE001
+        raise _rejection(Malformed, "fingerprint", error) from None
+
+
+def delivery_of(message: object) -> Delivery:
+    """Describe the call for telemetry, without its content."""
+    count = _attribute(message, int, "dequeue_count", "delivery_count")
+    enqueued_at = _attribute(message, datetime, "insertion_time", "enqueued_time_utc", "enqueued_time")
+    if enqueued_at and enqueued_at.tzinfo is None:
+        enqueued_at = enqueued_at.replace(tzinfo=UTC)
+    return Delivery(source=SOURCE, message_id=None, body=b"", attempt=count or 1, enqueued_at=enqueued_at)
+
+
+def parked_event(
+    name: str, key: DeduplicationKey | None, message: Any, others: Mapping[str, object], rejected: Rejected
+) -> ParkedEvent:
+    """`others` are the remaining arguments of a helper function. The content of an HTTP request is not saved."""
+    properties = dict(_attribute(message, Mapping, "application_properties") or {})
+    properties |= {
+        f"argument.{each}": _as_bytes(value, _type_name).decode(errors="replace") for each, value in others.items()
+    }
+    delivery = replace(
+        delivery_of(message),
+        message_id=key.text if key else _attribute(message, str, "message_id", "id"),
+        body=b"" if isinstance(message, func.HttpRequest) else _content(message),
+        properties=properties | ({KEY_PROPERTY: key.digest} if key else {}),
+        **{field: _attribute(message, str, field) for field in _BROKER_FIELDS},
+    )
+    # A redelivery shares its row with the first delivery, but two messages with equal content must not.
+    own_id = message.id if isinstance(message, func.QueueMessage) else _attribute(message, int, "sequence_number")
+    return ParkedEvent(
+        consumer=name,
+        position=Position(hub=SOURCE, partition=SOURCE, sequence_number=0),
+        delivery=delivery,
+        reason=rejected.reason,
+        description=rejected.description,
+        discriminator=uuid4().hex if own_id is None else f"{own_id}@{delivery.enqueued_at}",
+    )
+
+
+def _content(message: Any) -> bytes:
+    return _as_bytes(message.get_body() if hasattr(message, "get_body") else message, _public_fields)
+
+
+def _public_fields(value: Any) -> object:
+    """Describe an object that JSON lacks, such as an Event Grid event or a blob. A blob's content is not read."""
+    if hasattr(value, "get_body"):
+        return value.get_body().decode(errors="backslashreplace")
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
+    if isinstance(value, func.DocumentList | set | frozenset):
+        return to_json(list(value))
+    if type(value).__module__.startswith("azure.functions"):
+        names = [name for name in dir(type(value)) if isinstance(getattr(type(value), name), property)]
+        data = {"data": value.get_json()} if hasattr(value, "get_json") else {}
+        return to_json({name: getattr(value, name) for name in names} | data)
+    return to_json({name: each for name, each in getattr(value, "__dict__", {}).items() if name[0] != "_"}) or repr(
+        value
+    )
+
+
+def _type_name(value: object) -> str:
+    """Other arguments are often clients, whose fields may hold credentials."""
+    return f"<{type(value).__name__}>"
+
+
+def _unknown_type(value: object) -> object:
+    raise TypeError(f"A {type(value).__name__} is not bytes, text or JSON.")
+
+
+def _as_bytes(value: object, default: Callable[[Any], object]) -> bytes:
+    if isinstance(value, bytes | bytearray):
+        return bytes(value)
+    text = value if isinstance(value, str) else json.dumps(to_json(value), default=default, ensure_ascii=False)
+    return text.encode(errors="surrogatepass")
+
+
+def _attribute(message: object, kind: type, *names: str) -> Any:
+    """Read metadata of the SDK's message types. The fields of a user's own type mean something else."""
+    if not any(each.__module__.startswith("azure.functions") for each in type(message).__mro__):
+        return None
+    return next((value for name in names if isinstance(value := getattr(message, name, None), kind)), None)
+
+
+def _rejection(kind: type[Rejection], option: str, error: Exception) -> Rejection:
+    """The exception's text is left out, because it may quote the message."""
+    if isinstance(error, Rejection):
+        return error
+    frames = traceback.extract_tb(error.__traceback__)[1:]
+    if not frames or Path(frames[0].filename).is_relative_to(Path(__file__).parents[2]):
+        return kind(f"{option}= returned a value that cannot be used. {error}")
+    place = f"{Path(frames[0].filename).name}, line {frames[0].lineno}"
+    return kind(f"{option}= raised {type(error).__name__} in {place}.")

@@ -1,0 +1,60 @@
+"""Decides on which event loop the store requests of `once` functions run."""
+
+import asyncio
+import threading
+from collections.abc import Coroutine
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from ..runtime import Runtime
+
+
+class Runner(Protocol):
+    """Runs coroutines on the event loop that a `Runtime` belongs to."""
+
+    @property
+    def runtime(self) -> "Runtime": ...
+
+    async def run[R](self, call: Coroutine[Any, Any, R]) -> R: ...
+
+    def block[R](self, call: Coroutine[Any, Any, R]) -> R:
+        """Like `run`, but for a synchronous caller."""
+        ...
+
+
+RUNNER: ContextVar[Runner | None] = ContextVar("idempotent_consumers.once", default=None)
+"""The test kit sets this to replace the app's own runner."""
+
+
+class BackgroundRunner:
+    """Uses an event loop in a thread of its own.
+
+    Claims are then renewed even if the function is synchronous, or blocks the worker's event loop.
+    """
+
+    def __init__(self, runtime: "Runtime") -> None:
+        self.runtime = runtime
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, name="idempotency-once", daemon=True)
+        self._thread.start()
+
+    async def run[R](self, call: Coroutine[Any, Any, R]) -> R:
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, self._loop))
+
+    def block[R](self, call: Coroutine[Any, Any, R]) -> R:
+        return asyncio.run_coroutine_threadsafe(call, self._loop).result()
+
+    def close(self) -> None:
+        """Close the clients and end the thread. A worker keeps both until it exits."""
+        self.block(self._close())
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+    async def _close(self) -> None:
+        others = asyncio.all_tasks() - {asyncio.current_task()}
+        for task in others:
+            task.cancel()
+        await asyncio.gather(*others, return_exceptions=True)
+        await self.runtime.close()

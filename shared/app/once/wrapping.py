@@ -1,0 +1,25 @@
+"""Builds wrappers that the Functions worker cannot tell from the user's function."""
+
+import functools
+import inspect
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any
+
+type Arguments = Callable[[Sequence[Any], Mapping[str, Any]], Any]
+
+
+def wrap(
+    function: Callable[..., Any], call: Arguments, call_async: Callable[..., Awaitable[Any]]
+) -> Callable[..., Any]:
+    """Return a function of the same kind and signature, which passes its arguments to `call` or `call_async`."""
+
+    # Each wrapper has one line, so that its frame in a traceback points at the function's decorators.
+    def once(*args: Any, **kwargs: Any) -> Any: return call(args, kwargs)  # fmt: skip
+
+    async def once_async(*args: Any, **kwargs: Any) -> Any: return await call_async(args, kwargs)  # fmt: skip
+
+    wrapper: Callable[..., Any] = once_async if inspect.iscoroutinefunction(function) else once
+    if code := getattr(function, "__code__", None):
+        # The worker derives `context.function_directory` from the file of the function that it calls.
+        wrapper.__code__ = wrapper.__code__.replace(co_filename=code.co_filename, co_firstlineno=code.co_firstlineno)
+    return functools.update_wrapper(wrapper, function)

@@ -1,0 +1,273 @@
+"""Runs a function once for each key: claim the key, run the function, and record its result.
+
+The function's work is not part of a transaction, so a crash in the middle leaves it in doubt. The caller runs the
+function between `Run.begin` and `Run.finish`, because a synchronous function must stay on its own thread.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any, ClassVar, cast
+from uuid import uuid4
+
+from .clock import Clock
+from .config import ConsumerConfig
+from .conflicts import MarkerConflict
+from .effects.declaration import Claims, Done
+from .effects.lease import Lease, over_claim
+from .errors import CommitConflict, Contended, FingerprintMismatch, Rejection, TransientFailure, Uncertain, Unresolved
+from .hooks import DeliveryEnded, Hook, Retrying
+from .identity.delivery import Delivery
+from .identity.fingerprint import Fingerprint, Form
+from .identity.identified_message import IdentifiedMessage
+from .identity.keys import DeduplicationKey
+from .markers.marker import MARKER_PREFIX, Marker
+from .markers.placement import InboxMarker, marker_in
+from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected
+from .partition_key import PartitionKey
+from .retries.backoff import Backoff
+from .store import Delete, Document, Operation, Store
+
+SOURCE = "once"
+"""The source in every key of a `once` function. Only the function's name and the identity tell keys apart."""
+NO_FINGERPRINT = Fingerprint(Form.RAW, "")
+"""Stands for the content if the function declares no fingerprint. It matches every other fingerprint."""
+_RENEWALS_PER_LEASE = 3
+_logger = logging.getLogger("idempotency.once")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Once:
+    """The keys of one function, and the rules for claiming them."""
+
+    name: str
+    store: Store
+    placement: InboxMarker
+    wait: float
+    """The seconds for which a call waits for another worker or for the store."""
+    stop_in_doubt: bool
+    """Whether a key whose owner has crashed waits for an operator, instead of running again."""
+    clock: Clock
+    random: Callable[[], float]
+    hook: Hook
+    claims: Claims = Claims()  # noqa: RUF009 - it is immutable
+    effects: ClassVar[tuple[()]] = ()
+    """`Lease` reads this. The claim of a `once` function records no steps."""
+
+    def place_of(self, key: str) -> tuple[str, str]:
+        """Return the partition and id of the marker for a key's digest. Each key has a partition of its own."""
+        marker_id = MARKER_PREFIX + key
+        return PartitionKey.parse(self.store.partition_property).placeholder(marker_id), marker_id
+
+    async def stopped(self, key: str) -> tuple[Document, Marker] | None:
+        """Return the marker of a key that waits for an operator, or None for any other key."""
+        document = await self.store.read(*self.place_of(key))
+        marker = marker_in(document)
+        if document and marker and marker.consumer == self.name and marker.claim and marker.claim.refusal:
+            return document, marker
+        return None
+
+    async def resolve(self, document: Document, marker: Marker, answer: Done | None) -> None:
+        """Finish a stopped key with an operator's result, or free it. Raises `CommitConflict` if it has changed."""
+        operations: Sequence[Operation] = [Delete(document.id, document.etag)]
+        if answer:
+            finished = replace(marker, claim=None, result=answer.result, processed_at=self.clock.now())
+            operations = over_claim(self.placement.with_marker(document.id, finished, ()), document.etag)
+        await self.store.commit(self.place_of(marker.key)[0], operations)
+
+
+class Run:
+    """One call of a `once` function. Always call `abandon` at the end, from any thread."""
+
+    def __init__(self, once: Once, delivery: Delivery, park: Callable[[Rejected], Awaitable[object]]) -> None:
+        """`park` saves a rejected message for an operator."""
+        self._once, self._delivery, self._park = once, delivery, park
+        self._began = once.clock.monotonic()
+        self._time_left = once.wait
+        self._message: IdentifiedMessage | None = None
+        self._renewal: asyncio.Task[None] | None = None
+        self._is_abandoned = False
+
+    async def begin(self, key: DeduplicationKey, fingerprint: Fingerprint) -> Duplicate | Rejected | None:
+        """Claim the key and return None, or return the outcome with which the function must not run.
+
+        Raises `TransientFailure` if the store or another worker has kept the call waiting for too long.
+        """
+        partition, marker_id = self._once.place_of(key.digest)
+        self._message = message = IdentifiedMessage(
+            delivery=self._delivery,
+            key=key,
+            fingerprint=fingerprint,
+            partition=partition,
+            marker_id=marker_id,
+            attempt_id=uuid4().hex,
+        )
+        self._lease = Lease(cast(ConsumerConfig[Any], self._once), message)
+        self._conflict: CommitConflict | None = None
+        try:
+            duplicate = await self._reporting(self._retrying(lambda: self._claim(message)))
+        except Rejection as rejection:
+            return await self.reject(rejection)
+        if duplicate:
+            self._report(duplicate)
+        else:
+            self._renewal = asyncio.create_task(self._renew())
+        return duplicate
+
+    async def reject(self, rejection: Rejection) -> Rejected:
+        """Park the message. Raises `TransientFailure` if that fails, so that the message is not acknowledged."""
+        rejected = Rejected(rejection.reason, rejection.description)
+        await self._reporting(self._retrying(lambda: self._park(rejected)))
+        self._report(rejected)
+        return rejected
+
+    async def finish(self, result: Json) -> None:
+        """Record the result. The work is done, so a failure to record it is logged and does not fail the call."""
+        message = cast(IdentifiedMessage, self._message)
+        marker = self._once.placement.with_marker(message.marker_id, message.marker(result, self._once.clock.now()), ())
+        # The work is done whoever holds the claim now, so the result also replaces another worker's claim or a stop.
+        await self._end(message, lambda etag: over_claim(marker, etag), lambda now: not now or bool(now.claim))
+        self._report(Processed(result))
+
+    async def free(self, error: Exception) -> None:
+        """Remove the claim after the function has failed, so that the next delivery runs it again."""
+        message = cast(IdentifiedMessage, self._message)
+        await self._end(
+            message,
+            lambda etag: [Delete(message.marker_id, etag)],
+            lambda now: now is not None and now.attempt_id == message.attempt_id,
+        )
+        self._report(None, error)
+
+    def abandon(self) -> None:
+        """Stop renewing the claim. Unless the run has ended, the claim then expires as it does after a crash."""
+        self._is_abandoned = True
+        if self._renewal and not self._renewal.done():
+            self._renewal.get_loop().call_soon_threadsafe(self._renewal.cancel)
+
+    async def _claim(self, message: IdentifiedMessage) -> Duplicate | None:
+        """Try once to claim the key. The first try writes without reading, because most keys are new."""
+        if self._conflict is None and await self._wrote_claim():
+            return None
+        conflict = cast(CommitConflict, self._conflict)
+        found, conflict.found = conflict.found, None
+        document = found or await self._read(message, conflict.bookmark)
+        marker, stop = marker_in(document), None
+        if marker and marker.attempt_id != message.attempt_id:
+            if duplicate := self._judge(message, marker):
+                return duplicate
+            stop = _stop(message, marker) if self._once.stop_in_doubt else None
+        elif marker and marker.claim and marker.claim.refusal:  # The response to this run's own stop was lost.
+            raise marker.claim.refusal
+        self._lease.etag = document.etag if document else None
+        if not await self._wrote_claim(stop):
+            raise Unresolved("Another worker has written the key at the same time.")
+        if stop:
+            raise stop
+        return None
+
+    def _judge(self, message: IdentifiedMessage, marker: Marker) -> Duplicate | None:
+        """Decide what another run's marker means. None means that its owner has crashed."""
+        once, claim = self._once, marker.claim
+        if claim and claim.is_live(once.clock.now() - once.claims.skew):
+            raise Contended("Another call with this key is running, or has crashed and its claim has not expired.")
+        if (
+            NO_FINGERPRINT not in (marker.fingerprint, message.fingerprint)
+            and marker.fingerprint != message.fingerprint
+        ):
+            raise FingerprintMismatch(f"An earlier call used the id of {message.key} for other content.")
+        if claim and claim.refusal:
+            raise claim.refusal
+        return None if claim else Duplicate(marker.result, marker.processed_at)
+
+    async def _wrote_claim(self, stop: Uncertain | None = None) -> bool:
+        try:
+            # A closed claim expires with the retention, and the timer that reconciles effects does not list it.
+            await self._lease.write({}, released=stop is not None, refusal=stop, closed=True)
+        except MarkerConflict as conflict:
+            self._conflict = cast(CommitConflict, conflict.__cause__)
+            return False
+        return True
+
+    async def _renew(self) -> None:
+        pause = self._once.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
+        while True:
+            await self._once.clock.sleep(pause)
+            with suppress(TransientFailure):  # The lease and the allowance for clock skew leave time for more tries.
+                if self._is_abandoned or not await self._wrote_claim():
+                    return
+
+    async def _end(
+        self,
+        message: IdentifiedMessage,
+        operations: Callable[[str | None], Sequence[Operation]],
+        applies: Callable[[Marker | None], bool],
+    ) -> None:
+        """Replace the claim. If it has changed, try again for as long as `applies` accepts the stored marker."""
+
+        async def write() -> None:
+            try:
+                await self._once.store.commit(message.partition, operations(self._lease.etag))
+            except CommitConflict as conflict:
+                document = await self._read(message, conflict.bookmark)
+                self._lease.etag = document.etag if document else None
+                if applies(marker_in(document)):
+                    raise Unresolved("The claim has changed since it was last renewed.") from conflict
+
+        cast(asyncio.Task[None], self._renewal).cancel()
+        self._time_left = max(self._time_left, self._once.claims.lease.total_seconds())
+        try:
+            await self._retrying(write)
+        except (TransientFailure, Rejection) as failure:
+            text = "The end of %s was not recorded, so a later copy is treated as it is after a crash: %s"
+            _logger.error(text, f"{self._once.name} (key {message.key.digest})", failure)
+
+    async def _read(self, message: IdentifiedMessage, bookmark: str | None) -> Document | None:
+        return await self._once.store.read(message.partition, message.marker_id, bookmark=bookmark)
+
+    async def _retrying[R](self, attempt: Callable[[], Awaitable[R]]) -> R:
+        """Retry transient failures. All waits of one run share one time limit."""
+        once = self._once
+        deadline = once.clock.monotonic() + self._time_left
+        backoff = Backoff(deadline, once.clock, once.random)
+        try:
+            while True:
+                try:
+                    return await attempt()
+                except TransientFailure as failure:
+                    delay = backoff.delay_after(failure)
+                    once.hook(Retrying(**self._subject(), cause=failure, delay=delay))
+                await once.clock.sleep(delay)
+        finally:
+            self._time_left = deadline - once.clock.monotonic()
+
+    async def _reporting[R](self, call: Awaitable[R]) -> R:
+        try:
+            return await call
+        except Contended as failure:
+            self._report(Busy(str(failure)))
+            raise
+        except TransientFailure as failure:
+            self._report(None, failure)
+            raise
+
+    def _report(self, outcome: Outcome | None, error: Exception | None = None) -> None:
+        attempt_id = self._message.attempt_id if self._message else None
+        seconds = self._once.clock.monotonic() - self._began
+        self._once.hook(
+            DeliveryEnded(**self._subject(), attempt_id=attempt_id, outcome=outcome, error=error, seconds=seconds)
+        )
+
+    def _subject(self) -> dict[str, Any]:
+        key = self._message.key if self._message else None
+        known = {"key": key.digest, "identity": key.text} if key else {"key": None}
+        return {"consumer": self._once.name, "delivery": self._delivery, **known}
+
+
+def _stop(message: IdentifiedMessage, claim: Marker) -> Uncertain:
+    return Uncertain(
+        f"The worker that ran {message.key} stopped after {claim.processed_at.isoformat(timespec='seconds')}, so it "
+        "is unknown whether the work was done. Find out, and record it with `effects resolve`."
+    )

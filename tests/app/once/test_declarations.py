@@ -1,0 +1,142 @@
+"""The checks of `once` at import."""
+
+import types
+import typing
+from datetime import timedelta
+
+import azure.functions as func
+import pytest
+
+from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint
+from shared.idempotency import UnitOfWork
+
+UNLIMITED = {"strategy": "fixed_delay", "max_retry_count": "-1", "delay_interval": "00:00:05"}
+
+
+def plain(item): ...
+async def later(item): ...
+def generator(item):
+    yield item
+
+
+@pytest.mark.parametrize(
+    ("function", "options", "advice"),
+    [
+        (plain, {"name": "a b"}, "Name the work"),
+        (plain, {"name": plain}, "Name the work"),
+        (plain, {"identity": "invoiceId"}, "Pass identity= a function"),
+        (plain, {"fingerprint": later}, "Pass fingerprint= a function without `async`"),
+        (plain, {"in_doubt": "halt"}, 'in_doubt="stop"'),
+        (plain, {"outputs": False}, 'outputs="skip"'),
+        (plain, {"container": "keys"}, "app.container"),
+        (plain, {"retention": timedelta()}, "positive timedelta"),
+        (plain, {"wait": 60}, "wait= as a timedelta"),
+        (generator, {}, "A generator"),
+        (lambda: None, {}, "needs a parameter"),
+    ],
+)
+def test_an_invalid_declaration_names_the_remedy(function, options, advice):
+    with pytest.raises(DeclarationError, match=advice):
+        IdempotentApp().once(**{"name": "work", "identity": str} | options)(function)
+
+
+def test_a_name_belongs_to_one_function():
+    app, blueprint = IdempotentApp(database="shop"), IdempotentBlueprint()
+    app.once("work", identity=str)(plain)
+    blueprint.once("work", identity=str)(later)
+    with pytest.raises(DeclarationError, match="'work' is declared twice"):
+        app.register_functions(blueprint)
+
+
+@pytest.mark.parametrize("once_first", [True, False])
+def test_a_consumer_does_not_take_once(once_first):
+    app = IdempotentApp(database="shop")
+
+    async def handler(message: dict, work: UnitOfWork): ...
+
+    consume = app.on_queue("orders", container=app.container("orders", partition_key="/a"), partition="a")
+    first, second = [app.once("work", identity=str), consume][:: 1 if once_first else -1]
+    with pytest.raises(DeclarationError, match="already idempotent"):
+        second(first(handler))
+
+
+def trigger(app, kind):
+    if kind == "hub":
+        return app.event_hub_message_trigger("events", "hub", "Hubs")
+    return app.cosmos_db_trigger("events", "Cosmos", "database", "container")
+
+
+@pytest.mark.parametrize("kind", ["hub", "feed"])
+@pytest.mark.parametrize("retries", [None, "5", "-1"])
+def test_a_trigger_that_skips_failures_needs_an_unlimited_retry_policy(kind, retries):
+    app = IdempotentApp()
+    service = types.SimpleNamespace(save=app.once("work", identity=str)(plain))
+
+    def process(items):
+        return [service.save(each) for each in items]
+
+    def read(events):
+        process(events)
+
+    built = trigger(app, kind)(read)
+    if retries:
+        app.retry(**UNLIMITED | {"max_retry_count": retries})(built)
+    if retries == "-1":
+        assert [each.get_function_name() for each in app.get_functions()] == ["read", "purge_tables"]
+    else:
+        with pytest.raises(DeclarationError, match=r'unlimited retry policy to read: @app.retry\(.*"-1"'):
+            app.get_functions()
+
+
+def test_a_function_that_does_not_use_once_needs_no_retry_policy():
+    app = IdempotentApp(strict=True)
+    work = app.once("work", identity=str)(plain)
+
+    @app.queue_trigger("message", "invoices", "Storage")
+    def caller(message):
+        work(message)
+
+    @trigger(app, "hub")
+    def other(events): ...
+
+    assert len(app.get_functions()) == 3
+
+
+def unknown_caller(app):
+    app.once("work", identity=str)(plain)
+    trigger(app, "hub")(later)
+
+
+def whole_batch(app):
+    @app.retry(**UNLIMITED)
+    @app.event_hub_message_trigger("events", "hub", "Hubs", cardinality="many")
+    @app.once("work", identity=str)
+    def read(events: typing.List[func.EventHubEvent]): ...  # noqa: UP006
+
+
+def timer_without_retries(app):
+    app.timer_trigger("item", "0 0 * * * *")(app.once("work", identity=str)(plain))
+
+
+def helper_with_output(app):
+    @app.once("work", identity=str)
+    def work(item, output: func.Out[str]): ...
+
+
+@pytest.mark.parametrize(
+    ("declare", "problem"),
+    [
+        (unknown_caller, "which function calls it"),
+        (whole_batch, "receives batches"),
+        (timer_without_retries, "skip a run"),
+        (helper_with_output, "replaces the values of other items"),
+    ],
+)
+def test_a_likely_loss_is_a_warning_and_an_error_in_a_strict_app(declare, problem):
+    app, strict = IdempotentApp(), IdempotentApp(strict=True)
+    declare(app)
+    declare(strict)
+    app.get_functions()
+    assert [each for each in app.runtime.mistakes.reported if problem in each]
+    with pytest.raises(DeclarationError, match=problem):
+        strict.get_functions()

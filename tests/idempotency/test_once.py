@@ -1,0 +1,213 @@
+"""The claim protocol of `once`, in virtual time."""
+
+import asyncio
+import random
+from datetime import UTC, datetime
+
+import pytest
+
+from shared.idempotency import (
+    Busy,
+    DeduplicationKey,
+    Delivery,
+    DeliveryEnded,
+    Done,
+    Doubtful,
+    Duplicate,
+    Fingerprint,
+    InboxMarker,
+    Processed,
+    Reason,
+    RetentionWindow,
+    TransientFailure,
+)
+from shared.idempotency.errors import Contended
+from shared.idempotency.once import NO_FINGERPRINT, Once, Run
+from shared.stores.memory import MemoryStore
+from shared.testing.loop import Loop, VirtualClock
+from tests.faulty_store import FaultyStore
+
+KEY = DeduplicationKey.of("mail", "once", "invoice-1")
+OUTAGE = TransientFailure("The store is down.")
+
+
+class Crash(BaseException):
+    pass
+
+
+class World:
+    def __init__(self, *, stop=False, seed=0):
+        self.loop = Loop()
+        self.clock = VirtualClock(self.loop, datetime(2026, 1, 1, tzinfo=UTC))
+        self.store = FaultyStore(MemoryStore("id", self.clock))
+        self.events, self.parked, self.runs = [], [], []
+        self.once = Once(
+            name="mail",
+            store=self.store,
+            placement=InboxMarker(RetentionWindow(86_400)),
+            wait=240,
+            stop_in_doubt=stop,
+            clock=self.clock,
+            random=random.Random(seed).random,  # noqa: S311
+            hook=self.events.append,
+        )
+
+    async def park(self, rejected):
+        self.parked.append(rejected)
+
+    async def call(self, *, seconds=0, error=None, content=None, after=0):
+        await asyncio.sleep(after)
+        run = Run(self.once, Delivery(source="once", message_id=None, body=b""), self.park)
+        try:
+            if outcome := await run.begin(KEY, Fingerprint.of(content) if content else NO_FINGERPRINT):
+                return outcome
+            began = self.loop.time()
+            await asyncio.sleep(seconds)
+            self.runs.append((began, self.loop.time(), error))
+            if isinstance(error, Crash):
+                return "crashed"
+            await (run.free(error) if error else run.finish(f"run {len(self.runs)}"))
+            return error or "ran"
+        finally:
+            run.abandon()
+
+    def run(self, *calls):
+        async def together():
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+        task = self.loop.create_task(together())
+        self.loop.run_until_idle()
+        while not task.done():
+            self.loop.advance_to(self.loop.next_timer())
+            self.loop.run_until_idle()
+        return task.result() if len(calls) > 1 else task.result()[0]
+
+    @property
+    def outcomes(self):
+        return [type(each.outcome or each.error) for each in self.events if isinstance(each, DeliveryEnded)]
+
+
+def test_a_new_key_and_a_copy_each_cost_two_requests():
+    world = World()
+    assert world.run(world.call()) == "ran"
+    assert world.run(world.call()).result == "run 1"
+    assert world.store.calls == ["commit", "commit", "commit", "read"]
+    assert world.outcomes == [Processed, Duplicate]
+
+
+def test_a_key_runs_again_after_its_retention():
+    world = World()
+    results = world.run(world.call(), world.call(after=86_000), world.call(after=86_500))
+    assert [results[0], type(results[1]), results[2]] == ["ran", Duplicate, "ran"]
+
+
+def test_a_copy_waits_for_a_function_that_runs_much_longer_than_the_lease():
+    world = World()
+    _, copy = world.run(world.call(seconds=3_600), world.call(after=3_400))
+    assert (copy.result, len(world.runs)) == ("run 1", 1)
+
+
+def test_a_copy_that_runs_out_of_time_raises_instead_of_returning():
+    world = World()
+    _, copy = world.run(world.call(seconds=1_000), world.call(after=1))
+    assert isinstance(copy, Contended)
+    [busy] = (each for each in world.events if isinstance(getattr(each, "outcome", None), Busy))
+    assert 230 <= busy.seconds <= 240
+
+
+@pytest.mark.parametrize("stop", [False, True])
+def test_an_exception_frees_the_key_for_a_waiting_copy_with_other_content(stop):
+    world = World(stop=stop)
+    _, copy = world.run(world.call(seconds=5, error=ValueError(), content=b"a"), world.call(after=1, content=b"b"))
+    assert copy == "ran"
+    assert world.runs[1][0] < 20
+
+
+def test_the_work_is_repeated_once_the_claim_of_a_crashed_owner_has_expired():
+    world = World()
+    world.run(world.call(error=Crash()))
+    assert sorted(map(str, world.run(world.call(), world.call())))[1] == "ran"
+    assert len(world.runs) == 2
+    assert 90 <= world.runs[1][0] <= 100
+
+
+@pytest.mark.parametrize(("answer", "expected"), [(Done("by hand"), Duplicate), (None, str)])
+def test_a_stopped_key_parks_every_copy_until_an_operator_decides(answer, expected):
+    world = World(stop=True)
+    world.run(world.call(error=Crash()))
+    world.run(world.call(), world.call(after=500))
+    assert ([each.reason for each in world.parked], len(world.runs)) == ([Reason.UNCERTAIN] * 2, 1)
+    world.run(world.once.resolve(*world.run(world.once.stopped(KEY.digest)), answer))
+    assert world.run(world.once.stopped(KEY.digest)) is None
+    assert isinstance(world.run(world.call()), expected)
+
+
+def test_an_owner_that_was_only_cut_off_finishes_a_stopped_key():
+    world = World(stop=True)
+
+    async def cut_off():
+        await asyncio.sleep(1)
+        world.store.on_commit += [OUTAGE] * 9
+
+    results = world.run(world.call(seconds=200), cut_off(), world.call(after=95), world.call(after=300))
+    assert results[2].reason is Reason.UNCERTAIN
+    assert results[3].result == "run 1"
+
+
+def test_a_reused_id_is_parked_only_if_both_calls_have_a_fingerprint():
+    world = World()
+    world.run(world.call(content=b'{"a": 1, "b": 2}'))
+    assert isinstance(world.run(world.call(content=b'{"b":2,"a":1}')), Duplicate)
+    assert isinstance(world.run(world.call()), Duplicate)
+    assert world.run(world.call(content=b'{"a": 2}')).reason is Reason.FINGERPRINT_MISMATCH
+    assert len(world.parked) == 1
+
+
+def test_an_outage_is_waited_out():
+    world = World()
+    world.store.on_commit += [OUTAGE] * 20
+    assert world.run(world.call()) == "ran"
+
+
+def test_a_long_outage_fails_the_call_without_running_it():
+    world = World()
+    world.store.on_commit += [OUTAGE] * 1_000
+    assert (world.run(world.call()), world.runs) == (OUTAGE, [])
+    assert 230 <= world.loop.time() <= 240
+
+
+def test_a_message_that_cannot_be_parked_is_not_acknowledged():
+    world = World()
+    world.run(world.call(content=b"a"))
+
+    async def fail(_):
+        raise OUTAGE
+
+    world.park = fail
+    assert world.run(world.call(content=b"b")) is OUTAGE
+
+
+def test_finished_work_does_not_fail_when_its_result_cannot_be_recorded(caplog):
+    world = World()
+    world.store.on_commit += [None, *[OUTAGE] * 1_000]
+    assert world.run(world.call()) == "ran"
+    assert "was not recorded" in caplog.text
+
+
+@pytest.mark.parametrize("stop", [False, True])
+@pytest.mark.parametrize("seed", range(150))
+def test_brief_faults_and_races_never_overlap_or_repeat_finished_work(seed, stop):
+    chance, world = random.Random(seed), World(stop=stop, seed=seed)  # noqa: S311
+    for _ in range(6):
+        world.store.on_commit += [None] * chance.randrange(3)
+        world.store.on_commit += [chance.choice([OUTAGE, Doubtful("The request was lost."), "lose the answer"])]
+    world.store.on_read += chance.choices([None, None, OUTAGE], k=12)
+    errors = [chance.choice([None, ValueError(), ValueError(), Crash()]) for _ in range(3)] + [None]
+    world.run(*(world.call(after=chance.uniform(0, 9), seconds=chance.choice([0, 3, 25]), error=e) for e in errors))
+    world.run(world.call(after=200))
+
+    for (_, ended, error), (began, _, _) in zip(world.runs, world.runs[1:], strict=False):
+        assert ended <= began
+        assert isinstance(error, ValueError if stop else ValueError | Crash)
+    last = world.runs[-1][2]
+    assert (last is None and not world.parked) or (stop and isinstance(last, Crash) and world.parked)
