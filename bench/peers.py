@@ -11,8 +11,9 @@ installs those libraries from `requirements-peers.txt`.
 
 import argparse
 import asyncio
+import os
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,6 +25,7 @@ from azure.cosmos import CosmosClient as BlockingClient
 from azure.cosmos.aio import ContainerProxy
 
 from local.stack import Stack
+from shared.app import IdempotentApp
 from shared.idempotency import Delivery
 from shared.retail.orders import order_id_of
 from shared.stores.cosmos import CosmosStore
@@ -74,6 +76,18 @@ def blocking(connection_string: str) -> Iterator[BlockingContainer]:
         yield client.get_database_client("retail").get_container_client("orders")
 
 
+def protected_by_once(container: ContainerProxy) -> Callable[[Delivery], Awaitable[None]]:
+    """Return a function that writes the order under `@app.once`. It reads its connection from the environment."""
+    app = IdempotentApp(database="retail")
+    keys = app.container("orders", partition_key="/orderId")
+
+    @app.once("orders", identity=order_id_of, fingerprint=lambda delivery: delivery.body, container=keys)
+    async def place_order(delivery: Delivery) -> None:
+        await container.create_item(document_of(delivery))
+
+    return place_order
+
+
 def variants(container: ContainerProxy, blocking_container: BlockingContainer, marker: dict[str, Any]) -> list[Variant]:
     library = Library(CosmosStore(container=container, partition_property="orderId"))
     by_hand, idemkit, powertools = ByHand(container), Idemkit(container), Powertools(blocking_container)
@@ -81,6 +95,7 @@ def variants(container: ContainerProxy, blocking_container: BlockingContainer, m
         Variant(name="baseline: the SDK alone", handle=Baseline(container, marker).handle),
         with_telemetry("this library, default telemetry", container),
         Variant(name="this library, no telemetry", handle=library.consume, reset=library.reset),
+        Variant(name="this library, once", handle=protected_by_once(container)),
         Variant(name="by hand: transactional batch", handle=by_hand.transactional_batch),
         Variant(name="by hand: create, then write", handle=by_hand.create_then_write),
         Variant(name="by hand: read, then write", handle=by_hand.read_then_write),
@@ -106,6 +121,7 @@ async def run(count: int, rounds: int, *, keep: bool) -> None:
     with tempfile.TemporaryDirectory() as logs:
         async with Stack.running(host=False, logs=Path(logs)) as stack:
             address = stack.cosmos.connection_string
+            os.environ.update(CosmosConnection=address, AzureWebJobsStorage="UseDevelopmentStorage=true")
             async with open_client(Account.from_connection_string(address)) as client:
                 container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
                 await check(container)

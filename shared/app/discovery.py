@@ -7,8 +7,10 @@ from weakref import WeakKeyDictionary
 
 from pydantic import ValidationError
 
+from ..idempotency.mistakes import Mistakes
 from .declarations import Declarations
 from .errors import DeclarationError
+from .once.bindings import connect
 from .topology import Topology
 from .topology_merge import describe_faults
 
@@ -33,6 +35,13 @@ def declarations_of(app: object) -> Declarations:
             "Use an IdempotentApp, or register an IdempotentBlueprint on it."
         )
     return reduce(Declarations.merged, found)
+
+
+def connect_once(app: object, mistakes: Mistakes | None = None) -> None:
+    """Tell each `once` function of the app its bindings, and check them. Raises `DeclarationError`."""
+    declarations, builders = declarations_of(app), list.copy(getattr(app, "_function_builders", []))
+    if builders and declarations.once:
+        connect(declarations.once.values(), builders, mistakes or Mistakes(strict=declarations.strict))
 
 
 def default_topology_file() -> Path | None:

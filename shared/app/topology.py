@@ -293,7 +293,7 @@ class Topology:
 
     def indexes(self, name: str, path: str) -> bool:
         """Return whether the container `name` indexes `path`. Always False for a table."""
-        return name not in self.tables and path in self.container(name).indexed_paths
+        return name in self.containers and path in self.containers[name].indexed_paths
 
     def destination(self, name: str, when_refused: WhenRefused = WhenRefused.PARK) -> Destination:
         """Return a queue, topic or event hub to publish to. Raises `LookupError` for an unknown or ambiguous name."""

@@ -61,21 +61,20 @@ class Once:
         marker_id = MARKER_PREFIX + key
         return PartitionKey.parse(self.store.partition_property).placeholder(marker_id), marker_id
 
-    async def stopped(self, key: str) -> tuple[Document, Marker] | None:
-        """Return the marker of a key that waits for an operator, or None for any other key."""
+    async def read(self, key: str) -> tuple[Document, Marker] | None:
+        """Return the marker for a key's digest, or None if this function has no such key."""
         document = await self.store.read(*self.place_of(key))
         marker = marker_in(document)
-        if document and marker and marker.consumer == self.name and marker.claim and marker.claim.refusal:
-            return document, marker
-        return None
+        return (document, marker) if document and marker and marker.consumer == self.name else None
 
-    async def resolve(self, document: Document, marker: Marker, answer: Done | None) -> None:
+    async def resolve(self, stopped: Marker, etag: str, answer: Done | None) -> None:
         """Finish a stopped key with an operator's result, or free it. Raises `CommitConflict` if it has changed."""
-        operations: Sequence[Operation] = [Delete(document.id, document.etag)]
+        partition, marker_id = self.place_of(stopped.key)
+        operations: Sequence[Operation] = [Delete(marker_id, etag)]
         if answer:
-            finished = replace(marker, claim=None, result=answer.result, processed_at=self.clock.now())
-            operations = over_claim(self.placement.with_marker(document.id, finished, ()), document.etag)
-        await self.store.commit(self.place_of(marker.key)[0], operations)
+            finished = replace(stopped, claim=None, result=answer.result, processed_at=self.clock.now())
+            operations = over_claim(self.placement.with_marker(marker_id, finished, ()), etag)
+        await self.store.commit(partition, operations)
 
 
 class Run:

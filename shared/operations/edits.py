@@ -49,8 +49,8 @@ class Edit:
         }
         return {name: value for name, value in parameters.items() if value}
 
-    def apply(self, declared: Declared, message: Delivery) -> Delivery:
-        """Return the edited message. Raises `InvalidRequest` if `new_id` is set but the consumer would ignore it."""
+    def apply_content(self, message: Delivery) -> Delivery:
+        """Return the message with every edit except `new_id`."""
         if not self:
             return message
         kept = {name: value for name, value in message.properties.items() if name not in self.remove_properties}
@@ -59,6 +59,11 @@ class Edit:
             message = replace(message, body=self.body, rejection=None)
         if (key := self.partition_key) is not None:
             message = replace(message, partition_key=key or None, session_id=message.session_id and key)
+        return message
+
+    def apply(self, declared: Declared, message: Delivery) -> Delivery:
+        """Return the edited message. Raises `InvalidRequest` if `new_id` is set but the consumer would ignore it."""
+        message = self.apply_content(message)
         if self.new_id is None:
             return message
         if "--new-id" not in (options := identity_options(declared, message)):

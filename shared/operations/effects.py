@@ -27,13 +27,14 @@ from ..idempotency import (
 )
 from ..idempotency.effects.stored_claims import EXPIRING_SCHEMA, relisted_state
 from ..idempotency.markers.marker import MARKER_PREFIX
+from . import once_keys
 from .audit import Audit
 from .cosmos_queries import Stored
 from .errors import Gaps, InvalidRequest
 from .pending import WHY, Pending, Step, changing, named
 from .services import Services
 
-IN_DOUBT, UNACCOUNTED, UNCOMMITTED = "in-doubt call", "unaccounted call", "uncommitted message"
+IN_DOUBT, UNACCOUNTED, UNCOMMITTED = once_keys.IN_DOUBT, "unaccounted call", "uncommitted message"
 _UNRESOLVED = ("in-doubt", "invalid-result")
 
 
@@ -46,7 +47,8 @@ async def find(services: Services) -> list[Pending]:
     for name in _containers_with_claims(services):
         found += await services.queries.idle_claims(name, datetime.now(UTC))
     copies = Counter(each.id for each in found)
-    return [item for each in found if (item := _pending(services, each, qualified=copies[each.id] > 1))]
+    items = [item for each in found if (item := _pending(services, each, qualified=copies[each.id] > 1))]
+    return items + await once_keys.find(services)
 
 
 def parse_result(text: str) -> Done:
@@ -64,6 +66,8 @@ async def resolve(
 
     `result` is None if the call did not happen. If `correct` is true, an outcome that is already recorded is replaced.
     """
+    if effect in services.runtime.declarations.once and (key := await once_keys.stopped(services, effect, name)):
+        return await once_keys.resolve(services, key, audit, result)
     parameters = {"effect": effect, "done": result is not None, **({"result": result.result} if result else {})}
     change = partial(resolve_effect, step=effect, answer=result, correct=correct)
     return await _change(services, name, audit, "correct" if correct else "resolve", change, parameters)
@@ -160,9 +164,10 @@ async def _by_name(services: Services, name: str) -> Pending:
     found = [
         item
         for container in services.runtime.stores
-        if container not in services.topology.tables
+        if container not in services.runtime.declarations.tables
         for stored in await services.queries.by_id(container, {MARKER_PREFIX + key})
         if (item := _pending(services, stored, qualified=bool(partition)))
+        and item.owner not in services.runtime.declarations.once
     ]
     if len(found) > 1 and not partition:
         raise InvalidRequest(f"{key} exists in several partitions. Write {key}:PARTITION.")

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from itertools import chain
 
 from ..idempotency import Marker
+from ..idempotency.once import SOURCE as ONCE
 from ..idempotency.ordering.sessions import AWAITED
 from ..idempotency.outbox.stored_messages import field_of
 from . import sessions
@@ -30,6 +31,7 @@ _MAX_DEAD_LETTERS = 2_000
 
 Reading this many takes four seconds at the Service Bus rate limit.
 """
+_MAX_RECORD = 200
 _MAX_ID = 2_048
 _MAX_PARKED = 10_000
 _MAX_AUDIT_ROWS = 1_000
@@ -142,9 +144,9 @@ async def _duplicates(services: Services, markers: Sequence[Marker], gaps: Gaps)
 def _processing(processing: Processing) -> Iterator[Event]:
     marker, expiry = processing.marker, processing.stored.expires_at
     parts = [
-        f"message {marker.message_id} from {marker.source}",
+        f"message {marker.message_id}" + ("" if marker.source == ONCE else f" from {marker.source}"),
         f"delivery {marker.delivery_attempt}, attempt {marker.attempt_id}, key {marker.key}",
-        *([] if marker.claim else [f"result {json.dumps(marker.result, ensure_ascii=False)}"]),
+        *([] if marker.claim else [_result(marker)]),
         f"marker expires {moment(expiry)}" if expiry else "marker does not expire",
     ]
     who, id = marker.consumer, marker.message_id
@@ -159,6 +161,12 @@ def _processing(processing: Processing) -> Iterator[Event]:
         at, state, failed = _sending(stored)
         text = f"message {published_id(stored)} to {field_of(stored.body, 'destination')}, {state}"
         yield Event(at, who, "published", text, id, published_id(stored), failed)
+
+
+def _result(marker: Marker) -> str:
+    if marker.source == ONCE and isinstance(marker.result, str):
+        return f"recorded {marker.result[:_MAX_RECORD]}{'…' * (len(marker.result) > _MAX_RECORD)}"
+    return f"result {json.dumps(marker.result, ensure_ascii=False)}"
 
 
 def _state(marker: Marker) -> tuple[str, bool]:

@@ -89,16 +89,19 @@ def _likely_predecessor(record: KeyRecord, removed: Mapping[str, KeyRecord]) -> 
 def _changes(
     declarations: Declarations, name: str, old_name: str, old: KeyRecord, new: KeyRecord
 ) -> Iterator[KeyChange]:
-    consumer = declarations.consumers[name]
-    function, old_source = consumer.function_name, old.get("source")
+    consumer = declarations.consumers.get(name)
+    function, old_source = consumer.function_name if consumer else name, old.get("source")
     is_moved = old_source is not None and new.get("source", old_source) != old_source
     # Unless `name=` is set, `renamed_from=` restores the name too.
-    restored = name if "name" in consumer.options or not is_moved else default_name(old_source or "", consumer.group)
+    is_derived = consumer and is_moved and "name" not in consumer.options
+    restored = default_name(old_source or "", consumer.group) if consumer and is_derived else name
     if restored != old_name:
         yield KeyChange(function, "name", old_name, name, f"pass name={old_name!r} to the decorator")
     for part in dict.fromkeys([*old, *new]):
         before, after = old.get(part), new.get(part)
         if before == after or (is_moved and all("route parameter" in (each or "") for each in (before, after))):
+            continue
+        if part == "fingerprint" and not consumer and None in (before, after):  # `once` then compares no content.
             continue
         if part == "effects" and (before is None or {*before.split(", ")} < {*(after or "").split(", ")}):
             continue

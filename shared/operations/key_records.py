@@ -14,6 +14,7 @@ from pydantic_core import PydanticUndefined
 
 from ..app.declarations import ConsumerDeclaration, Declarations, Trigger
 from ..app.model_fields import ModelField, member_types, model_fields, model_validators
+from ..app.once.declaration import OnceDeclaration
 from ..app.renaming import earlier_parameters
 from ..idempotency import Ignore, Include, Versions
 from ..idempotency.identity.selectors import Selector
@@ -29,7 +30,14 @@ _CONVERSIONS = ("strip_whitespace", "to_lower", "to_upper")
 
 
 def key_records(declarations: Declarations) -> dict[str, KeyRecord]:
-    return {name: _record(each) for name, each in declarations.consumers.items()}
+    consumers = {name: _record(each) for name, each in declarations.consumers.items()}
+    return consumers | {name: _once_record(each.declaration) for name, each in declarations.once.items()}
+
+
+def _once_record(once: OnceDeclaration) -> KeyRecord:
+    functions = {"identity": once.identity, "fingerprint": once.fingerprint}
+    digests = {name: f"function {code_digest(each)}" for name, each in functions.items() if each}
+    return {"container": once.container.name, **digests}
 
 
 def _record(consumer: ConsumerDeclaration) -> KeyRecord:

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, product
 
-from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Marker
+from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Marker, once
 from ..idempotency.documents.ids import is_reserved
 from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.outbox.stored_messages import field_of, message_id_of
@@ -96,6 +96,9 @@ class MarkerSearch:
     def _marker_ids(self, container: str, ids: Collection[str], source: str | None) -> Iterator[str]:
         """Yield the document ids that the markers of these message ids could have in this container."""
         yield from (MARKER_PREFIX + id for id in ids)
+        for name, function in self._services.runtime.declarations.once.items():
+            if function.declaration.container.name == container:
+                yield from (MARKER_PREFIX + DeduplicationKey(name, once.SOURCE, (id,)).digest for id in ids)
         for declared in self._services.consumers.values():
             consumer = declared.consumer
             if (

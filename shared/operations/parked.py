@@ -40,7 +40,11 @@ class ParkedEvents:
         if gaps:
             return await gaps.collect(self.find(selection))
         now, messages = datetime.now(UTC), [message async for message in self._all()]
-        known = {*self._services.consumers, *(message.consumer for message in messages)}
+        known = {
+            *self._services.consumers,
+            *self._services.runtime.declarations.once,
+            *(message.consumer for message in messages),
+        }
         if selection.consumer and selection.consumer not in known:
             raise InvalidRequest(f"Unknown consumer {selection.consumer!r}. Use one of: {', '.join(sorted(known))}.")
         return [message for message in messages if selection.matches(message, now)]

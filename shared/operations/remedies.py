@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from ..app import Declared, Service
 from ..app.declarations import default_name
 from ..idempotency import Delivery, IdempotentConsumer, Reason, StoredClaim, read_claim
+from . import once_resubmission
 from .edits import identity_options, options_for
 from .errors import InvalidRequest, ServiceUnavailable
 from .failed_messages import FailedMessage, FailedMessages, peek
@@ -46,6 +47,8 @@ _OUT_OF_ORDER = (
 
 async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
     """Suggest a command for this message, or for all messages with its failure reason if they usually share a cause."""
+    if message.consumer in services.runtime.declarations.once:
+        return await once_resubmission.next_step(services, source, message)
     remedy = REMEDIES.get(message.reason, _OTHER)
     advice, (action, *options) = remedy.advice, remedy.arguments
     discard = (source.command, "discard", message.name, *WHY)

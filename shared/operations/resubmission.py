@@ -15,6 +15,7 @@ from itertools import groupby
 
 from ..app import Declared, Service
 from ..idempotency.ordering.sessions import REPLACES
+from . import once_resubmission
 from .audit import Audit, Subject
 from .edits import Edit, diff
 from .encoded_messages import BODY
@@ -90,6 +91,9 @@ class Resubmission:
         """Resubmit each consumer's messages in order. Raises `InvalidRequest` or `ServiceUnavailable`."""
         self._validate(messages)
         for consumer, group in groupby(messages, key=lambda message: message.consumer):
+            if consumer in self.services.runtime.declarations.once:
+                await _in_batches(self.source, list(group), self._resubmit_once, report, lock=False)
+                continue
             declared = self.services.consumers.get(self.to or consumer)
             if declared is None:
                 detail = f"This app has no consumer {consumer}. Name its successor with --to, or discard the message."
@@ -106,7 +110,9 @@ class Resubmission:
             raise InvalidRequest(f"A new body or id applies to one message, but {len(messages)} are selected.")
         if self.to and self.to not in consumers:
             raise InvalidRequest(f"Unknown consumer {self.to!r}. Use one of: {', '.join(consumers)}.")
-        if self.to and any(message.consumer in consumers for message in messages):
+        if self.to and any(
+            message.consumer in (*consumers, *self.services.runtime.declarations.once) for message in messages
+        ):
             raise InvalidRequest("--to applies only to messages whose consumer no longer exists.")
 
     async def _resubmit(
@@ -129,6 +135,24 @@ class Resubmission:
             )
             for copy, prediction in planned
         ]
+
+    async def _resubmit_once(self, batch: Sequence[OpenMessage]) -> list[Result]:
+        """Resubmit messages that a `once` function has parked."""
+        results = []
+        for message in batch:
+            failed, copy = message.failed, self.edit.apply_content(message.delivery)
+            prediction = await once_resubmission.predict(self.services, message)
+            changes = diff(message.delivery, copy) if self.edit else ()
+            if self.audit and prediction.advice is not Advice.SKIP:
+                action = RESUBMITTED if prediction.advice is Advice.SEND else FOUND_DONE
+                kept = snapshot(message) | {"diff": changes} if self.edit else None
+                subject = Subject(failed.name, failed.message_id, search_terms(None, message.delivery), kept)
+                async with self.audit.recording(action, [subject], self.edit.parameters()):
+                    if prediction.advice is Advice.SEND:
+                        await once_resubmission.send(self.services, failed.consumer, copy, self.edit.new_id)
+                    await message.remove(action)
+            results.append(Result(failed.name, _DISPOSITIONS[prediction.advice], prediction.why, changes))
+        return results
 
     def _copy(self, declared: Declared, message: OpenMessage) -> Copy:
         delivery = self.edit.apply(declared, message.delivery)

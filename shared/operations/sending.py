@@ -85,7 +85,7 @@ async def send_to_function(
     async with AsyncExitStack() as opened:
         brokers = Brokers(namespace, namespace)
         opened.push_async_callback(brokers.close)
-        sender = brokers.sender(destination) if destination else StorageQueueSender(entity)
+        sender = brokers.sender(destination) if destination else StorageQueueSender.of(entity)
         opened.push_async_callback(sender.close)
         for _ in range(times):
             before = await dropped()

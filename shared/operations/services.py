@@ -18,6 +18,7 @@ from azure.servicebus.exceptions import (
 )
 
 from ..app import Runtime, Service, SettingsError
+from ..app.discovery import connect_once
 from ..idempotency import TransientFailure
 from ..parking.storage_account import Clients
 from ..relay.sender import SendingRefused
@@ -56,6 +57,7 @@ class Services:
     @classmethod
     def of(cls, app: object, target: Target) -> "Services":
         """Create the services for the user's function app."""
+        connect_once(app)  # Resubmission needs the trigger of each `once` function.
         return cls(Runtime(app, target.settings), target)
 
     def service_bus(self) -> ServiceBusClient:
@@ -109,12 +111,12 @@ class Services:
 
     @asynccontextmanager
     async def calling(
-        self, service: Service, subject: str = "", *, timeout: float | None = TIMEOUT
+        self, service: Service, subject: str = "", *, timeout: float | None = TIMEOUT, connection: str | None = None
     ) -> AsyncIterator[None]:
         """Apply a timeout to the enclosed code, and raise service errors as `InvalidRequest` or `ServiceUnavailable`.
 
         `subject` names the queue or hub in the error message. Pass `Service.COSMOS` for any call to the app's
-        database, even if that is Table storage.
+        database, even if that is Table storage. `connection` names the setting to check, if it is not the app's own.
         """
         try:
             async with asyncio.timeout(timeout):
@@ -126,7 +128,7 @@ class Services:
             if from_sdk or isinstance(
                 error, TransientFailure | SettingsError | SendingRefused | ContainerUnusable | OSError
             ):
-                raise self._explained(service, subject, error) from error
+                raise self._explained(service, subject, error, connection) from error
             raise
 
     async def each[T](self, service: Service, results: AsyncIterator[T]) -> AsyncIterator[T]:
@@ -141,13 +143,13 @@ class Services:
     async def close(self) -> None:
         await self.runtime.close()
 
-    def _explained(self, service: Service, subject: str, error: Exception) -> Exception:
+    def _explained(self, service: Service, subject: str, error: Exception, connection: str | None) -> Exception:
         declarations = self.runtime.declarations
         only_tables = declarations.tables and Service.COSMOS not in declarations.services
         if service is Service.COSMOS and (only_tables or any(isinstance(each, TableError) for each in causes(error))):
             service = Service.STORAGE
         name = _NAMES[service] + (f" ({subject})" if subject else "")
-        check = f"Check the {declarations.connections[service]} setting in {self.target.name}"
+        check = f"Check the {connection or declarations.connections[service]} setting in {self.target.name}"
         for cause in causes(error):
             status = getattr(cause, "status_code", None)
             if isinstance(cause, SettingsError):

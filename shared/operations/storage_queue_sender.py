@@ -18,16 +18,21 @@ _NOT_IN_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]"
 class StorageQueueSender:
     """A `Sender` of bodies only. A Storage queue assigns each message's id, and has no properties."""
 
-    def __init__(self, queue: DevEntity) -> None:
-        self._base64 = queue.base64
-        self._client = QueueClient.from_connection_string(queue.connection_string, queue.name, retry_total=0)
+    def __init__(self, client: QueueClient, *, uses_base64: bool) -> None:
+        self._base64 = uses_base64
+        self._client = client
+
+    @classmethod
+    def of(cls, queue: DevEntity) -> "StorageQueueSender":
+        client = QueueClient.from_connection_string(queue.connection_string, queue.name, retry_total=0)
+        return cls(client, uses_base64=queue.base64)
 
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
         """Send the first message. Raises `InvalidRequest` or `ServiceUnavailable`."""
         try:
             await self._client.send_message(self._text(messages[0].body))
         except AzureError as error:
-            raise ServiceUnavailable(f"Azurite failed: {first_line(error)}. Check the output of dev.") from error
+            raise ServiceUnavailable(f"The Storage queue failed: {first_line(error)}. Check its connection.") from error
         return messages[:1]
 
     async def close(self) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from ..app import DeclarationError, declarations_of
 from ..app.declarations import Declarations
+from ..app.discovery import connect_once
 from ..app.old_topology import OLD_FILE, old_file_conflict
 from ..app.topology import Topology
 from ..app.topology_checks import deployment_problems
@@ -66,7 +67,7 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
     declarations = _declarations_with_file(app, path)
     if problems := deployment_problems(declarations) + template_problems(declarations.topology, folder):
         raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(problems)}")
-    if not (path.exists() or has_templates(folder) or any(_entities(declarations.topology))):
+    if not (path.exists() or has_templates(folder) or declarations.once or any(_entities(declarations.topology))):
         return TopologyUpdate(path, "", [], [])
     before = path.read_bytes() if path.exists() else b"{}"
     encoding = json.detect_encoding(before)
@@ -128,6 +129,7 @@ def _complete_content(content: dict[str, Any], topology: Topology) -> list[str]:
 
 def _declarations_with_file(app: object, path: Path) -> Declarations:
     try:
+        connect_once(app)
         declarations = declarations_of(app)
         used, configured = declarations.topology_file, Topology.read(path) if path.exists() else None
         if conflict := old_file_conflict(declarations):

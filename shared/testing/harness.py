@@ -6,8 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, TypedDict, Unpack
 
-from ..app import declarations_of
-from ..app.once.bindings import connect
+from ..app.discovery import connect_once
 from ..app.once.runner import RUNNER
 from ..idempotency import Outcome, Property, Rejected, TransientFailure
 from .calls import Invocation, from_user_code
@@ -137,8 +136,7 @@ class Harness:
 
         The function runs on the test's own thread and event loop. Replace whatever else it uses, as in any unit test.
         """
-        builders = list.copy(getattr(self._app, "_function_builders", []))
-        connect(declarations_of(self._app).once.values(), builders, self._sandbox.mistakes)
+        connect_once(self._app, self._sandbox.mistakes)
         self._mention_reports()
         token = RUNNER.set(self._sandbox.once)
         try:

@@ -137,8 +137,8 @@ def test_a_stopped_key_parks_every_copy_until_an_operator_decides(answer, expect
     world.run(world.call(error=Crash()))
     world.run(world.call(), world.call(after=500))
     assert ([each.reason for each in world.parked], len(world.runs)) == ([Reason.UNCERTAIN] * 2, 1)
-    world.run(world.once.resolve(*world.run(world.once.stopped(KEY.digest)), answer))
-    assert world.run(world.once.stopped(KEY.digest)) is None
+    document, marker = world.run(world.once.read(KEY.digest))
+    world.run(world.once.resolve(marker, document.etag, answer))
     assert isinstance(world.run(world.call()), expected)
 
 

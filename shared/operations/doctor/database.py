@@ -11,6 +11,7 @@ from uuid import uuid4
 from azure.cosmos.exceptions import CosmosResourceNotFoundError
 
 from ...app import Service
+from ...app.once.declaration import DEFAULT_TABLE
 from ...idempotency import Conflict, Create, Delete, PreconditionFailed, Replace, Store
 from ...idempotency.partition_key import PartitionKey
 from ..services import Services
@@ -31,8 +32,9 @@ def checks(services: Services) -> Iterator[Check]:
     for name, store in services.runtime.stores.items():
         fit = "has its partition key, TTL enabled, one write region and a supported consistency level"
         kind, reader, writer = "container", _READER, _WRITER
-        if name in services.topology.tables:
-            kind, fit, reader, writer = "table", "exists", _TABLES, _TABLES
+        if name in services.runtime.declarations.tables:
+            fit = "is accessible, and is created on first use" if name == DEFAULT_TABLE.name else "exists"
+            kind, reader, writer = "table", _TABLES, _TABLES
         yield Check(f"{kind} {name} {fit}", reader, partial(_check_settings, store))
         if (described := services.topology.containers.get(name)) and (seconds := described.default_ttl):
             what = f"container {name} has a default time to live of {seconds} s"

@@ -1,0 +1,96 @@
+"""Lists and resolves the stopped keys of `once` functions, whose worker crashed under `in_doubt="stop"`.
+
+A table has no index with which to find them. But a key is stopped only when a message is parked for it.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import cast
+
+from ..app import Service
+from ..app.once import results
+from ..app.once.messages import KEY_PROPERTY
+from ..idempotency import Document, Done, Marker, Reason
+from ..idempotency.once import Once
+from .audit import Audit
+from .cosmos_queries import Stored
+from .errors import InvalidRequest, gather
+from .failed_messages import OpenMessage, Selection
+from .parked import ParkedEvents
+from .pending import WHY, Pending, Step, changing
+from .services import Services
+
+IN_DOUBT = "in-doubt call"
+_DIGEST = re.compile(r"[0-9a-f]{40}")
+_MAX_MESSAGES = 1_000
+_ADVICE = (
+    "Find out whether the work was done. RESULT is the JSON that a copy gets as its result, such as null. "
+    "If the work was not done, use --not-done."
+)
+
+
+async def find(services: Services) -> list[Pending]:
+    functions = services.runtime.declarations.once
+    if not functions:
+        return []
+    source = ParkedEvents(services)
+    parked = [each for each in await source.find(Selection(reason=Reason.UNCERTAIN)) if each.consumer in functions]
+    keys = {
+        (each.failed.consumer, key): None
+        async for batch in source.open(sorted(parked, key=lambda each: each.since)[:_MAX_MESSAGES], lock=False)
+        for each in batch
+        if (key := key_of(each))
+    }
+    return [item for item in await gather(stopped(services, *each) for each in keys) if item]
+
+
+def key_of(message: OpenMessage) -> str | None:
+    """Return the digest of a parked message's key, if it has one."""
+    return str(key) if (key := message.delivery.properties.get(KEY_PROPERTY)) else None
+
+
+async def marker_of(services: Services, function: str, key: str) -> tuple[Document, Marker] | None:
+    async with services.calling(Service.COSMOS):
+        return await _keys(services, function).read(key)
+
+
+async def stopped(services: Services, function: str, key: str) -> Pending | None:
+    """Return the key if it waits for an operator."""
+    if not _DIGEST.fullmatch(key) or (found := await marker_of(services, function, key)) is None:
+        return None
+    document, marker = found
+    if not (marker.claim and marker.claim.refusal):
+        return None
+    container = services.runtime.declarations.once[function].declaration.container.name
+    partition, _ = _keys(services, function).place_of(key)
+    call: Mapping[str, object] = {"effect": function, "state": "in-doubt", "idempotency_key": key}
+    return Pending(
+        name=key,
+        owner=function,
+        message_id=marker.message_id,
+        partition=partition,
+        since=marker.processed_at,
+        state=IN_DOUBT,
+        description=marker.claim.refusal.description,
+        next_step=Step(_ADVICE, ("effects", "resolve", key, function, "--done", "RESULT", *WHY)),
+        stored=Stored(container, partition, {**document.body, "_etag": document.etag}),
+        calls=[{**call, "result": None, "expected_result": "what the function returns"}],
+    )
+
+
+async def resolve(services: Services, item: Pending, audit: Audit | None, result: Done | None) -> Pending:
+    """Finish a stopped key with `result`, or free it if `result` is None."""
+    function = item.owner
+    text, problems = results.record(str, result.result, {}) if result else (None, [])
+    for problem in problems:
+        raise InvalidRequest(f"Cannot record {problem}.")
+    if audit:
+        parameters = {"effect": function, "done": result is not None, **({"result": result.result} if result else {})}
+        async with changing(services, audit, "resolve", item, parameters):
+            marker, etag = cast(Marker, item.stored.marker), item.stored.body["_etag"]
+            await _keys(services, function).resolve(marker, etag, Done(text) if result else None)
+    return item
+
+
+def _keys(services: Services, function: str) -> Once:
+    return services.runtime.once(services.runtime.declarations.once[function].declaration)

@@ -1,0 +1,134 @@
+"""Sends a message that a `once` function has parked back to the queue that triggers the function.
+
+Only a queue has no other readers. A copy on a topic or an event hub would also reach functions that are not protected.
+"""
+
+import inspect
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+from azure.identity.aio import DefaultAzureCredential
+from azure.storage.queue.aio import QueueClient
+
+from ..app import Connections, Declarations, Service
+from ..app.clients import AzureClients
+from ..app.host_settings import read_host_settings
+from ..app.names import resolve
+from ..app.once.messages import KEY_PROPERTY
+from ..app.once.protected import Protected
+from ..idempotency import Delivery, Destination, DestinationKind, Outgoing, Reason
+from ..relay.sender import Sender
+from . import once_keys
+from .errors import InvalidRequest
+from .failed_messages import FailedMessage, FailedMessages, OpenMessage, peek
+from .pending import WHY, Step
+from .prediction import Advice, Prediction
+from .services import Services
+from .storage_queue_sender import StorageQueueSender
+
+_BY_HAND = (
+    "It cannot be resubmitted, because it did not come from a queue. If it is still needed, save it with "
+    "`parked show NAME --save-body FILE` and send it as its producer does. Then discard it."
+)
+_ADVICE = {
+    Reason.NO_STABLE_KEY: "Add the id to the body, or correct identity= and resubmit it unchanged.",
+    Reason.FINGERPRINT_MISMATCH: "If it is a different message, give it its own id.",
+    Reason.MALFORMED: "Correct the body, or correct fingerprint= and resubmit it unchanged.",
+}
+
+
+async def predict(services: Services, message: OpenMessage) -> Prediction:
+    function, key = message.failed.consumer, once_keys.key_of(message)
+    if (
+        key
+        and message.failed.reason == Reason.UNCERTAIN
+        and (found := await once_keys.marker_of(services, function, key))
+    ):
+        claim = found[1].claim
+        if claim is None:
+            return Prediction(Advice.DONE, "Its key is finished.")
+        if claim.refusal:
+            return Prediction(Advice.SKIP, "Its key is stopped. Resolve that first: see `effects list`.")
+    if _queue_trigger(services.runtime.declarations.once[function]) is None:
+        return Prediction(Advice.SKIP, _BY_HAND)
+    return Prediction(Advice.SEND, "It is sent to its queue as a new message.")
+
+
+async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
+    opened, resubmit = await peek(source, message), (source.command, "resubmit", message.name)
+    prediction = await predict(services, opened) if opened else Prediction(Advice.SEND, "")
+    advice = _ADVICE.get(Reason(message.reason)) if message.reason in Reason else None
+    if prediction.why == _BY_HAND:
+        return Step(_BY_HAND, (source.command, "discard", message.name, *WHY))
+    if advice:
+        advice += f" To get a file to edit, run `{source.command} show NAME --save-body FILE`."
+        return Step(advice, (*resubmit, "--body", "FILE", *WHY))
+    return Step(prediction.why, (*resubmit, *WHY))
+
+
+async def send(services: Services, function: str, message: Delivery, new_id: str | None) -> None:
+    """The copy gets a new id, because duplicate detection would drop one with the original's id."""
+    outgoing = Outgoing(
+        message_id=new_id or str(uuid4()),
+        body=message.body,
+        subject=message.subject,
+        content_type=message.content_type,
+        properties={name: value for name, value in message.properties.items() if name != KEY_PROPERTY},
+        session_id=message.session_id,
+        partition_key=message.partition_key,
+        correlation_id=message.correlation_id,
+        due=None,
+    )
+    async with _sender(services, services.runtime.declarations.once[function]) as sender:
+        await sender.send([outgoing])
+
+
+def _queue_trigger(function: Protected) -> Mapping[str, Any] | None:
+    trigger = function.bindings.get(function.parameter, {})
+    return trigger if "queueName" in trigger and str(trigger.get("cardinality")).upper() != "MANY" else None
+
+
+@asynccontextmanager
+async def _sender(services: Services, function: Protected) -> AsyncIterator[Sender]:
+    trigger, settings = _queue_trigger(function) or {}, services.target.settings
+    service = Service.STORAGE if trigger["type"] == "queueTrigger" else Service.SERVICE_BUS
+    queue, connection = trigger["queueName"], trigger.get("connection") or ""
+    connection = _setting_name(connection or ("Storage" if service is Service.STORAGE else "ServiceBus"), settings)
+    async with services.calling(service, queue, connection=connection), AsyncExitStack() as opened:
+        if service is Service.STORAGE:
+            client = await _queue_client(opened, settings, connection, resolve(queue, settings).lower())
+            sender: Sender = StorageQueueSender(client, uses_base64=_uses_base64(function, settings))
+        else:
+            declarations = Declarations(connections=Connections(service_bus=connection))
+            clients = AzureClients(declarations, settings, check_all=False)
+            opened.push_async_callback(clients.close)
+            sender = clients.brokers.sender(Destination(queue, DestinationKind.QUEUE))
+        opened.push_async_callback(sender.close)
+        yield sender
+
+
+def _setting_name(connection: str, settings: Mapping[str, str]) -> str:
+    """Like the host, prefer the setting with the prefix `AzureWebJobs`."""
+    names = {name.partition("__")[0].casefold() for name in settings}
+    return f"AzureWebJobs{connection}" if f"azurewebjobs{connection}".casefold() in names else connection
+
+
+def _uses_base64(function: Protected, settings: Mapping[str, str]) -> bool:
+    folders = Path(inspect.getfile(function.wrapper)).parents
+    folder = next((each for each in folders if (each / "host.json").exists()), None)
+    return (read_host_settings(settings, folder) or {}).get("extensions:queues:messageencoding", "").lower() != "none"
+
+
+async def _queue_client(opened: AsyncExitStack, settings: Mapping[str, str], name: str, queue: str) -> QueueClient:
+    values, prefix = {key.casefold(): value for key, value in settings.items()}, name.casefold()
+    try:
+        if text := values.get(prefix):
+            return QueueClient.from_connection_string(text, queue, retry_total=0)
+        url = values.get(f"{prefix}__queueserviceuri")
+        url = url or f"https://{values[f'{prefix}__accountname']}.queue.core.windows.net"
+        return QueueClient(url, queue, await opened.enter_async_context(DefaultAzureCredential()), retry_total=0)
+    except (KeyError, ValueError):
+        raise InvalidRequest(f"The setting {name}, which names the queue's account, is missing or invalid.") from None
