@@ -129,7 +129,8 @@ class Cosmos:
             elif existing.definition["partitionKey"]["paths"] != wanted["partitionKey"]["paths"]:
                 raise ValueError(f"container {name} has another partition key: rename it, or start with empty data")
             elif wanted["indexingPolicy"]:
-                catalog.replace_container(existing, {**existing.definition, "indexingPolicy": wanted["indexingPolicy"]})
+                changes = {key: wanted[key] for key in ("indexingPolicy", "defaultTtl")}
+                catalog.replace_container(existing, {**existing.definition, **changes})
 
 
 def _container(name: str, settings: Document) -> Document:
@@ -142,7 +143,7 @@ def _container(name: str, settings: Document) -> Document:
     return {
         "id": name,
         "partitionKey": {"paths": key_paths, "kind": "MultiHash" if len(key_paths) > 1 else "Hash", "version": 2},
-        "defaultTtl": TTL_ON_WITHOUT_DEFAULT,
+        "defaultTtl": settings.get("defaultTtl", TTL_ON_WITHOUT_DEFAULT),
         "indexingPolicy": policy,
     }
 

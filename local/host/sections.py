@@ -18,7 +18,9 @@ class Section(Mapping[str, Any]):
 
     def __init__(self, content: Mapping[str, Any]) -> None:
         self._values = {
-            name.lower(): Section(value) if isinstance(value, Mapping) else value for name, value in content.items()
+            name.lower(): Section(value) if isinstance(value, Mapping) else value
+            for name, value in content.items()
+            if value is not None
         }
 
     def __getitem__(self, name: str) -> Any:

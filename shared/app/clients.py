@@ -97,7 +97,7 @@ class AzureClients:
         """Return a document store for a Cosmos DB container. Raises `ContainerUnusable` if it is misconfigured."""
         key = container.partition_key
         proxy = await self.container(container.name)
-        await check_container(proxy, key)
+        await check_container(proxy, key, self._declarations.topology.container(container.name).default_ttl)
         consumers = [each for each in self._declarations.consumers.values() if each.container == container]
         await check_contents(proxy, key, library_documents=any(map(stores_library_documents, consumers)))
         return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook)

@@ -6,11 +6,13 @@ from datetime import timedelta
 
 import pytest
 
+from local.cosmos import Cosmos
 from shared.app import Connections, DeclarationError, IdempotentApp, Runtime
 from shared.app.topology import Topology
 from shared.app.topology_checks import deployment_problems
 from shared.app.topology_guarantees import Severity, weaknesses
 from shared.app.topology_limits import UNLIMITED_TTL
+from shared.testing import Harness
 
 NO_DETECTION = {"duplicateDetectionHistoryTimeWindow": None}
 UNLIMITED = {"defaultMessageTimeToLive": UNLIMITED_TTL}
@@ -126,6 +128,33 @@ def test_a_declared_subject_agrees_with_an_existing_rule_of_any_name():
     assert declare("Placed").keys() == {"placed"}
     with pytest.raises(DeclarationError, match="so that they agree"):
         declare("Other")
+
+
+async def test_the_app_opens_a_local_container_that_has_the_described_default_ttl(tmp_path):
+    app, file = app_on(expiring(60)), tmp_path / "topology.json"
+    file.write_text(json.dumps(app.declarations.topology.to_json()))
+    async with Cosmos.serving(topology=file) as cosmos:
+        runtime = Runtime(app, {"CosmosConnection": cosmos.connection_string})
+        try:
+            assert await runtime.stores["box"].read("a", "b") is None
+            assert (await (await runtime.clients.container("box")).read())["defaultTtl"] == 60
+        finally:
+            await runtime.close()
+
+
+async def test_the_harness_delivers_every_message_to_a_subscription_with_a_sql_filter():
+    subscriptions = {"s": {"rules": {"eu": {"sqlExpression": "region = 'eu'"}}}}
+    app = IdempotentApp(
+        database="shop", topology=Topology.from_json({"topics": {"t": {"subscriptions": subscriptions}}})
+    )
+
+    @app.on_subscription("t", "s", container=app.container("box", partition_key="/owner"), partition="owner")
+    async def read(message: dict, work):
+        work.upsert({"id": "seen"})
+
+    harness = Harness(app)
+    await harness.send("t", {"owner": "a"})
+    assert await harness.get("box", "a", "seen")
 
 
 def problems(topology, **options):

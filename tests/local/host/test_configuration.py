@@ -105,7 +105,8 @@ def test_a_host_json_that_makes_no_sense_is_refused(tmp_path: Path, content: obj
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_host_json_may_have_comments_trailing_commas_and_other_extensions(tmp_path: Path, encoding: str) -> None:
     text = """{"version": "2.0", // a comment
-      "extensions": {"durableTask": {"hubName": "a//b"}, "http": null, /* another */ "queues": {"batchSize": 4,},},}"""
+      "extensions": {"durableTask": {"hubName": "a//b"}, "http": null, /* another */
+      "queues": {"batchSize": 4, "maxDequeueCount": null,},},}"""
     (tmp_path / "host.json").write_text(text, encoding=encoding)
     queues = HostJson.read(tmp_path).queues
     assert (queues.batch_size, queues.new_batch_threshold, queues.max_dequeue_count, queues.base64) == (4, 2, 5, True)
