@@ -144,11 +144,12 @@ var nameParts = filter(map(declaredNames, name => split(name, '%')), parts => le
 var resolvedNames = toObject(nameParts, parts => base64(join(parts, '%')), parts => join(map(range(0, length(parts)), i => i % 2 == 0 ? parts[i] : nameSettings[replace(parts[i], ':', '__')]), ''))
 
 var queues = map(declared.queues, queue => { key: resolvedNames[?base64(queue.key)] ?? queue.key, value: queue.value })
+// Rules are encoded, because Resource Manager would take a filter such as [a] = [b] in a module parameter for an expression.
 var topics = map(declared.topics, topic => {
   key: resolvedNames[?base64(topic.key)] ?? topic.key
   value: shallowMerge([
     topic.value
-    { subscriptions: toObject(items(topic.value.?subscriptions ?? {}), one => resolvedNames[?base64(one.key)] ?? one.key, one => one.value) }
+    { subscriptions: toObject(items(topic.value.?subscriptions ?? {}), one => resolvedNames[?base64(one.key)] ?? one.key, one => shallowMerge([one.value, { rules: base64(string(one.value.?rules ?? {})) }])) }
   ])
 })
 var hubs = map(declared.hubs, hub => {

@@ -8,8 +8,8 @@ param requiresSession bool
 @description('The default time to live of a message, or empty to use that of the topic.')
 param timeToLive string
 param deadLetteringOnMessageExpiration bool
-@description('The filter rules of this subscription in topology.json. Each item is { key: rule name, value: rule }.')
-param rules array
+@description('The filter rules of this subscription in topology.json, as a base64-encoded JSON object.')
+param encodedRules string
 
 resource bus 'Microsoft.ServiceBus/namespaces@2024-01-01' existing = {
   name: namespaceName
@@ -33,6 +33,8 @@ resource subscription 'Microsoft.ServiceBus/namespaces/topics/subscriptions@2024
     empty(timeToLive) ? {} : { defaultMessageTimeToLive: timeToLive }
   )
 }
+
+var rules = items(base64ToJson(encodedRules))
 
 // Azure creates each subscription with a $Default rule that matches all messages. A template can replace that rule but
 // cannot delete it, so if topology.json lists only other rules, it is replaced with one that matches nothing.

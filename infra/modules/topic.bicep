@@ -34,6 +34,6 @@ module subscription 'subscription.bicep' = [for entry in subscriptions: {
     requiresSession: entry.value.?requiresSession ?? false
     timeToLive: entry.value.?defaultMessageTimeToLive ?? ''
     deadLetteringOnMessageExpiration: entry.value.?deadLetteringOnMessageExpiration ?? true
-    rules: items(entry.value.?rules ?? {})
+    encodedRules: entry.value.rules
   }
 }]

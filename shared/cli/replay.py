@@ -59,7 +59,7 @@ async def command(
         files += found
         if skipped:
             out.note(skipped)
-    readers = {file.name: reader_of(file.name, declared, encoding) for file in files}
+    readers = {file.name: reader_of(file.name, declared, encoding, services.target.settings) for file in files}
     progress = Journal(journal, consumer, dry_run=dry_run, target=str(services.target))
     replay = Replay(declared.consumer, readers.__getitem__, progress, dry_run, past_retention)
     size = sum(file.size for file in files)

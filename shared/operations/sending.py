@@ -2,13 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
 from uuid import uuid4
 
-from ..app import Declarations, Runtime
+from ..app import Runtime
 from ..app.declarations import SOURCE_KINDS
 from ..idempotency import Destination, DestinationKind, Outgoing, TransientFailure
 from ..relay.brokers import Brokers
@@ -41,6 +41,7 @@ async def send_copies(
     "sent". The error for an unknown entity also suggests `other_names`. Raises `InvalidRequest` or
     `ServiceUnavailable`.
     """
+    entity, resolve = _declared_name(runtime, entity), runtime.clients.resolve
     try:
         destination = runtime.topology.destination(entity)
     except LookupError as error:
@@ -51,18 +52,19 @@ async def send_copies(
     if destination.requires_session and not message.session_id:
         raise InvalidRequest(f"{entity} requires sessions. Pass --session ID.")
     sender = runtime.clients.brokers.sender(destination)
+    local = replace(destination, name=resolve(entity)) if dev else destination
     try:
         for _ in range(times):
             copy = _copy_of(message, bypass_detection)
-            before = await dev.counters(destination) if dev else {}
+            before = await dev.counters(local) if dev else {}
             await _send(sender, copy)
             if dev is None:
                 yield [Result("sent")]
                 continue
-            after = await dev.counters(destination)
+            after = await dev.counters(local)
             if after.get("dropped_as_duplicate") != before.get("dropped_as_duplicate"):
                 yield [Result("dropped", detail=_DROPPED)]
-            elif consumers := _receivers(runtime.declarations, destination, before, after):
+            elif consumers := _receivers(runtime, destination, before, after):
                 yield await dev.results(copy.correlation_id, consumers, wait)
             else:
                 yield [Result("sent", detail="No consumer of this app receives it. Subscriptions may need --subject.")]
@@ -98,6 +100,17 @@ def unknown_entity(entity: str, known: Collection[str]) -> InvalidRequest:
     return InvalidRequest(f"{entity!r} is not one of the app's queues, topics or event hubs: {names}.")
 
 
+def _declared_name(runtime: Runtime, entity: str) -> str:
+    """Accept the value of a name such as `%OrdersQueue%` in place of that name."""
+    topology = runtime.topology
+    names = (*topology.queues, *topology.topics, *topology.event_hubs)
+    for name in () if entity in names else names:
+        with suppress(TransientFailure):
+            if runtime.clients.resolve(name) == entity:
+                return name
+    return entity
+
+
 def _copy_of(message: Outgoing, bypass_detection: bool) -> Outgoing:
     # The correlation id distinguishes the copies in the log. The consumer ignores it, both when it detects a
     # duplicate and when it compares the duplicate's content with the original's.
@@ -117,7 +130,7 @@ async def _send(sender: Sender, message: Outgoing) -> None:
 
 
 def _receivers(
-    declarations: Declarations, destination: Destination, before: Mapping[str, Any], after: Mapping[str, Any]
+    runtime: Runtime, destination: Destination, before: Mapping[str, Any], after: Mapping[str, Any]
 ) -> list[str]:
     """Return the consumers that received a message, judging by the broker's counters before and after the send."""
     filtered = {
@@ -127,7 +140,7 @@ def _receivers(
     }
     return [
         each.name
-        for each in declarations.consumers.values()
+        for each in runtime.declarations.consumers.values()
         if (SOURCE_KINDS.get(each.trigger), each.source) == (destination.kind, destination.name)
-        and each.group not in filtered
+        and runtime.clients.resolve(each.group) not in filtered
     ]

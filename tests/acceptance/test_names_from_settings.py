@@ -87,9 +87,13 @@ def test_dev_names_the_missing_settings(folder):
 
 
 def test_the_app_and_the_commands_use_the_values(folder, console):
-    for id, step in {"o1": "count", "o2": "place"}.items():
-        order = {"customer": "c", "order": id, "refuse": step}
-        run(folder, "send", "%OrdersQueue%", "--id", id, "--wait", "0", body=order)
+    def send(entity, id, refuse=None):
+        order = {"customer": "c", "order": id, "refuse": refuse}
+        (results,) = run(folder, "send", entity, "--id", id, "--wait", "90", body=order)["copies"]
+        return [each["outcome"] for each in results]
+
+    assert send("%OrdersQueue%", "o1", refuse="count") == send("events", "o3") == ["processed"]
+    assert send("orders", "o2", refuse="place") == ["rejected"]
     eventually(lambda: "%Totals%/%Stage%" in json.dumps(run(folder, "parked", "list")))
     eventually(lambda: "%OrdersQueue%:" in json.dumps(run(folder, "dead-letters", "list")))
     assert "%OrdersQueue%" in json.dumps(run(folder, "status"))

@@ -10,6 +10,8 @@ import pytest
 from shared.app import Adapters, IdempotentApp, Runtime, SettingsError
 from shared.app.names import name_settings, resolve, resolved_topology
 from shared.idempotency import Delivery, Duplicate, Processed, TransientFailure
+from shared.operations.errors import InvalidRequest
+from shared.operations.replay.inputs import reader_of
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness, Message, verify
 from tests.outgoing import outgoing
@@ -88,6 +90,13 @@ async def test_without_its_setting_a_store_or_sender_fails_like_an_outage(app):
         for name, outlet in runtime.relays["orders-%Stage%"].outlets.items():
             with pytest.raises(TransientFailure, match=f"{name}, but the setting is missing"):
                 await outlet.sender.send([outgoing()])
+
+
+def test_a_capture_file_has_the_real_name_of_its_hub(app):
+    declared, path = Runtime(app, {}).consumers["%Totals%/%Stage%"], "/0/2026/01/01/00/00/00.avro"
+    assert reader_of(f"totals{path}", declared, None, SETTINGS).subscribed.hub == "%Totals%"
+    with pytest.raises(InvalidRequest, match="reads totals"):
+        reader_of(f"other{path}", declared, None, SETTINGS)
 
 
 async def test_the_harness_needs_no_settings(app):

@@ -176,8 +176,9 @@ def test_entities_get_their_topology_settings_and_topics_support_ordering(deploy
     assert deployment.of("/rules") == {}
 
 
-def test_a_subscription_gets_its_rules(deploy):
-    rule = {"correlationFilter": {"label": "Deposited"}}
+@pytest.mark.parametrize("label", ["Deposited", "[urgent]"])
+def test_a_subscription_gets_its_rules(deploy, label):
+    rule = {"correlationFilter": {"label": label}}
     topic = SENDING | {"subscriptions": {"mail": RECEIVING | {"rules": {"$Default": rule}}}}
     rules = deploy(topology={"topics": {"events": topic}}).of("/rules")
     assert rules == {"$Default": rule | {"filterType": "CorrelationFilter"}}

@@ -1,10 +1,12 @@
 """Finds the consumer, the files and their readers for a replay. Invalid arguments raise `InvalidRequest`."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ...app.errors import SettingsError
+from ...app.names import resolve
 from ...transports.event_hubs import StreamConsumer
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..errors import InvalidRequest
@@ -64,7 +66,7 @@ def _local_files(place: Path, journal: Path | None) -> Sequence[File]:
     return [file for file in files if not journal.samefile(file.name)]
 
 
-def reader_of(name: str, declared: Messages, encoding: str | None = None) -> Read:
+def reader_of(name: str, declared: Messages, encoding: str | None = None, settings: Mapping[str, str] = {}) -> Read:
     """Choose the reader for a file by its extension: JSON or Event Hubs Capture."""
     if name.lower().endswith(JSON):
         source = declared.hub if isinstance(declared, StreamConsumer) else declared.source
@@ -72,6 +74,10 @@ def reader_of(name: str, declared: Messages, encoding: str | None = None) -> Rea
     if not isinstance(declared, StreamConsumer):
         raise InvalidRequest(f"{name} is a capture, but {declared.consumer.name} does not read an event hub.")
     window = Window.of(name)
-    if window and window.hub != declared.hub:
-        raise InvalidRequest(f"{name} was captured from {window.hub}; {declared.consumer.name} reads {declared.hub}.")
+    try:
+        hub = resolve(declared.hub, settings)
+    except SettingsError as error:
+        raise InvalidRequest(str(error)) from error
+    if window and window.hub != hub:
+        raise InvalidRequest(f"{name} was captured from {window.hub}; {declared.consumer.name} reads {hub}.")
     return CaptureReader(declared)
