@@ -13,7 +13,7 @@ from enum import Enum
 from math import ceil
 from string import Formatter, punctuation
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import azure.functions as func
 
@@ -109,7 +109,8 @@ def created(location: str) -> Respond:
 
     `location` is a template for the `Location` header, relative to the request URL. Names in braces, as in
     `orders/{orderId}`, are replaced with percent-encoded fields of the result. If the template starts with a field
-    whose value contains a slash, as `{url}` might, that value is used as a URL.
+    whose value contains a slash, as `{url}` might, that value is used as a URL. A value that is already exactly what
+    `urllib.parse.quote` writes is not encoded again.
     """
 
     def respond(result: Json) -> Answer:
@@ -126,6 +127,8 @@ def _url(template: str, members: Mapping[str, Json]) -> str:
         if name is not None:
             value = f"{{{name}!{conversion}:{specification}}}" if conversion else f"{{{name}:{specification}}}"
             value = value.format_map(members)
+            if quote(unquote(value), "", errors="surrogatepass") == value:  # The handler may have encoded it already.
+                value = unquote(value)
             # A colon in the first segment would turn the text before it into a scheme.
             url += _encoded(value, "@:" if "/" in url else punctuation if not url and "/" in value else "@")
     return url

@@ -10,6 +10,8 @@ from shared.transports.http_answers import Answer, created, granted
     [
         ("users/{name}", "josé", "users/jos%C3%A9"),
         ("users/{name}", "a b#1?x/100%", "users/a%20b%231%3Fx%2F100%25"),
+        ("users/{name}", "jos%C3%A9%20b", "users/jos%C3%A9%20b"),
+        ("users/{name}", "50%41", "users/50%2541"),
         ("users/{name}", "urn:a-1@b.c", "users/urn:a-1@b.c"),
         ("users/{name}", "a\r\nb\ud800", "users/a%0D%0Ab%ED%A0%80"),
         ("cafés?name={name}&a=%20", "a&b=c", "caf%C3%A9s?name=a%26b%3Dc&a=%20"),
