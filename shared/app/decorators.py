@@ -1,7 +1,7 @@
 """Defines the `on_*` decorators and the other declaration methods of `IdempotentApp` and `IdempotentBlueprint`."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
 from typing import Any, Literal, Protocol, Unpack
@@ -124,12 +124,11 @@ class ConsumerApi(ABC):
         self._declare(Declarations(settings={name: setting}))
         return setting
 
-    def dependency[T](
-        self, factory: Callable[[], T], *, close: Callable[[T], Awaitable[object]] | None = None
-    ) -> Dependency[T]:
+    def dependency[T](self, factory: Callable[[], T], *, close: Callable[[T], object] | None = None) -> Dependency[T]:
         """Declare an object that handlers share, such as an HTTP client. Handlers read it through `.value`.
 
-        `factory` is called on the event loop, on first use. `close` is awaited with the object when the runtime closes.
+        `factory` is called on first use, on the event loop or in the thread of a `def` handler. `close`, which may be
+        async, is called with the object when the runtime closes.
         """
         return Dependency(factory, close)
 

@@ -1,10 +1,11 @@
 """Defines the objects that `app.container`, `app.topic`, `app.setting` and `app.dependency` return."""
 
-from collections.abc import Awaitable, Callable, Mapping
+import inspect
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import TypedDict, Unpack
+from typing import Any, TypedDict, Unpack
 
 from ..idempotency import Destination, OutboxMessage, Property, TransientFailure
 from ..stores.late import SearchedStore
@@ -107,7 +108,7 @@ class Dependency[T]:
     """A shared object, such as an HTTP client, that is created on first use and that tests can replace."""
 
     factory: Callable[[], T]
-    close: Callable[[T], Awaitable[object]] | None = None
+    close: Callable[[T], object] | None = None
 
     @property
     def value(self) -> T:
@@ -116,6 +117,11 @@ class Dependency[T]:
         if self not in scope.dependencies:
             scope.dependencies[self] = self.factory()
             if self.close:
-                scope.on_close(partial(self.close, scope.dependencies[self]))
+                scope.on_close(partial(close_dependency, self.close, scope.dependencies[self]))
         instance: T = scope.dependencies[self]
         return instance
+
+
+async def close_dependency(close: Callable[[Any], object], instance: object) -> None:
+    if inspect.isawaitable(closing := close(instance)):
+        await closing

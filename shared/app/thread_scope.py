@@ -1,6 +1,5 @@
 """Gives a thread of a `def` handler what an async handler has: stores, dependencies and the invocation's id."""
 
-import inspect
 import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -11,6 +10,7 @@ from typing import Any
 
 from ..idempotency.threads.handler_thread import HandlerThread
 from .context import Scope, current_scope, set_scope
+from .handles import close_dependency
 
 _WORKER_FOR_3_12 = "azure_functions_worker.dispatcher"
 
@@ -61,13 +61,8 @@ class _Dependencies(dict[Any, Any]):
                 created = dependency.factory()
                 scope.dependencies.setdefault(dependency, created)  # an async handler does not take the lock
                 if dependency.close:
-                    scope.on_close(partial(_close, dependency.close, created))
+                    scope.on_close(partial(close_dependency, dependency.close, created))
         return scope.dependencies[dependency]
-
-
-async def _close(close: Callable[[Any], object], instance: object) -> None:
-    if inspect.isawaitable(closing := close(instance)):
-        await closing
 
 
 def _invocation_id() -> AbstractContextManager[None]:
