@@ -68,9 +68,9 @@ class QueueLimits:
         if self.prefetch_count:
             return f"prefetchCount is {self.prefetch_count}. Set it to 0 in host.json or in the app settings."
         if self.max_deliveries < RESERVED_DELIVERIES:
-            return f"maxDeliveryCount is {self.max_deliveries}. Raise it to 100 in topology.json, and provision."
+            return f"maxDeliveryCount is {self.max_deliveries}. Raise it to 100 in Azure and in topology.json."
         if self.lock < SHORTEST_LOCK:
-            return f"lockDuration is below {SHORTEST_LOCK.seconds} seconds. Raise it in topology.json, and provision."
+            return f"lockDuration is below {SHORTEST_LOCK.seconds} seconds. Raise it in Azure and in topology.json."
         return None
 
     @property
@@ -80,7 +80,7 @@ class QueueLimits:
             return self.obstacle
         too_few = (
             f"maxDeliveryCount is {self.max_deliveries}, which is too low to release a transient failure. "
-            "Raise it to 100 in topology.json, and provision."
+            "Raise it to 100 in Azure and in topology.json."
         )
         return f"{self.obstacle} Also, {too_few}" if self.obstacle else too_few
 
