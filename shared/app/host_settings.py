@@ -27,8 +27,8 @@ _TRAILING_COMMA = re.compile(_STRING + r"|,(?=\s*+[]}])", re.DOTALL)
 def read_host_settings(environment: Mapping[str, str], folder: Path | None = None) -> Mapping[str, str] | None:
     """Return each setting as text, or None if host.json is missing, unreadable, oversized or invalid.
 
-    Without `folder`, look where the worker runs the app. The Functions host sets the first variable below, Core Tools
-    also sets the second, and the local host sets only the working directory.
+    Without `folder`, look where the worker runs the app. The Functions host sets the first variable below. Core Tools
+    and the local host also set the second.
     """
     app_folder = environment.get("FUNCTIONS_APPLICATION_DIRECTORY") or environment.get("AzureWebJobsScriptRoot")
     try:
