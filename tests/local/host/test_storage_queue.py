@@ -34,7 +34,7 @@ async def work(m: func.QueueMessage) -> str:
         print(json.dumps(seen), file=file)
     while text.startswith("hold") and not (folder / text).exists():
         await asyncio.sleep(0.02)
-    if text == "fail":
+    if text.startswith("fail"):
         raise ValueError("on request")
     return text.removeprefix("return") if text.startswith("return") else "[]"
 
@@ -151,9 +151,9 @@ async def test_a_failing_message_moves_to_the_poison_queue_after_its_last_attemp
 
 async def test_a_message_that_is_not_base64_is_poisoned_without_an_invocation(queues, caplog):
     before = (queues.folder / "seen").read_text()
-    await queues.service.get_queue_client("work").send_message('{"plain": "json"}')
+    await queues.service.get_queue_client("work").send_message('{"id": "ab"}')
     await eventually(lambda: "messageEncoding" in caplog.text)
-    assert (await queues.length(), await queues.take("work-poison")) == (0, ['{"plain": "json"}'])
+    assert (await queues.length(), await queues.take("work-poison")) == (0, ['{"id": "ab"}'])
     assert (queues.folder / "seen").read_text() == before
 
 
@@ -247,8 +247,12 @@ async def test_functions_that_cannot_run_are_skipped_with_a_reason(queues):
 
 
 async def test_a_retry_waits_for_the_visibility_timeout_but_a_stopping_host_releases_at_once(queues, storage, tmp_path):
-    folder = app_in(tmp_path, {"messageEncoding": "None", "visibilityTimeout": "01:00:00"})
+    folder = app_in(tmp_path, {"messageEncoding": "None", "visibilityTimeout": "01:00:00", "maxDequeueCount": 2})
     queue = await queues.service.create_queue("slow")
+    for text in ("exhausted", "fail-last"):  # after this, they have been dequeued twice and once
+        await queue.send_message(text)
+        for each in [each async for each in queue.receive_messages(visibility_timeout=600)]:
+            await queue.update_message(each, visibility_timeout=0)
     for text in ("fail", "hold-stop"):
         await queue.send_message(text)
     settings = {"Own": storage, "work__queue": "slow", "AzureWebJobs.switched_off.Disabled": "true"}
@@ -257,5 +261,6 @@ async def test_a_retry_waits_for_the_visibility_timeout_but_a_stopping_host_rele
     async with AsyncExitStack() as exits:
         exits.push_async_callback(host.stop)
         await host.start()
-        await eventually(lambda: stage.seen("fail") and stage.seen("hold-stop") and host.in_flight == 1)
+        await eventually(lambda: all(map(stage.seen, ("fail", "fail-last", "hold-stop"))) and host.in_flight == 1)
     assert (len(stage.seen("fail")), await stage.length("slow"), await stage.take("slow")) == (1, 2, ["hold-stop"])
+    assert (sorted(await stage.take("slow-poison")), stage.seen("exhausted")) == (["exhausted", "fail-last"], [])
