@@ -20,7 +20,7 @@ from .clock import Clock
 from .errors import HostError
 from .host_id import host_id
 from .host_json import HostJson
-from .listeners import decimals, sdk_tuning
+from .listeners import sdk_tuning
 from .listeners.base import Listener, Surroundings
 from .listeners.http import HttpRoute
 from .listeners.registry import HTTP_TRIGGER, rewinds, runs_by_hand
@@ -143,7 +143,6 @@ class FunctionsHost:
 
         Raises IndexingError or HostError; call `stop` either way.
         """
-        decimals.repair()
         sdk_tuning.apply()
         registry = SettlementRegistry()
         settlement = SettlementServer(registry, MAX_MESSAGE_LENGTH)

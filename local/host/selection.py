@@ -7,7 +7,7 @@ from . import wire
 from .bindings import TriggeredFunction
 from .errors import HostError
 from .listeners.base import Listener, Surroundings
-from .listeners.registry import HTTP_TRIGGER, TIMER_TRIGGER, listener_for
+from .listeners.registry import HTTP_TRIGGER, listener_for
 
 _OWN_WEB_SERVER = "HttpUri"
 """With this capability (the FastAPI extension), the worker expects requests at a web server of its own."""
@@ -28,23 +28,20 @@ class Selection:
 
 
 def select(indexed: wire.Indexed, surroundings: Surroundings) -> Selection:
-    """Create the listeners without starting them. Raises HostError for an enabled timer with an invalid schedule."""
+    """Create the listeners without starting them."""
     selection = Selection()
     for each in indexed.functions:
-        name, is_timer = each.name, False
-        if disabled := surroundings.settings.is_off(name):
+        name = each.name
+        if surroundings.settings.is_off(name):
             selection.skipped[name] = "an app setting disables it"
         try:
             function = TriggeredFunction.read(each)
             function.check_references(surroundings.settings)
-            is_timer = function.trigger_type == TIMER_TRIGGER
             if function.trigger_type != HTTP_TRIGGER:
                 selection.listeners[name] = listener_for(function, surroundings)
             elif _OWN_WEB_SERVER in indexed.capabilities:
                 raise HostError("the local host does not proxy HTTP streaming (azurefunctions-extensions-http-*)")
         except HostError as error:
-            if is_timer and not disabled:
-                raise
             selection.skipped.setdefault(name, str(error).removeprefix(f"function {name}: "))
         else:
             selection.functions[name] = function

@@ -1,16 +1,7 @@
-"""AMQP decimals, decoded as production's host decodes them.
+"""AMQP decimals, decoded as production's host decodes them."""
 
-The Python SDKs take decimal128 for a number that does not fit and then hand over nothing at all, and do not know the
-two smaller widths: one such property would stop a reader for ever. .NET, on which production's host runs, reads them.
-"""
-
-from collections.abc import Callable
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Any
-
-from azure.eventhub._pyamqp import _decode as event_hubs
-from azure.servicebus._pyamqp import _decode as service_bus
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,13 +17,6 @@ class _Width:
 _SPECIAL, _NOT_A_NUMBER = 0b11110, 0b11111
 # By AMQP's constructor byte.
 _WIDTHS = {0x74: _Width(4, 8, 101, 7), 0x84: _Width(8, 10, 398, 16), 0x94: _Width(16, 14, 6176, 34)}
-
-
-def repair() -> None:
-    """Gives both SDKs decoders that work, for this process; calling it again changes nothing."""
-    for code, width in _WIDTHS.items():
-        for sdk in (event_hubs, service_bus):
-            sdk._DECODE_BY_CONSTRUCTOR[code] = _reader(width)
 
 
 def decoded(bits: bytes) -> Decimal:
@@ -52,10 +36,3 @@ def decoded(bits: bytes) -> Decimal:
     if significand >= 10**width.digits:
         significand = 0
     return Decimal((sign, tuple(map(int, str(significand))), exponent))
-
-
-def _reader(width: _Width) -> Callable[..., tuple[memoryview, Decimal]]:
-    def read(buffer: memoryview, *_depth: Any) -> tuple[memoryview, Decimal]:
-        return buffer[width.size :], decoded(bytes(buffer[: width.size]))
-
-    return read

@@ -45,3 +45,12 @@ async def test_what_stops_the_app_in_azure_stops_it_locally(make_app, source, er
     with pytest.raises(error, match=words):
         async with FunctionsHost.running(make_app(SOURCE + source)):
             pass
+
+
+@pytest.mark.parametrize(
+    ("schedule", "cause"), [("0 0 6 * * 7", "day of week"), ("0 * * * * *", "AzureWebJobsStorage")]
+)
+async def test_a_timer_that_cannot_start_disables_only_its_function(make_app, schedule, cause):
+    timer = f'add("ok", "ok")\n@app.timer_trigger("t", "{schedule}")\ndef tick(t: func.TimerRequest) -> None: ...'
+    async with FunctionsHost.running(make_app(SOURCE + timer)) as host:
+        assert cause in host.status().skipped["tick"]

@@ -65,14 +65,6 @@ async def test_the_workers_own_checks_are_applied(make_app: Callable[[str], Path
     ("source", "words"),
     [
         (
-            '@app.timer_trigger("t", "often")\nasync def tick(t: func.TimerRequest) -> None: ...',
-            "tick.*neither an NCRONTAB expression nor a time span",
-        ),
-        (
-            '@app.timer_trigger("t", "0 * * * * *")\nasync def tick(t: func.TimerRequest) -> None: ...',
-            "AzureWebJobsStorage",
-        ),
-        (
             '@app.service_bus_queue_trigger("m", queue_name="q", connection="Nowhere")\n'
             "async def lost(m: func.ServiceBusMessage) -> None: ...",
             "app setting Nowhere",
