@@ -15,7 +15,7 @@ from ..telemetry import quiet_sdks
 from .classic_worker import supply_settlement
 from .declarations import Declarations
 from .decorators import ConsumerApi
-from .discovery import GENERATED, default_topology_file, given_topology_file, read_topology
+from .discovery import BESIDE_ONCE, GENERATED, default_topology_file, given_topology_file, read_topology
 from .errors import DeclarationError, SettingsError
 from .host_rules import host_problems
 from .old_topology import old_file_conflict
@@ -138,7 +138,8 @@ class _Registry(ConsumerApi):
         for problem in host_problems(self, os.environ):
             self.runtime.mistakes.report(str(problem))
         supply_settlement(functions)
-        GENERATED.update(dict.fromkeys([*functions, *own], declarations))
+        GENERATED.update(dict.fromkeys(functions, declarations))
+        BESIDE_ONCE.update(dict.fromkeys(own, declarations))
         return functions
 
 

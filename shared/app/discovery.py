@@ -19,6 +19,8 @@ GENERATED: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
 
 A plain `FunctionApp` keeps a blueprint's functions but not the blueprint, so its declarations are looked up here.
 """
+BESIDE_ONCE: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
+"""The same for the user's own functions on a blueprint that uses `once`, for which no function may be generated."""
 
 
 def declarations_of(app: object) -> Declarations:
@@ -28,7 +30,8 @@ def declarations_of(app: object) -> Declarations:
     """
     if isinstance(own := getattr(app, "declarations", app), Declarations):
         return own
-    found = dict.fromkeys(GENERATED[each] for each in getattr(app, "_function_builders", ()) if each in GENERATED)
+    builders = getattr(app, "_function_builders", ())
+    found = dict.fromkeys(known[each] for each in builders for known in (GENERATED, BESIDE_ONCE) if each in known)
     if not found:
         raise DeclarationError(
             f"This {type(app).__name__} declares no idempotent consumers. "

@@ -4,7 +4,7 @@ import json
 from typing import Any
 
 from ..app import DeclarationError, Declarations, declarations_of
-from ..app.discovery import GENERATED
+from ..app.discovery import BESIDE_ONCE, GENERATED
 
 
 def declaring(app: object) -> object:
@@ -12,7 +12,7 @@ def declaring(app: object) -> object:
     try:
         declarations_of(app)
     except DeclarationError:
-        if any(each in GENERATED for each in getattr(app, "_function_builders", ())):
+        if any(each in GENERATED or each in BESIDE_ONCE for each in getattr(app, "_function_builders", ())):
             raise
         return Declarations()
     return app

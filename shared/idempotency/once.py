@@ -171,7 +171,7 @@ class Run:
         """Decide what another run's marker means. None means that its owner has crashed."""
         once, claim = self._once, marker.claim
         if claim and claim.is_live(once.clock.now() - once.claims.skew):
-            raise Contended("Another call with this key is running, or has crashed and its claim has not expired.")
+            raise Contended("Waiting for another call with this key to end, or for its claim to expire after a crash.")
         if (
             NO_FINGERPRINT not in (marker.fingerprint, message.fingerprint)
             and marker.fingerprint != message.fingerprint
@@ -230,14 +230,16 @@ class Run:
         """Retry transient failures. All waits of one run share one time limit."""
         once = self._once
         deadline = once.clock.monotonic() + self._time_left
-        backoff = Backoff(deadline, once.clock, once.random)
+        backoff, is_waiting = Backoff(deadline, once.clock, once.random), False
         try:
             while True:
                 try:
                     return await attempt()
                 except TransientFailure as failure:
                     delay = backoff.delay_after(failure)
-                    once.hook(Retrying(**self._subject(), cause=failure, delay=delay))
+                    if not (is_waiting and isinstance(failure, Contended)):  # One event describes the whole wait.
+                        once.hook(Retrying(**self._subject(), cause=failure, delay=delay))
+                    is_waiting = isinstance(failure, Contended)
                 await once.clock.sleep(delay)
         finally:
             self._time_left = deadline - once.clock.monotonic()

@@ -19,6 +19,7 @@ from shared.idempotency import (
     Processed,
     Reason,
     RetentionWindow,
+    Retrying,
     TransientFailure,
 )
 from shared.idempotency.errors import Contended
@@ -113,6 +114,7 @@ def test_a_copy_that_runs_out_of_time_raises_instead_of_returning():
     assert isinstance(copy, Contended)
     [busy] = (each for each in world.events if isinstance(getattr(each, "outcome", None), Busy))
     assert 230 <= busy.seconds <= 240
+    assert len([each for each in world.events if isinstance(each, Retrying)]) == 1
 
 
 @pytest.mark.parametrize("stop", [False, True])

@@ -145,7 +145,7 @@ def returning(value, annotation=None):
         (Receipt(amount="1.10"), Receipt),
         ([Point(1)], list[Point]),
     ],
-    ids=repr,
+    ids=lambda each: type(each).__name__,
 )
 async def test_a_copy_gets_an_equal_result_of_the_same_type(value, annotation):
     harness, work = returning(value, annotation)
