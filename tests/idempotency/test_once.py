@@ -156,6 +156,19 @@ def test_an_owner_that_was_only_cut_off_finishes_a_stopped_key():
     assert results[3].result == "run 1"
 
 
+def test_an_owner_that_fails_late_does_not_free_the_key_of_its_successor():
+    world = World()
+
+    async def cut_off():
+        await asyncio.sleep(1)
+        world.store.on_commit += [OUTAGE] * 9
+
+    results = world.run(
+        world.call(seconds=200, error=ValueError()), cut_off(), world.call(after=95), world.call(after=300)
+    )
+    assert (results[2], type(results[3])) == ("ran", Duplicate)
+
+
 def test_a_reused_id_is_parked_only_if_both_calls_have_a_fingerprint():
     world = World()
     world.run(world.call(content=b'{"a": 1, "b": 2}'))
