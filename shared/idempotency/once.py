@@ -171,7 +171,10 @@ class Run:
         """Decide what another run's marker means. None means that its owner has crashed."""
         once, claim = self._once, marker.claim
         if claim and claim.is_live(once.clock.now() - once.claims.skew):
-            raise Contended("Waiting for another call with this key to end, or for its claim to expire after a crash.")
+            expiry = claim.until + once.claims.skew
+            raise Contended(
+                f"Another call has this key. If it has crashed, its claim expires at {expiry:%H:%M:%S} UTC."
+            )
         if (
             NO_FINGERPRINT not in (marker.fingerprint, message.fingerprint)
             and marker.fingerprint != message.fingerprint

@@ -25,7 +25,7 @@ _DIGEST = re.compile(r"[0-9a-f]{40}")
 _MAX_MESSAGES = 1_000
 _ADVICE = (
     "Find out whether the work was done. RESULT is the JSON that a copy gets as its result, such as null. "
-    "If the work was not done, use --not-done."
+    "--done does not write the function's output bindings. If the work was not done, use --not-done."
 )
 
 

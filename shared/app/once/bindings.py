@@ -67,6 +67,12 @@ def connect(protected: Iterable[Protected], builders: Sequence[FunctionBuilder],
 
 def _problems(once: Protected, function: Function, trigger: Mapping[str, Any], *, is_known: bool) -> Iterator[str]:
     name, retry = function.get_function_name(), function.get_settings_dict("retry_policy") or {}
+    is_batch = trigger["type"] in ("cosmosDBTrigger", "sqlTrigger") or str(trigger.get("cardinality")).upper() == "MANY"
+    if is_batch and once.bindings:
+        yield (
+            f"{name} receives batches, and a redelivered batch can hold other messages, which would then be skipped. "
+            "Move the work for one item into a function of its own, and put @app.once on that function."
+        )
     if trigger["type"] in _SKIPPING and str(retry.get("max_retry_count")).strip() != "-1":
         problem = (
             f"The trigger of {name} skips its events when an invocation fails, so an outage of the store would lose "
@@ -77,12 +83,6 @@ def _problems(once: Protected, function: Function, trigger: Mapping[str, Any], *
         yield f"It was not possible to find out which function calls it. {problem}"
     if trigger["type"] == "timerTrigger" and is_known and not retry:
         yield f"The timer {name} has no @app.retry, so an outage of the store would make it skip a run."
-    is_batch = trigger["type"] in ("cosmosDBTrigger", "sqlTrigger") or str(trigger.get("cardinality")).upper() == "MANY"
-    if is_batch and once.bindings:
-        yield (
-            f"{name} receives batches, and a redelivered batch can hold other messages, which would then be skipped. "
-            "Move the work for one item into a function of its own, and put @app.once on that function."
-        )
 
 
 def _is_out(parameter: inspect.Parameter) -> bool:

@@ -1,8 +1,10 @@
 """Reads a key, a fingerprint and the content to park from whatever a `once` function was called with."""
 
+import io
 import json
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -25,7 +27,8 @@ _BROKER_FIELDS = ("content_type", "subject", "session_id", "partition_key", "cor
 def key_of(declaration: OnceDeclaration, message: object) -> DeduplicationKey:
     """Raises a `Rejection` for any failure, because a retry would fail in the same way."""
     try:
-        return DeduplicationKey.of(declaration.name, SOURCE, declaration.identity(message))
+        with _rewinding(message):
+            return DeduplicationKey.of(declaration.name, SOURCE, declaration.identity(message))
     except NoStableKey as error:
         cause = error.description.replace("Set one in the producer, or declare identity=.", "identity= returned none.")
         raise NoStableKey(cause) from None
@@ -33,11 +36,17 @@ def key_of(declaration: OnceDeclaration, message: object) -> DeduplicationKey:
         raise _rejection(NoStableKey, "identity", error) from None
 
 
-def fingerprint_of(declaration: OnceDeclaration, message: object) -> Fingerprint:
+def fingerprint_of(declaration: OnceDeclaration, message: Any) -> Fingerprint:
+    """For an HTTP request, the method and the route parameters are part of the content."""
     if declaration.fingerprint is None:
         return NO_FINGERPRINT
+    is_http = isinstance(message, func.HttpRequest)
+    target = (
+        (message.method, *sorted(f"{name}={value}" for name, value in message.route_params.items())) if is_http else ()
+    )
     try:
-        return Fingerprint.of(_as_bytes(declaration.fingerprint(message), _unknown_type))
+        with _rewinding(message):
+            return Fingerprint.of(_as_bytes(declaration.fingerprint(message), _unknown_type), target)
     except Exception as error:  # noqa: BLE001
         raise _rejection(Malformed, "fingerprint", error) from None
 
@@ -76,6 +85,16 @@ def parked_event(
         description=rejected.description,
         discriminator=uuid4().hex if own_id is None else f"{own_id}@{delivery.enqueued_at}",
     )
+
+
+@contextmanager
+def _rewinding(message: object) -> Iterator[None]:
+    """Leave a stream, such as a blob, unread for the function. The SDK's class cannot seek, but its buffer can."""
+    stream = getattr(message, "_io", None) if isinstance(message, func.InputStream) else message
+    position = stream.tell() if isinstance(stream, io.IOBase) and stream.seekable() else None
+    yield
+    if isinstance(stream, io.IOBase) and position is not None:
+        stream.seek(position)
 
 
 def _content(message: Any) -> bytes:

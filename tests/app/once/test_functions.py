@@ -11,6 +11,7 @@ from decimal import Decimal
 
 import azure.functions as func
 import pytest
+from azure.functions.blob import InputStream
 from azure.functions.servicebus import ServiceBusMessage
 from azure_functions_runtime.bindings.out import Out
 from pydantic import BaseModel, SecretStr
@@ -259,6 +260,21 @@ async def test_an_http_client_gets_the_first_successful_response_or_an_error():
     copy = responses[2]
     assert (copy.get_body(), copy.mimetype, copy.headers.getlist("Set-Cookie")) == (b"\xff", "image/png", ["a", "b"])
     assert harness.rejected() == []
+
+
+async def test_a_request_for_another_resource_is_not_a_copy():
+    app = IdempotentApp()
+    work = app.once("work", identity=lambda _: "k", fingerprint=lambda it: it.get_body())(
+        lambda req: func.HttpResponse()
+    )
+    harness, requests = Harness(app), [func.HttpRequest("POST", "/", body=b"", route_params={"pen": n}) for n in "112"]
+    assert [(await harness.call(work, each)).status_code for each in requests] == [200, 200, 422]
+
+
+async def test_a_blob_that_identity_and_fingerprint_read_reaches_the_function_whole():
+    app = IdempotentApp()
+    work = app.once("work", identity=lambda it: it.read(2), fingerprint=lambda it: it.read())(lambda blob: blob.read())
+    assert await Harness(app).call(work, InputStream(data=b"whole")) == b"whole"
 
 
 async def test_a_wrapper_that_hides_an_async_function_does_not_finish_the_key():
