@@ -236,11 +236,13 @@ async def test_typo_in_a_declaration_or_the_topology_fails_indexing(
     text = (tmp_path / file).read_text()
     assert right in text
     (tmp_path / file).write_text(text.replace(right, mistyped, 1))
-    program = "import asyncio; from local.host.worker import runtime; print(asyncio.run(runtime.index('.')))"
+    program = (
+        "import asyncio, os; from local.host.worker import runtime; print(asyncio.run(runtime.index(os.getcwd())))"
+    )
     indexed = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", program),
         cwd=tmp_path,
-        env={"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT)},
+        env={"PATH": os.environ["PATH"], "PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}"},
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )

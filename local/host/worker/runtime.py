@@ -3,7 +3,6 @@
 import logging
 import os
 from contextlib import chdir
-from dataclasses import replace
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
@@ -15,8 +14,8 @@ from . import convert, protos
 # Loggers of the machinery itself. Production keeps their records out of the app's log stream.
 _SYSTEM_LOGGERS = ("azure.functions", "azure_functions_runtime")
 _RELATIVE_PATHS = (
-    "If the app loads under Core Tools, look for a relative path. As on a new instance in Azure, the working directory "
-    'is not the app\'s folder during import. Write Path(__file__).parent / "name".'
+    "The app can be imported only from its own folder, but a new instance in Azure may import it from another. "
+    'Look for a relative path, and write Path(__file__).parent / "name" instead.'
 )
 
 
@@ -29,8 +28,12 @@ async def index(app_dir: str) -> wire.Indexed | wire.IndexingFailed:
     with TemporaryDirectory(prefix="working-directory-during-import-") as placeholder, chdir(placeholder):
         loaded = await library.function_environment_reload_request(request)
     if loaded.result.status != protos.StatusResult.Success:
-        failure = _failure(loaded.result)
-        return replace(failure, stack_trace=f"{failure.stack_trace.rstrip()}\n{_RELATIVE_PATHS}")
+        # Core Tools and some plans import the app in its own folder, so an app that needs that still runs.
+        with chdir(app_dir):
+            loaded = await library.function_environment_reload_request(request)
+        if loaded.result.status != protos.StatusResult.Success:
+            return _failure(loaded.result)
+        logging.getLogger("worker").warning(_RELATIVE_PATHS)
     described = await library.functions_metadata_request(_request(SimpleNamespace()))
     functions = described.function_metadata_results
     if not functions:

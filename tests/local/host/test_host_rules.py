@@ -3,7 +3,7 @@
 import aiohttp
 import pytest
 
-from local.host.errors import HostError, IndexingError
+from local.host.errors import HostError
 from local.host.host import FunctionsHost
 
 SOURCE = """
@@ -38,7 +38,6 @@ async def test_only_what_the_real_host_serves_is_served(make_app, caplog):
     [
         ('add("files", "files/{p:path}")', HostError, "files.*no route constraint 'path'"),
         ('add("slash", "/orders")', HostError, "slash.*cannot start with a slash"),
-        ('open("host.json")', IndexingError, r"(?s)host\.json.*relative path.*Path\(__file__\)"),
     ],
 )
 async def test_what_stops_the_app_in_azure_stops_it_locally(make_app, source, error, words):
@@ -54,3 +53,9 @@ async def test_a_timer_that_cannot_start_disables_only_its_function(make_app, sc
     timer = f'add("ok", "ok")\n@app.timer_trigger("t", "{schedule}")\ndef tick(t: func.TimerRequest) -> None: ...'
     async with FunctionsHost.running(make_app(SOURCE + timer)) as host:
         assert cause in host.status().skipped["tick"]
+
+
+async def test_an_app_that_needs_its_folder_during_import_runs_with_a_warning(make_app, caplog):
+    async with FunctionsHost.running(make_app(SOURCE + 'open("host.json").close()\nadd("ok", "ok")')) as host:
+        assert host.status().skipped == {}
+    assert "Path(__file__)" in caplog.text
