@@ -62,7 +62,7 @@ def _bindings(app: object, declarations: Declarations) -> Iterator[tuple[str, _B
     builders = getattr(app, "_function_builders", []).copy()
     for function in (builder._function for builder in builders):
         yield from ((function.get_function_name(), json.loads(text)) for text in function.get_raw_bindings())
-    if any(builder in GENERATED for builder in builders):
+    if declarations.hand_wired or any(builder in GENERATED for builder in builders):
         return
     http = {"type": "httpTrigger", "name": "request"}
     for each in declarations.consumers.values():
