@@ -8,7 +8,6 @@ import pytest
 from shared.app.topology import Topology
 from shared.app.topology_limits import UNLIMITED_TTL
 from shared.operations.templates import template_problems
-from tests.compat.recorded import write_files
 
 from .arm import Deployment
 from .compiler import compile_bicep
@@ -88,7 +87,9 @@ def test_older_templates_are_refused_for_each_setting_that_they_ignore(tmp_path)
     described = Topology.from_json(DESCRIBED)
     assert template_problems(described, ROOT) == template_problems(described, tmp_path) == []
     older = {f"infra/modules/{path.name}": "param name string" for path in (INFRA / "modules").iterdir()}
-    write_files(tmp_path, older | {"infra/main.bicep": "var topology = loadJsonContent('../topology.json')"})
+    (tmp_path / "infra/modules").mkdir(parents=True)
+    for name, text in (older | {"infra/main.bicep": "var topology = loadJsonContent('../topology.json')"}).items():
+        (tmp_path / name).write_text(text)
     assert len(template_problems(described, tmp_path)) == 7
     assert template_problems(Topology.read(ROOT / "topology.json"), tmp_path) == []
 

@@ -128,7 +128,7 @@ async def _close(client: EventHubConsumerClient, reading: asyncio.Task[None]) ->
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
 async def module_bench(request: pytest.FixtureRequest) -> AsyncIterator[Bench]:
     names = [name for name in vars(request.module) if name.startswith("test_")]
-    async with EventHubs.serving({"eventHubs": dict.fromkeys(names, HUB)}) as hubs:
+    async with EventHubs.serving({"eventHubsTier": "Premium", "eventHubs": dict.fromkeys(names, HUB)}) as hubs:
         bench = Bench(hubs, "", [])
         yield bench
         await asyncio.gather(*bench.closing)
