@@ -172,6 +172,10 @@ class WebhookOptions(RouteOptions, total=False):
     response is 401 and nothing is stored."""
     allowed_origins: Collection[str]
     """The senders' host names to accept in the CloudEvents validation handshake. Defaults to `eventgrid.azure.net`."""
+    handshake: Callable[[func.HttpRequest], func.HttpResponse | None]
+    """A function that returns the response if the request is the sender's handshake, and otherwise None."""
+    status: int
+    """The status of a successful response. Defaults to 204."""
 
 
 class TimerOptions(ConsumerOptions, total=False):
