@@ -10,10 +10,12 @@ from typing import TextIO
 import click
 
 from ..operations.text import escaped, plain
+from .tables import lay_out
 
 _COLUMNS = "OPS_COLUMNS"
 """The environment variable that sets the width of tables, even in a pipe. The usual `COLUMNS` is not used, because GNU
 readline sets it for every child process."""
+_DEFAULT_WIDTH = 80
 
 
 @dataclass(slots=True)
@@ -41,17 +43,12 @@ class Output:
         click.echo(escaped(text), err=True)
 
     def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-        """Print a table. On a terminal its cells are wrapped; in a pipe each row is one line."""
+        """Print a table. On a terminal its rows are fitted to the width; in a pipe each row is one line."""
         if self.as_json:
             return
         cells = [[escaped(cell) for cell in row] for row in ([columns, *rows] if any(columns) else rows)]
-        width = os.environ.get(_COLUMNS, "")
-        if self._stream.isatty() or width.isdecimal():
-            self._wrapped(cells, len(columns), int(width) if width.isdecimal() else None)
-            return
-        widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-        for row in cells:
-            self.line("  ".join(map(str.ljust, row, widths)).rstrip())
+        for line in lay_out(cells, self._width()):
+            self.line(line)
 
     def json(self, document: object) -> None:
         """Print `document` as JSON if --json is set. Only the first call prints anything.
@@ -67,14 +64,12 @@ class Output:
         self.note(f"Error: {message}")
         self.json({"error": message})
 
-    def _wrapped(self, rows: Iterable[Sequence[str]], columns: int, width: int | None) -> None:
-        from rich.console import Console
-        from rich.table import Table
-
-        table = Table(box=None, pad_edge=False, show_header=False)
-        for position in range(columns):
-            # Do not wrap the first column, so that users can copy a name from it in one piece.
-            table.add_column(overflow="fold", no_wrap=position == 0)
-        for row in rows:
-            table.add_row(*row)
-        Console(file=self._stream, width=width, highlight=False, markup=False, emoji=False).print(table)
+    def _width(self) -> int | None:
+        if (width := os.environ.get(_COLUMNS, "")).isdecimal():
+            return int(width)
+        if not self._stream.isatty():
+            return None
+        try:
+            return os.get_terminal_size(self._stream.fileno()).columns or _DEFAULT_WIDTH
+        except OSError:
+            return _DEFAULT_WIDTH
