@@ -12,9 +12,10 @@ from typing import Any, BinaryIO
 
 import click
 
+from ..operations.causes import cause_of, where_to_look
 from ..operations.edits import Edit
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.failed_messages import FailedMessages, Selection, open_by_name
+from ..operations.failed_messages import FailedMessages, Selection, displayed, open_by_name
 from ..operations.remedies import next_step
 from ..operations.resubmission import Discard, Resubmission, Result
 from ..operations.status import SOURCES
@@ -51,6 +52,7 @@ def _filters[F: Callable[..., Any]](command: F) -> F:
         click.option("--younger-than", type=_duration, metavar="AGE", help="Maximum age."),
         click.option("--older-than", type=_duration, metavar="AGE", help="Minimum age, such as 90s, 15m, 36h or 7d."),
         click.option("--message-id", metavar="ID", help="The producer's message id."),
+        click.option("--cause", metavar="TEXT", help="Text in the description, such as an exception's name."),
         click.option("--reason", help="A failure reason, such as Malformed."),
         click.option("--consumer", help="A consumer, or a queue or topic/subscription that has none."),
         click.argument("names", nargs=-1, callback=lambda _, __, names: frozenset(names)),
@@ -89,10 +91,11 @@ async def _list(operator: Operator, limit: int | None, **filters: Any) -> None:
     shown, reasons = limited(operator, messages, limit, gaps), Counter(each.reason for each in messages)
     if messages:
         operator.out.table(
-            ("name", "reason", "message id", "age", "", "description"),
+            ("name", "reason", "message id", "age", "", "cause"),
             [
-                (each.name, each.reason, each.message_id or "-", age(each.since), each.state or "", each.description)
+                (each.name, each.reason, each.message_id or "-", age(each.since), each.state or "", cause)
                 for each in shown
+                for cause in [cause_of(each.description)]
             ],
         )
         operator.out.line()
@@ -114,7 +117,12 @@ async def _show(operator: Operator, name: str, body: bool, properties: bool, sav
     message = await open_by_name(source, name)
     save(save_body, message.delivery.body)
     result, values = message.details(), {**message.delivery.headers, **message.delivery.properties}
-    out.table(("", ""), labelled(result) + [(f"property {name}", str(values[name])) for name in values if properties])
+    failed = message.failed
+    result |= where_to_look(operator.services.target, failed.reason, message.delivery)
+    out.table(("", ""), [(f"{failed.reason}:", cause_of(failed.description))])
+    out.line()
+    facts = labelled(displayed(failed, result))
+    out.table(("", ""), facts + [(f"property {name}", str(values[name])) for name in values if properties])
     if properties:
         result["properties"] = values
     if not message.failed.state:
@@ -193,7 +201,9 @@ ACTIONS = (_list, _show, _resubmit, _discard)
 
 def _selection(filters: dict[str, Any], *, everything: bool) -> Selection:
     if not any(filters.values()) and not everything:
-        raise InvalidRequest("Select messages by name, --consumer, --reason, --message-id or age, or pass --all.")
+        raise InvalidRequest(
+            "Select messages by name, --consumer, --reason, --cause, --message-id or age, or pass --all."
+        )
     return Selection(**filters)
 
 

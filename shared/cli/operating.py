@@ -40,12 +40,13 @@ class Operator:
         self.show_target()
         return await Audit.begin(self.services, why, dry_run=dry_run)
 
-    def show_step(self, step: Step) -> dict[str, Any]:
+    def show_step(self, step: Step, label: str = "Next") -> dict[str, Any]:
         """Print what the operator should do next and the command for it. Return the same advice for --json."""
         command = self.invocation.command_line(step.arguments)
-        self.out.line(f"  Next: {step.advice}")
+        self.out.line(f"  {label}: {step.advice}")
         self.out.line(f"    {command}")
-        return {"advice": step.advice, "command": command, "arguments": step.arguments}
+        otherwise = {"otherwise": self.show_step(step.otherwise, "Or")} if step.otherwise else {}
+        return {"advice": step.advice, "command": command, "arguments": step.arguments, **otherwise}
 
     def finish(self, result: Mapping[str, Any], gaps: Gaps | None = None) -> None:
         """Print `result` if --json is set, and report any reasons why the result is incomplete.

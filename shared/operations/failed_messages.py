@@ -7,7 +7,9 @@ from datetime import datetime, timedelta
 from typing import Any, Protocol
 
 from ..idempotency import Delivery
+from .causes import cause_of, has_cause
 from .errors import Gaps, InvalidRequest
+from .text import moment
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +40,8 @@ class FailedMessage:
     """The id that the producer gave the message."""
     since: datetime
     """When a dead-lettered message was enqueued, or when a failed event was saved (parked) in the storage table."""
+    failed_at: datetime | None = None
+    """When the message was rejected, if that is known. Service Bus does not record when it dead-letters a message."""
     body_bytes: int
     state: str | None = None
     """What an operator did with a failed event that was saved (parked) in the storage table, such as `Discarded`.
@@ -111,6 +115,8 @@ class Selection:
     consumer: str | None = None
     message_id: str | None = None
     reason: str | None = None
+    cause: str | None = None
+    """Text that the description must contain."""
     older_than: timedelta | None = None
     younger_than: timedelta | None = None
     settled: bool = False
@@ -124,6 +130,7 @@ class Selection:
             and self.consumer in (None, message.consumer)
             and self.message_id in (None, message.message_id, *message.aliases)
             and self.reason in (None, message.reason)
+            and (self.cause is None or has_cause(message.description, self.cause))
             and (self.older_than is None or age >= self.older_than)
             and (self.younger_than is None or age <= self.younger_than)
         )
@@ -151,6 +158,15 @@ class FailedMessages(Protocol):
         Messages that no longer exist or are locked by another receiver are skipped.
         """
         ...
+
+
+def displayed(message: FailedMessage, details: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `details` to show below a message's reason and cause, with its time named for what it is."""
+    time = "parked" if message.failed_at else "settled" if message.state else "enqueued"
+    shown = {time if name == "since" else name: value for name, value in details.items() if name != "reason"}
+    if cause_of(message.description) == message.description:
+        del shown["description"]
+    return shown | {time: f"{moment(message.since)} UTC"}
 
 
 async def open_by_name(source: FailedMessages, name: str) -> OpenMessage:

@@ -93,7 +93,7 @@ def aliases_of(declared: Declared | None, message: Delivery) -> frozenset[str]:
 
 def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
     """Return the ids, keys and partition key values by which the `explain` command finds a failed message."""
-    terms = {message.message_id, message.session_id, message.partition_key}
+    terms = {message.message_id, message.session_id, message.partition_key, message.correlation_id}
     for delivery in deliveries_of(declared, message) if declared else ():
         consumer, partition = declared and declared.consumer, None
         if isinstance(consumer, IdempotentConsumer):

@@ -92,7 +92,8 @@ class ParkedEvents:
                 reason=row.reason,
                 description=row.description,
                 message_id=row.message_id,
-                since=row.changed_at,
+                since=row.parked_at or row.changed_at,
+                failed_at=row.parked_at,
                 body_bytes=row.body_bytes,
                 state=row.state,
             )

@@ -24,6 +24,8 @@ class Step:
     """What to do or check before running the command."""
     arguments: tuple[str, ...]
     """The command's arguments, without shell quoting. FILE, ID, KEY, VALUE, RESULT and REASON are placeholders."""
+    otherwise: "Step | None" = None
+    """The step to take instead, if only the operator can tell which of the two applies."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

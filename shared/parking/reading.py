@@ -17,7 +17,7 @@ from .storage_account import Clients
 
 _SUMMARY_COLUMNS = (
     *("PartitionKey", "RowKey", "Consumer", "Reason", "Description", "Hub", "Partition", "SequenceNumber", "Part"),
-    *("MessageId", "BodyBytes", "State", "Timestamp"),
+    *("MessageId", "BodyBytes", "State", "ParkedAt", "Timestamp"),
 )
 """The columns to read when listing events. The body is left out; `ParkedRows.opened` fetches it."""
 
@@ -53,9 +53,11 @@ class ParkedRows:
     async def mark(self, kept: Kept, state: str) -> bool:
         """Set the row's `State`. Return False, without writing, if the row has changed since it was read."""
         partition_key, row_key = kept.place
+        # Until now the row's timestamp was the time of parking, and this write replaces it.
+        parked_at = {"ParkedAt": kept.parked_at.isoformat()} if kept.parked_at else {}
         try:
             await self._clients.table.update_entity(
-                {"PartitionKey": partition_key, "RowKey": row_key, "State": state},
+                {"PartitionKey": partition_key, "RowKey": row_key, "State": state, **parked_at},
                 UpdateMode.MERGE,
                 etag=kept.version,
                 match_condition=MatchConditions.IfNotModified,
@@ -71,6 +73,7 @@ class ParkedRows:
 
 def _kept(entity: TableEntity) -> Kept:
     changed_at: datetime = entity.metadata["timestamp"]  # type: ignore[assignment]  # always set by a read
+    parked_at = None if entity.get("State") else changed_at
     return Kept(
         place=(entity["PartitionKey"], entity["RowKey"]),
         version=entity.metadata["etag"] or "",
@@ -87,6 +90,7 @@ def _kept(entity: TableEntity) -> Kept:
         body_bytes=entity["BodyBytes"],
         changed_at=changed_at,
         state=entity.get("State"),
+        parked_at=datetime.fromisoformat(entity["ParkedAt"]) if entity.get("ParkedAt") else parked_at,
     )
 
 

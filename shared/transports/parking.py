@@ -61,6 +61,8 @@ class Kept:
     """When the event was saved, or when its `state` last changed."""
     state: str | None
     """What an operator did with the event, such as resubmitting it. None while it is unresolved."""
+    parked_at: datetime | None = None
+    """When the event was saved. None if an earlier release changed its `state`, which overwrote that time."""
 
 
 class ParkingLot(Protocol):

@@ -24,7 +24,7 @@ def test_a_wide_last_column_wraps_in_place():
 
 
 def test_every_word_is_kept_whole_and_in_order_within_the_width():
-    chance = random.Random(1)
+    chance = random.Random(1)  # noqa: S311
 
     def cell():
         return " ".join(chance.choice("a語") * chance.randint(1, 12) for _ in range(chance.randint(0, 3)))
