@@ -1,7 +1,8 @@
 """Decorators for declaring idempotent consumers. To use them, install `idempotent-consumers[app]`."""
 
+from ..transports.handshakes import graph_handshake
 from ..transports.http_answers import Answer, created
-from ..transports.signatures import GitHubSignature, StripeSignature
+from ..transports.signatures import GitHubSignature, SlackSignature, StripeSignature
 from ..transports.timer import Every
 from .application import IdempotentApp, IdempotentBlueprint
 from .consumers import Declared
@@ -33,11 +34,13 @@ __all__ = [
     "Service",
     "Setting",
     "SettingsError",
+    "SlackSignature",
     "StripeSignature",
     "Table",
     "Topology",
     "Trigger",
     "created",
     "declarations_of",
+    "graph_handshake",
     "openapi_document",
 ]

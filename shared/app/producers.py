@@ -1,7 +1,6 @@
-"""Validates the decorator options `identity`, `fingerprint`, `verify` and `caller`.
+"""Validates the decorator options `identity`, `fingerprint`, `verify`, `handshake` and `caller`.
 
-It also converts these options into constructor arguments for the consumer and, for an HTTP trigger, for the adapter
-that passes requests to the consumer.
+It also converts these options into constructor arguments for the consumer and for the adapter of its trigger.
 """
 
 import inspect
@@ -9,10 +8,12 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 import azure.functions as func
+from pydantic import TypeAdapter
 
-from ..idempotency import ApplicationProperty, BodyField, Delivery, Header, SystemProperty, Versions
+from ..idempotency import ApplicationProperty, BodyField, Delivery, EventAttribute, Header, SystemProperty, Versions
 from ..idempotency.identity.selectors import Composite, Selector
 from .context import Scope
+from .core_schemas import Node, Schema, converts_input
 from .declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
 from .errors import DeclarationError
 
@@ -24,12 +25,20 @@ _TRIGGERS: Mapping[type, set[Trigger]] = {
     ApplicationProperty: set(SOURCE_KINDS),
     SystemProperty: set(SOURCE_KINDS),
     Header: _ROUTES,
+    EventAttribute: {*SOURCE_KINDS, Trigger.WEBHOOK},
 }
 _FUNCTIONS = {
     "fingerprint": 'Ignore("field") or Include("field")',
     "verify": "a function of the request, such as GitHubSignature(secret)",
+    "handshake": "a function of the request, such as graph_handshake",
     "caller": "a function of the request",
 }
+_CALLBACKS = ("verify", "handshake", "caller")
+_OBJECTS = frozenset({"dict", "typed-dict", "model-fields", "dataclass-args", "none"})
+_WRAPPERS = frozenset(
+    {"model", "dataclass", "union", "tagged-union", "nullable", "function-after", "definitions", "definition-ref"}
+)
+"""The types of pydantic's schema nodes that accept only what the nodes below them accept."""
 
 
 def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _Select]) -> dict[str, Any]:
@@ -54,14 +63,33 @@ def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _S
 
 
 def transport_values(declaration: ConsumerDeclaration, scope: Scope) -> dict[str, Any]:
-    """Return the `headers`, `verify` and `caller` arguments for an HTTP route or webhook.
+    """Return the arguments for the trigger's adapter that are derived from options.
 
-    `verify` and `caller` are wrapped so that they can read the app's settings and dependencies, as a handler can.
+    The callbacks are wrapped so that they can read the app's settings and dependencies, as a handler can.
     """
     options = declaration.options
     selected = [each.name for each in _selectors(declaration) if isinstance(each, Header)]
-    callbacks = {name: scope.bind(_awaitable(options[name])) for name in ("verify", "caller") if name in options}
-    return {"headers": [*options.get("headers", ()), *selected], **callbacks}
+    callbacks = {name: scope.bind(_awaitable(options[name])) for name in _CALLBACKS if name in options}
+    headers = [*options.get("headers", ()), *selected]
+    return {"headers": headers, "split_event_grid": _splits_event_grid(declaration), **callbacks}
+
+
+def _splits_event_grid(declaration: ConsumerDeclaration) -> bool:
+    """Split an Event Grid array only for a consumer that cannot have processed one whole, so that no key changes."""
+    if any(isinstance(each, EventAttribute) for each in _selectors(declaration)):
+        return True
+    if declaration.trigger not in _TRIGGERS[EventAttribute]:
+        return False
+    if "parse" in declaration.options or declaration.message_type is Delivery:
+        return False
+    schema = Schema(TypeAdapter(declaration.message_type).core_schema)
+    return _rejects_arrays(schema, schema.root)
+
+
+def _rejects_arrays(schema: Schema, node: Node) -> bool:
+    if node["type"] in _WRAPPERS and not converts_input(node):
+        return all(_rejects_arrays(schema, child) for child in schema.children(node))
+    return node["type"] in _OBJECTS
 
 
 def _awaitable(callback: Callable[[func.HttpRequest], Any]) -> Callable[[func.HttpRequest], Any]:

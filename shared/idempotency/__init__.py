@@ -61,7 +61,7 @@ from .identity.fields import Ignore, Include
 from .identity.fingerprint import Fingerprint, Form
 from .identity.keys import DeduplicationKey, KeyPart
 from .identity.occurrence import Occurrence
-from .identity.selectors import ApplicationProperty, BodyField, Header, SystemProperty
+from .identity.selectors import ApplicationProperty, BodyField, EventAttribute, Header, SystemProperty
 from .markers.cache import CompletedMarkers
 from .markers.claims import StepState
 from .markers.marker import Marker
@@ -125,6 +125,7 @@ __all__ = [
     "EffectDone",
     "EntityAsMarker",
     "Event",
+    "EventAttribute",
     "Failed",
     "Fingerprint",
     "FingerprintMismatch",

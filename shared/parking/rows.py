@@ -17,11 +17,11 @@ from typing import Any
 from ..idempotency import Delivery
 from ..transports.parking import ParkedEvent
 
-VERSION = 3
+VERSION = 4
 """The format version of the row and its `Message` JSON.
 
-Version 2 lacks the field `positionEnqueuedAt`. Older rows have no `Version` column, and their JSON lacks the fields
-`systemProperties`, `headers` and `query`. The oldest rows also lack the field named `meaning`.
+Version 3 lacks the field `attributes`, and version 2 also lacks `positionEnqueuedAt`. Older rows have no `Version`
+column, and their JSON lacks `systemProperties`, `headers` and `query`. The oldest rows also lack `meaning`.
 """
 MAX_BODY_BYTES = 64 * 1024
 """The size limit of a binary property. A larger body is stored in a blob."""
@@ -141,6 +141,7 @@ def _message(delivery: Delivery) -> str:
             "systemProperties": dict(delivery.system_properties),
             "headers": dict(delivery.headers),
             "query": dict(delivery.query),
+            "attributes": dict(delivery.attributes),
         },
         default=_encode_value,
     )

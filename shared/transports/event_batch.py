@@ -41,7 +41,13 @@ class _EventMetadata:
 
 
 def arrivals_in(
-    events: Sequence[func.EventHubEvent], *, hub: str, attempt: int, keyless: bool, max_body_bytes: int | None = None
+    events: Sequence[func.EventHubEvent],
+    *,
+    hub: str,
+    attempt: int,
+    keyless: bool,
+    max_body_bytes: int | None = None,
+    split_event_grid: bool = False,
 ) -> tuple[Arrival, ...]:
     """Convert a batch of events to `Arrival` objects, in order.
 
@@ -60,11 +66,15 @@ def arrivals_in(
             raise MetadataMismatch(f"The host sent no metadata for the event with sequence number {number}.")
         carrier = _delivery(event, event_metadata[number], hub=hub, attempt=attempt)
         position = Position(hub=hub, partition=partition, sequence_number=number)
-        arrivals += arrivals_of(carrier, position, keyless=keyless, max_body_bytes=max_body_bytes)
+        arrivals += arrivals_of(
+            carrier, position, keyless=keyless, max_body_bytes=max_body_bytes, split_event_grid=split_event_grid
+        )
     return tuple(arrivals)
 
 
-def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_body_bytes: int | None) -> list[Arrival]:
+def arrivals_of(
+    carrier: Delivery, position: Position, *, keyless: bool, max_body_bytes: int | None, split_event_grid: bool = False
+) -> list[Arrival]:
     """Convert one Event Hubs event (`carrier`), live or replayed from a Capture file, to a list of `Arrival` objects.
 
     An event is identified by the source and id of its CloudEvent, or else by the hub and the producer's message id. If
@@ -78,7 +88,7 @@ def arrivals_of(carrier: Delivery, position: Position, *, keyless: bool, max_bod
         carrier = replace(carrier, source=place, message_id=number, position_enqueued_at=carrier.enqueued_at)
     return [
         Arrival(replace(position, part=part), delivery)
-        for part, delivery in enumerate(deliveries_in(carrier, max_body_bytes))
+        for part, delivery in enumerate(deliveries_in(carrier, max_body_bytes, split_event_grid=split_event_grid))
     ]
 
 

@@ -3,16 +3,19 @@
 Sources: Microsoft Learn, "Azure Event Grid event schema" and "Endpoint validation with Event Grid event schema".
 """
 
+import re
+from contextlib import suppress
 from dataclasses import replace
 
 from ..idempotency import Delivery, Malformed, Rejection
 from ..idempotency.identity.fields import json_of
-from .cloud_events import elements_in, split_batch
-from .event_format import CloudEvent
+from .event_arrays import elements_in, split_batch
+from .event_format import CloudEvent, field_texts
 from .json_slices import Element
 
-_ATTRIBUTES = {"id": "id", "topic": "source", "eventType": "type", "subject": "subject"}
+_ATTRIBUTES = {"id": "id", "topic": "source", "eventType": "type", "subject": "subject", "eventTime": "time"}
 _REQUIRED = frozenset({"id", "eventType", "eventTime"})
+_ARRAY = re.compile(rb"(?:\xef\xbb\xbf)?\s*\[")
 
 
 def validation_code(body: bytes) -> str:
@@ -24,6 +27,21 @@ def validation_code(body: bytes) -> str:
         case [{"data": {"validationCode": str(code)}}]:
             return code
     raise Malformed("The subscription validation event has no data.validationCode.")
+
+
+def read(carrier: Delivery, *, split_arrays: bool) -> tuple[Delivery, ...]:
+    """Split an array of Event Grid events if `split_arrays` is set. Return any other message whole.
+
+    A single event, which is what Event Grid sends to Service Bus, keeps its body and its key, because consumers of
+    earlier releases expect the envelope. It only gains its attributes.
+    """
+    if b'"eventTime"' not in carrier.body:
+        return (carrier,)
+    if _ARRAY.match(carrier.body):
+        return deliveries_in(carrier) if split_arrays else (carrier,)
+    with suppress(Malformed):
+        return (replace(carrier, attributes=_event(elements_in(carrier.body)[0], carrier.source).attributes),)
+    return (carrier,)
 
 
 def deliveries_in(carrier: Delivery) -> tuple[Delivery, ...]:
@@ -47,4 +65,6 @@ def _event(element: Element, default_source: str) -> CloudEvent:
         raise Malformed("An Event Grid event needs id, eventType and eventTime, each once.")
     attributes = {attribute: element.values.get(name) for name, attribute in _ATTRIBUTES.items()}
     attributes["source"] = attributes["source"] or default_source
-    return CloudEvent.of(attributes, element.texts.get("data", "").encode())
+    texts = field_texts(element)
+    texts |= {attribute: texts[name] for name, attribute in _ATTRIBUTES.items() if name in texts}
+    return CloudEvent.of(attributes, element.texts.get("data", "").encode(), texts)

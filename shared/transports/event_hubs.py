@@ -66,6 +66,8 @@ class StreamConsumer[C: Consumes]:
     """
     observe: Observe = unobserved
     """Wraps each invocation, for example in a tracing span."""
+    split_event_grid: bool = False
+    """Whether an array of Event Grid events is split into its events, instead of being passed on whole."""
 
 
 async def consume[C: Consumes](
@@ -101,6 +103,7 @@ async def _consume[C: Consumes](
         hub=subscribed.hub,
         keyless=subscribed.keyless,
         max_body_bytes=subscribed.consumer.max_body_bytes,
+        split_event_grid=subscribed.split_event_grid,
     )
     received = read(attempt=attempt)
     crashes = getattr(subscribed.consumer, "crashes", None)

@@ -15,7 +15,7 @@ import inspect
 import json
 import logging
 import re
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import assert_never
 from urllib.parse import unquote, unquote_to_bytes
@@ -39,8 +39,9 @@ from ..idempotency import (
 from ..idempotency.consumer import message_id
 from ..idempotency.identity.fingerprint import INLINE_BYTES
 from . import event_grid
-from .cloud_events import deliveries_in
-from .http_answers import Answer, Problem, ProblemError, answered, granted, header_value
+from .cloud_events import deliveries_in, with_attributes
+from .handshakes import cloud_events_handshake, event_grid_handshake
+from .http_answers import Problem, ProblemError, answered
 from .http_requests import body_of, declared_headers, headers_of, properties_of, query_of
 from .observation import Observe, unobserved
 from .parking import ParkedEvent, ParkingLot, Position
@@ -57,6 +58,7 @@ _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
 _logger = logging.getLogger(__name__)
 
 type Verify = Callable[[func.HttpRequest], bool | Awaitable[bool]]
+type Handshake = Callable[[func.HttpRequest], func.HttpResponse | Awaitable[func.HttpResponse | None] | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,12 @@ class WebhookConsumer[M]:
     """The headers to pass on in `Delivery.headers`. If an event is rejected, they are stored with it."""
     credential_parameters: Collection[str] = ()
     """Additional query parameters that hold credentials. Like `code` and `sig`, they are never stored or passed on."""
+    handshake: Handshake | None = None
+    """Returns the response to a sender's own handshake, or None for any other request. It runs before `verify`."""
+    status: int = 204
+    """The status of a successful response."""
+    split_event_grid: bool = False
+    """Whether an array of Event Grid events is split even if the consumer declares its own `identity`."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "headers", declared_headers(self.headers, self.consumer))
@@ -86,23 +94,11 @@ class WebhookConsumer[M]:
 async def consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
     """Respond to a validation handshake, or process the request's events.
 
-    The response is 204 once every event has been processed, skipped, or rejected and saved for an operator.
+    The response has the success status once every event has been processed, skipped, or parked.
     """
     if request.method == "OPTIONS":
-        return _handshake(exposed.allowed_origins, request.headers)
+        return cloud_events_handshake(exposed.allowed_origins, request.headers)
     return await answered(_consume(exposed, request))
-
-
-def _handshake(allowed_origins: Collection[str], headers: Mapping[str, str]) -> func.HttpResponse:
-    """Respond to the CloudEvents validation handshake, without setting a rate limit.
-
-    An origin that is not allowed gets a response without `WebHook-Allowed-Origin`, which denies the subscription.
-    """
-    origin = headers.get("webhook-request-origin")
-    if origin is None or origin.casefold() not in {allowed.casefold() for allowed in allowed_origins}:
-        return func.HttpResponse(status_code=200, headers={"Allow": "POST"})
-    consent = {"Allow": "POST", "WebHook-Allowed-Origin": header_value(origin), "WebHook-Allowed-Rate": "*"}
-    return func.HttpResponse(status_code=200, headers=consent)
 
 
 def parked_deliveries[M](exposed: WebhookConsumer[M], parked: Delivery) -> tuple[Delivery, ...]:
@@ -111,15 +107,23 @@ def parked_deliveries[M](exposed: WebhookConsumer[M], parked: Delivery) -> tuple
     The request's signature is not checked again, because it was checked before the event was saved.
     """
     # `meaning` (the event's type and subject) is set by parsing. If it is empty, the saved body is still unparsed.
-    return (parked,) if parked.meaning else _events(exposed, parked)
+    return (with_attributes(parked),) if parked.meaning else _events(exposed, parked)
 
 
 async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse:
     consumer = exposed.consumer
     try:
-        body = await _verified_body(exposed, request)
-        if request.headers.get("aeg-event-type") == "SubscriptionValidation":
-            return _validation(exposed.allowed_origins, body)
+        body = _limited_body(exposed, request)
+        if response := await _custom_handshake(exposed, request):
+            return response
+        if exposed.verify and await _result(exposed.verify(request)) is not True:
+            raise ProblemError(Problem.UNAUTHORIZED)
+        match request.headers.get("aeg-event-type"):
+            case "SubscriptionValidation":
+                return event_grid_handshake(exposed.allowed_origins, body)
+            case "SubscriptionDeletion":
+                _logger.warning("An Event Grid subscription of webhook %s was deleted.", consumer.name)
+                return func.HttpResponse(status_code=exposed.status)
         received = (
             await asyncio.to_thread(_read, exposed, request) if len(body) > INLINE_BYTES else _read(exposed, request)
         )
@@ -136,27 +140,29 @@ async def _consume[M](exposed: WebhookConsumer[M], request: func.HttpRequest) ->
         outcomes = await consumer.consume_all(received, patience=PATIENCE)
         parked = [_parked(exposed, *ended, discriminator) for ended in zip(received, outcomes, strict=True)]
         await _park(exposed, [event for event in parked if event])
-    return func.HttpResponse(status_code=204)
+    return func.HttpResponse(status_code=exposed.status)
 
 
-async def _verified_body[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> bytes:
+def _limited_body[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> bytes:
     body, limit = body_of(request), max(MAX_REQUEST_BYTES, exposed.consumer.max_body_bytes)
     if len(body) > limit:
         raise ProblemError(Problem.TOO_LARGE, f"The request has {len(body)} bytes; the limit is {limit}.")
-    verdict = exposed.verify(request) if exposed.verify else True
-    if (await verdict if inspect.isawaitable(verdict) else verdict) is not True:
-        raise ProblemError(Problem.UNAUTHORIZED)
     return body
 
 
-def _validation(allowed_origins: Collection[str], body: bytes) -> func.HttpResponse:
-    """Respond to Event Grid's subscription validation event.
+async def _custom_handshake[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> func.HttpResponse | None:
+    response = await _result(exposed.handshake(request)) if exposed.handshake else None
+    if response is None:
+        return None
+    if not isinstance(response, func.HttpResponse):
+        raise TypeError(f"handshake= returned {type(response).__name__}. Return a func.HttpResponse or None.")
+    # A handshake echoes text that anyone can choose, so a browser must not guess that it is HTML or a script.
+    response.headers["X-Content-Type-Options"] = "nosniff"
+    return response
 
-    The event names no origin, so it is accepted if any of `allowed_origins` starts with `eventgrid.`.
-    """
-    if not any(origin.casefold().startswith("eventgrid.") for origin in allowed_origins):
-        raise ProblemError(Problem.ORIGIN_NOT_ALLOWED)
-    return granted(Answer(200, {"validationResponse": event_grid.validation_code(body)}))
+
+async def _result(returned: object) -> object:
+    return await returned if inspect.isawaitable(returned) else returned
 
 
 def _read[M](exposed: WebhookConsumer[M], request: func.HttpRequest) -> tuple[Delivery, ...]:
@@ -207,10 +213,10 @@ def _decoded(header: str) -> Property:
 
 
 def _events[M](exposed: WebhookConsumer[M], carrier: Delivery) -> tuple[Delivery, ...]:
-    received = deliveries_in(carrier)
+    received = deliveries_in(carrier, split_event_grid=exposed.split_event_grid)
     is_plain = received == (carrier,) and not received[0].rejection
-    # A body in the Event Grid schema is split into its events only if the consumer identifies events by message id,
-    # which is the default. A consumer that declares its own `identity` gets the body unchanged.
+    # A request has no message id. So a consumer without its own `identity` can use an Event Grid body only if it is
+    # split, whatever the message type is, and even if it is a single event.
     if is_plain and b'"eventTime"' in carrier.body and getattr(exposed.consumer, "identity", None) is message_id:
         return event_grid.deliveries_in(carrier)
     return received

@@ -173,6 +173,7 @@ def test_the_message_keeps_everything_but_the_body() -> None:
         "enqueuedAt": "0001-01-01T00:00:00+00:00",
         "properties": {"n": 1, "b": {"base64": base64.b64encode(b"\xff").decode()}, "t": "\ud800", "none": None},
         "systemProperties": {},
+        "attributes": {},
         "headers": {},
         "query": {},
     }

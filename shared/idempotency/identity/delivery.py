@@ -1,6 +1,6 @@
 """Describes one delivery of a message in the same way for every broker."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from types import MappingProxyType
@@ -12,6 +12,31 @@ type Property = str | int | float | bool | bytes | None
 
 def _no_properties() -> Mapping[str, Property]:
     return MappingProxyType({})
+
+
+class Attributes(Mapping[str, str]):
+    """An event's attributes. Names are case-insensitive, because some transports do not keep their case."""
+
+    __slots__ = ("_values",)
+
+    def __init__(self, values: Mapping[str, str] = MappingProxyType({})) -> None:
+        # If two names differ only in case, the one in lower case is the attribute. It is sorted last.
+        self._values = {name.casefold(): values[name] for name in sorted(values)}
+
+    def __getitem__(self, name: str) -> str:
+        return self._values[name.casefold()]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __repr__(self) -> str:
+        return repr(self._values)
+
+
+NO_ATTRIBUTES = Attributes()
 
 
 @dataclass(frozen=True, slots=True, weakref_slot=True, kw_only=True)
@@ -53,6 +78,11 @@ class Delivery:
     """The HTTP headers that the consumer declares, by lower-case name."""
     query: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
     """The values of each parameter of the query string, without credentials."""
+    attributes: Mapping[str, str] = field(default_factory=lambda: NO_ATTRIBUTES, repr=False, compare=False)
+    """The attributes of a CloudEvent or an Event Grid event, including extensions. Empty for any other message.
+
+    Every value is text, as in an HTTP header, so that it is the same in every content mode.
+    """
     rejection: Rejection | None = field(default=None, repr=False, compare=False)
     """A transport sets this if it cannot read the message. The consumer then rejects the message with this error."""
     legacy: tuple[tuple["Delivery", ...], ...] = field(default=(), repr=False, compare=False)
