@@ -16,14 +16,18 @@ from .operating import Operator, operator_command
 async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
     """Show the history of a message and of the messages that it caused. Exit code 1 if nothing is found.
 
-    ID is a message id, an HTTP Idempotency-Key, a partition key value such as an order id, or the key of a
-    deduplication marker.
+    ID is a message id, an HTTP Idempotency-Key, a partition key value such as an order id, the key of a
+    deduplication marker, or the correlation id of a message that has failed. --json adds keys, attempt ids and whole
+    results.
     """
     gaps, out = Gaps(), operator.out
     found = await history(operator.services, id, source, gaps)
     if found.events:
-        rows = [(moment(each.at), each.who, each.what, each.text) for each in found.events]
-        out.table(("time (UTC)", "consumer or operator", "event", "details"), rows)
+        rows = [
+            (moment(each.at) if each.time_known else "not recorded", each.who, each.what, each.summary)
+            for each in found.events
+        ]
+        out.table(("time (UTC)", "who", "event", "details"), rows)
     elif not gaps.errors:
         out.line(UNKNOWN)
     for documents in found.documents:

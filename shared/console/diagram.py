@@ -40,7 +40,7 @@ class Diagram:
     lanes: Sequence[tuple[int, str]]
     """The x coordinate and the label of each lane."""
     points: Sequence[Point]
-    """The events, in chronological order."""
+    """The events, in causal order."""
     arrows: Sequence[tuple[Point, Point]]
     """The start and end of each arrow: where a message was published, and where a consumer first received it."""
     width: int
@@ -48,15 +48,16 @@ class Diagram:
 
     @classmethod
     def of(cls, events: Sequence[Event]) -> Self:
-        """Lay out the events, which must be in chronological order."""
+        """Lay out the events, which must be in causal order."""
         lanes = {who: _LEFT + number * _LANE for number, who in enumerate(dict.fromkeys(each.who for each in events))}
         points: list[Point] = []
-        y, before = _TOP, None
+        y, before = _TOP, None  # `before` is the latest time that is known.
         for event in events:
-            gap = event.at - before if before else timedelta(0)
+            gap = max(event.at - before, timedelta(0)) if before and event.time_known else timedelta(0)
             y += _ROW + min(_LONGEST_GAP, round(4 * math.log10(1 + gap / timedelta(milliseconds=1))))
-            points.append(Point(event, lanes[event.who], y, _short(event.what), _span(gap) if before else ""))
-            before = event.at
+            points.append(Point(event, lanes[event.who], y, _short(event.what), _span(gap) if gap else ""))
+            if event.time_known:
+                before = max(event.at, before or event.at)
         arrows = [(start, end) for start in points if start.event.sends for end in _receptions(start, points)]
         width = _LEFT + len(lanes) * _LANE
         return cls([(x, _short(who)) for who, x in lanes.items()], points, arrows, width, y + _ROW)

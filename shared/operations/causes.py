@@ -16,7 +16,7 @@ _REWRITES = [
     for pattern, replacement in (
         (r" \(consumer [^,]{1,200}, key [0-9a-f]{40}\)", ""),
         (
-            r"^message (.+) was processed with content \S+; this delivery .*",
+            r"\bmessage (.+) was processed with content \S+; this delivery .*",
             r"Id \1 was already used for other content.",
         ),
         (

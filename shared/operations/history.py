@@ -2,28 +2,29 @@
 
 import asyncio
 import json
-from collections.abc import Collection, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import timedelta
 from itertools import chain
 
-from ..idempotency import Marker
-from ..idempotency.once import SOURCE as ONCE
+from ..idempotency import Marker, Reason
 from ..idempotency.ordering.sessions import AWAITED
-from ..idempotency.outbox.stored_messages import field_of
 from . import sessions
-from .audit import find_actions
-from .cosmos_queries import Stored
+from .audit import Action, find_actions
+from .causes import cause_of
 from .dead_letters import DeadLetters
 from .duplicates import duplicate_deliveries
 from .errors import Gaps, InvalidRequest
 from .failed_messages import FailedMessage, OpenMessage
 from .identification import search_terms
 from .insights import NoTelemetry
+from .marker_events import MarkerEvents
 from .markers import MarkerSearch, Processing, published_id
 from .parked import ParkedEvents
 from .services import Services
-from .text import moment
+from .timeline import Event as Event
+from .timeline import Link, in_causal_order
 
 UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
 _MAX_DEAD_LETTERS = 2_000
@@ -31,96 +32,194 @@ _MAX_DEAD_LETTERS = 2_000
 
 Reading this many takes four seconds at the Service Bus rate limit.
 """
-_MAX_RECORD = 200
 _MAX_ID = 2_048
 _MAX_PARKED = 10_000
 _MAX_AUDIT_ROWS = 1_000
-
-
-@dataclass(frozen=True, slots=True, order=True)
-class Event:
-    """One entry in a message's history, such as its processing or an operator's action on it."""
-
-    at: datetime
-    who: str
-    """The name of the consumer or operator that acted."""
-    what: str
-    """A label of one or two words, such as `processed`."""
-    text: str
-    message_id: str = ""
-    sends: str = ""
-    """For a `published` event, the id of the outgoing message."""
-    failed: bool = False
+_MAX_RELATED = 10
+"""The number of failed messages whose markers are looked up if they were found by another value than their id."""
+_AFTER_CALLS = (Reason.UNCERTAIN, Reason.UNACCOUNTED, Reason.REFUSED)
 
 
 @dataclass(frozen=True, slots=True)
 class History:
     events: Sequence[Event]
-    """The events, oldest first."""
+    """The events in causal order, which is oldest first unless clocks disagree."""
     documents: Sequence[str]
     """One line of text for each partition found, listing the newest documents that handlers wrote there."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Records:
+    terms: set[str]
+    failures: Sequence[tuple[str, FailedMessage]]
+    """Each failed message, after the label of its event."""
+    actions: Sequence[Action]
+
+    @property
+    def message_ids(self) -> set[str]:
+        ids = {each.message_id for each in self.actions} | {each.message_id or "" for _, each in self.failures}
+        return ids - {""}
 
 
 async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
     """Collect the history of the message or partition that `id` identifies.
 
-    `id` is a message id, an HTTP idempotency key, a partition key value or the key of a deduplication marker. If it is
-    the id of a CloudEvent, `source` is that event's `source` attribute.
+    `id` is a message id, an HTTP idempotency key, a partition key value, the key of a deduplication marker or the
+    correlation id of a failed message. If it is the id of a CloudEvent, `source` is that event's `source` attribute.
     """
     if not 0 < len(id) <= _MAX_ID or any("\ud800" <= each <= "\udfff" for each in id + (source or "")):
         raise InvalidRequest(f"An id must be valid Unicode, with 1 to {_MAX_ID:,} characters.")
     search = MarkerSearch(services, gaps)
     found = await gaps.collect(search.find(id, source))
+    has_database = not gaps.errors
+    records = await _records(services, {id}, found, gaps)
+    # A marker has no correlation id, so it is found through the id of a failed message that has one.
+    if not found and not gaps.errors and (ids := sorted(records.message_ids - {id})):
+        if len(ids) > _MAX_RELATED:
+            gaps.note(f"Only {_MAX_RELATED} of {len(ids):,} failed messages were followed. Search for one message id.")
+        found = await gaps.collect(search.find_messages(ids[:_MAX_RELATED]))
+        records = await _records(services, {id, *ids[:_MAX_RELATED]}, found, gaps)
     markers = [each.marker for each in found]
+    blocked, duplicates = await asyncio.gather(
+        gaps.collect(_blocked(services, records.terms)) if has_database else asyncio.sleep(0, []),
+        _duplicates(services, markers, gaps),
+    )
+    processed = [MarkerEvents.of(each, records.actions) for each in found]
+    actions = [(each, _action(each)) for each in records.actions]
+    failures = [(each, _failure(what, each, records.actions)) for what, each in records.failures]
+    events = [
+        *chain.from_iterable(each.events for each in processed),
+        *(event for _, event in (*failures, *actions)),
+        *blocked,
+        *duplicates,
+    ]
+    return History(in_causal_order(events, _links(events, processed, failures, actions)), search.documents)
+
+
+async def _records(services: Services, ids: Collection[str], found: Sequence[Processing], gaps: Gaps) -> _Records:
     terms = {
-        id,
-        *(each.message_id for each in markers),
+        *ids,
+        *(each.marker.message_id for each in found),
         *(published_id(out) for each in found for out in each.published),
     }
 
     def matches(message: OpenMessage) -> bool:
         return not terms.isdisjoint(search_terms(services.consumers.get(message.failed.consumer), message.delivery))
 
-    dead, parked, blocked, duplicates, actions = await asyncio.gather(
+    async def actions() -> list[Action]:
+        return await find_actions(services, terms, max_rows=_MAX_AUDIT_ROWS, gaps=gaps) if services.has_storage else []
+
+    dead, parked, audited = await asyncio.gather(
         DeadLetters(services).search(matches, _MAX_DEAD_LETTERS, gaps),
         gaps.collect(ParkedEvents(services).search(terms, matches, _MAX_PARKED, gaps)),
-        gaps.collect(_blocked(services, terms, gaps)),
-        _duplicates(services, markers, gaps),
-        gaps.collect(_actions(services, terms, gaps)),
+        gaps.collect(actions()),
     )
-    failures = [*(_failure("dead-lettered", each) for each in dead), *(_failure("parked", each) for each in parked)]
-    return History(sorted(chain(*map(_processing, found), failures, blocked, duplicates, actions)), search.documents)
+    return _Records(
+        terms, [*(("dead-lettered", each) for each in dead), *(("parked", each) for each in parked)], audited
+    )
 
 
-def _failure(what: str, message: FailedMessage) -> Event:
+def _links(
+    events: Sequence[Event],
+    processed: Sequence[MarkerEvents],
+    failures: Sequence[tuple[FailedMessage, Event]],
+    actions: Sequence[tuple[Action, Event]],
+) -> Iterator[Link]:
+    """Yield the pairs of events whose order follows from what they are."""
+    of_message: Mapping[str, list[Event]] = defaultdict(list)
+    for event in events:
+        of_message[event.message_id].append(event)
+
+    def labelled(what: str, consumer: str, id: str) -> list[Event]:
+        return [each for each in of_message[id] if (each.what, each.who) == (what, consumer)]
+
+    for each in processed:
+        marker = each.marker
+        yield from each.links
+        yield from ((each.end, later) for later in labelled("duplicate delivery", marker.consumer, marker.message_id))
+        if marker.claim:
+            yield from ((each.end, later) for later in labelled("session blocked", marker.consumer, marker.message_id))
+        for sent in each.published:
+            yield from ((sent, later) for later in of_message[sent.sends] if later not in each.events)
+        for message, event in failures:
+            if message.consumer == marker.consumer and marker.message_id in (message.message_id, *message.aliases):
+                yield from ((cause, event) for cause in _causes(message, each))
+        if each.end.what == "resolved":
+            yield from ((event, each.end) for action, event in actions if action.subject == marker.key)
+    for message, event in failures:
+        yield from ((event, later) for action, later in actions if action.subject == message.name)
+        yield from ((event, later) for later in labelled("session blocked", message.consumer, event.message_id))
+
+
+def _causes(message: FailedMessage, processed: MarkerEvents) -> Sequence[Event]:
+    """Return the events of a message's marker that led to its failure, rather than came from a later copy."""
+    claim = processed.marker.claim
+    if message.state:
+        return ()
+    if message.reason == Reason.FINGERPRINT_MISMATCH:
+        return [processed.end]
+    if message.failed_at:
+        return [processed.end] if claim and claim.refusal and claim.refusal.reason == message.reason else ()
+    if claim and processed.end.what != "in progress":
+        return [processed.end]
+    return processed.calls[:1] if message.reason in _AFTER_CALLS else ()
+
+
+def _failure(what: str, message: FailedMessage, actions: Sequence[Action]) -> Event:
     state = f" ({message.state})" if message.state else ""
     text = f"{message.name}{state}, message {message.message_id}, {message.reason}: {message.description}"
-    return Event(message.since, message.consumer, what, text, message.message_id or "", failed=True)
+    cause = ": ".join(filter(None, (message.reason, cause_of(message.description))))
+    at = message.failed_at or message.since
+    if message.state and not message.failed_at:  # `since` is the time at which an operator settled it.
+        at = min([at, *(each.at for each in actions if each.subject == message.name)]) - timedelta.resolution
+    return Event(
+        at,
+        message.consumer,
+        what,
+        text,
+        message.message_id or "",
+        failed=True,
+        summary=f"{cause} ({message.name})",
+        time_known=message.failed_at is not None,
+    )
 
 
-async def _blocked(services: Services, terms: set[str], gaps: Gaps) -> list[Event]:
-    if gaps.errors:  # the marker search failed, so do not query the database again
-        return []
+def _action(action: Action) -> Event:
+    given = action.parameters
+    parameters = f" {json.dumps(given, ensure_ascii=False)}" if given else ""
+    if "done" in given:
+        change = f"{given.get('effect')} as {'done' if given['done'] else 'not done'}"
+    else:
+        edited = {"body_sha256", "partition_key", "set_properties", "remove_properties"} & given.keys()
+        change = action.subject + (f" as {given['new_id']}" if "new_id" in given else "") + ", edited" * bool(edited)
+    outcome = "" if action.outcome == "succeeded" else f" ({action.outcome})"
+    return Event(
+        action.at,
+        action.who,
+        action.action,
+        f"{action.subject}{parameters}, outcome {action.outcome}, reason: {action.why}",
+        action.message_id,
+        failed=action.outcome.startswith("failed"),
+        summary=f"{change}{outcome}: {action.why}",
+    )
+
+
+async def _blocked(services: Services, terms: set[str]) -> list[Event]:
+    """A session records only the second in which its list of missing messages last changed."""
     return [
         Event(
-            each.since, each.owner, "session blocked", f"{each.name}: {each.description}", each.message_id, failed=True
+            each.since,
+            each.owner,
+            "session blocked",
+            f"{each.name}: {each.description}",
+            each.message_id,
+            failed=True,
+            summary=f"{each.description} ({each.name})",
+            time_known=False,
         )
         for each in await sessions.find(services)
         if terms & {each.partition, *(entry["messageId"] for entry in each.stored.body[AWAITED])}
     ]
-
-
-async def _actions(services: Services, terms: Collection[str], gaps: Gaps) -> list[Event]:
-    if not services.has_storage:
-        return []
-    events = []
-    for each in await find_actions(services, terms, max_rows=_MAX_AUDIT_ROWS, gaps=gaps):
-        parameters = f" {json.dumps(each.parameters, ensure_ascii=False)}" if each.parameters else ""
-        text = f"{each.subject}{parameters}, outcome {each.outcome}, reason: {each.why}"
-        events.append(
-            Event(each.at, each.who, each.action, text, each.message_id, failed=each.outcome.startswith("failed"))
-        )
-    return events
 
 
 async def _duplicates(services: Services, markers: Sequence[Marker], gaps: Gaps) -> list[Event]:
@@ -136,53 +235,7 @@ async def _duplicates(services: Services, markers: Sequence[Marker], gaps: Gaps)
             "duplicate delivery",
             f"changed nothing: delivery {each.delivery_attempt}, attempt {each.attempt_id}, key {each.marker.key}",
             each.marker.message_id,
+            summary=f"changed nothing: message {each.marker.message_id}, delivery {each.delivery_attempt}",
         )
         for each in found
     ]
-
-
-def _processing(processing: Processing) -> Iterator[Event]:
-    marker, expiry = processing.marker, processing.stored.expires_at
-    parts = [
-        f"message {marker.message_id}" + ("" if marker.source == ONCE else f" from {marker.source}"),
-        f"delivery {marker.delivery_attempt}, attempt {marker.attempt_id}, key {marker.key}",
-        *([] if marker.claim else [_result(marker)]),
-        f"marker expires {moment(expiry)}" if expiry else "marker does not expire",
-    ]
-    who, id = marker.consumer, marker.message_id
-    state, failed = _state(marker)
-    yield Event(marker.processed_at, who, state, ", ".join(parts), id, failed=failed)
-    for name, effect in marker.effects.items():
-        text = f"completed: {json.dumps(effect.result, ensure_ascii=False)}" if effect.done else "outcome unknown"
-        if effect.repeatable and effect.done:  # its result is not kept after the commit
-            text = "completed"
-        yield Event(effect.begun_at, who, f"effect {name}", text, id, failed=failed and not effect.done)
-    for stored in processing.published:
-        at, state, failed = _sending(stored)
-        text = f"message {published_id(stored)} to {field_of(stored.body, 'destination')}, {state}"
-        yield Event(at, who, "published", text, id, published_id(stored), failed)
-
-
-def _result(marker: Marker) -> str:
-    if marker.source == ONCE and isinstance(marker.result, str):
-        return f"recorded {marker.result[:_MAX_RECORD]}{'…' * (len(marker.result) > _MAX_RECORD)}"
-    return f"result {json.dumps(marker.result, ensure_ascii=False)}"
-
-
-def _state(marker: Marker) -> tuple[str, bool]:
-    match marker.claim:
-        case None:
-            return "processed", False
-        case claim if claim.refusal:
-            return claim.refusal.reason.value, True
-        case claim if claim.is_live(datetime.now(UTC)):
-            return "in progress", False
-    return "not committed", True
-
-
-def _sending(stored: Stored) -> tuple[datetime, str, bool]:
-    if sent := stored.body.get("sentAt"):
-        return datetime.fromisoformat(sent), "sent", False
-    if refusal := stored.body.get("parked") or stored.body.get("refused"):
-        return datetime.fromisoformat(refusal["at"]), f"refused: {refusal['reason']}, {refusal['description']}", True
-    return datetime.fromtimestamp(stored.body["unsent"], UTC), "not sent yet", False

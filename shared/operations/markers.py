@@ -72,6 +72,14 @@ class MarkerSearch:
             found += unkeyed
         for container, partition in elsewhere[:_SHOWN_DOCUMENTS]:
             self._list_documents(await self._queries.newest(container, partition, _SHOWN_DOCUMENTS + 1))
+        return await self._followed(found)
+
+    async def find_messages(self, ids: Collection[str]) -> list[Processing]:
+        """Find the markers whose keys follow from these message ids, without searching partitions."""
+        return await self._followed(await self._by_ids(ids, None))
+
+    async def _followed(self, found: Sequence[Stored]) -> list[Processing]:
+        """Add the markers of the messages that these markers' handlers published."""
         known: dict[tuple[str, ...], Processing] = {}
         for _ in range(_MAX_DEPTH):
             new = await self._with_published([each for each in found if _place(each) not in known])

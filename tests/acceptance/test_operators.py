@@ -154,8 +154,9 @@ async def test_explain_finds_an_order_by_message_id_order_id_or_key(desk, operat
     for identifier in ("OP6/placed", "OP6", marker["key"]):
         status, output = await operator.run("explain", identifier)
         assert status == 0
-        for expected in ("notify_customer", "effect charge", "sent", "order OP6", marker["attemptId"]):
+        for expected in ("notify_customer", "effect charge", "sent", "order OP6"):
             assert expected in output, identifier
+    assert marker["attemptId"] in (await operator.run("explain", "OP6", "--json"))[1]
     assert (await operator.run("explain", "OP6/never"))[0] == 1
 
 

@@ -94,14 +94,18 @@ async def test_duplicates_are_listed_in_order_after_the_first_processing(insight
     first, *later = [line for line in text.splitlines() if "place_order" in line]
     assert "processed" in first
     assert [(line[:23], line.partition("duplicate delivery")[2].strip()) for line in later] == [
-        ("2026-01-31 12:00:30.000", f"changed nothing: delivery 2, attempt duplicate-2, key {KEY}"),
-        ("2026-02-02 12:00:00.000", f"changed nothing: delivery 3, attempt duplicate-3, key {KEY}"),
+        ("2026-01-31 12:00:30.000", f"changed nothing: message {ORDER_ID}/placed, delivery 2"),
+        ("2026-02-02 12:00:00.000", f"changed nothing: message {ORDER_ID}/placed, delivery 3"),
     ]
+    assert f"delivery 3, attempt duplicate-3, key {KEY}" in (await hotel.cli("explain", ORDER_ID, "--json")).out
 
 
 async def test_a_duplicate_is_found_despite_clock_skew(insights: str, hotel) -> None:
     """The clock of the instance that logged the duplicate is behind, so its record is older than the marker."""
-    assert "attempt duplicate-5" in await printed(await app(hotel, insights, OTHER_KEY))
+    await app(hotel, insights, OTHER_KEY)
+    processed, duplicate = (await hotel.cli.json("explain", ORDER_ID))["events"]
+    assert (processed["what"], "attempt duplicate-5" in duplicate["text"]) == ("processed", True)
+    assert "duplicate delivery" in await shown(hotel)
 
 
 async def test_the_history_diagram_shows_duplicates_in_their_consumers_lane(insights: str, hotel) -> None:
@@ -111,13 +115,13 @@ async def test_the_history_diagram_shows_duplicates_in_their_consumers_lane(insi
 
 async def test_without_telemetry_the_history_is_shown_with_a_note(hotel) -> None:
     for text in (await printed(await app(hotel, None)), await shown(hotel)):
-        assert "the-first" in text
+        assert "placed from orders" in text
         assert "Duplicate deliveries are not shown (Application Insights: not configured)." in text
 
 
 async def test_an_invalid_marker_key_is_not_inserted_into_the_query(insights: str, hotel) -> None:
     text = await printed(await app(hotel, insights, key='"]); traces //'))
-    assert ("the-first" in text, "Application Insights" in text) == (True, False)
+    assert ("placed from orders" in text, "Application Insights" in text) == (True, False)
 
 
 async def events(hotel, id: str) -> list[str]:
@@ -185,5 +189,5 @@ async def test_the_marker_of_an_earlier_entity_with_the_same_id_is_found(hotel) 
     await Bench(handler=release).consumer(**common).consume(delivery(message_id="release", account="7"))
     await renting.consume(delivery(message_id="second", account="7"))
     assert await events(hotel, "7") == ["processed"] * 3
-    text = (await hotel.cli("explain", "first")).out
+    text = (await hotel.cli("explain", "first", "--json")).out
     assert ("message first from" in text, "marker expires" in text, "message second" in text) == (True, True, False)
