@@ -2,6 +2,7 @@
 
 import click
 
+from ..operations.causes import cause_of
 from ..operations.errors import Gaps
 from ..operations.status import status
 from ..operations.text import age, public_fields
@@ -21,7 +22,7 @@ async def command(operator: Operator) -> ExitCode:
     for group in await status(operator.services, gaps):
         out.line()
         out.line(f"{group.owner}: {group.count:,} × {group.reason} ({group.command}, oldest {age(group.since)})")
-        out.line(f"  {group.description}")
+        out.line(f"  {cause_of(group.description)}")
         groups.append(public_fields(group) | {"next_step": operator.show_step(group.next_step)})
     if not groups and not gaps.errors:
         out.line("Nothing needs attention.")

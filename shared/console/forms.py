@@ -23,8 +23,8 @@ async def matching(
 ) -> Sequence[FailedMessage]:
     """Find the messages that match the filters. Both the list page and its bulk actions use this function."""
     consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
-    found = await source.find(Selection(consumer=consumer, reason=reason, message_id=message_id), gaps)
-    return [message for message in found if _lines(filters["text"]) in _lines(message.description)]
+    cause = filters["text"].strip() or None
+    return await source.find(Selection(consumer=consumer, reason=reason, message_id=message_id, cause=cause), gaps)
 
 
 def edit_of(form: Mapping[str, object]) -> Edit:

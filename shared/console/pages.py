@@ -15,13 +15,13 @@ from aiohttp import web
 
 from ..operations import originals, outbox, status, traffic
 from ..operations.audit import find_actions
+from ..operations.causes import where_to_look
 from ..operations.duplicates import duplicates
 from ..operations.errors import Gaps, InvalidRequest
-from ..operations.failed_messages import FailedMessage, open_by_name
+from ..operations.failed_messages import FailedMessage, displayed, open_by_name
 from ..operations.history import UNKNOWN, History, history
 from ..operations.remedies import next_step
 from ..operations.services import Services
-from ..operations.text import moment
 from .chart import Chart
 from .diagram import Diagram
 from .forms import EditableBody, filters_of, matching
@@ -122,11 +122,12 @@ class Pages:
         asked = {**draft, **request.query}
         opened = await open_by_name(source, str(asked.get("name", "")))
         message, delivery = opened.failed, opened.delivery
-        details = opened.details() | {"since": f"{moment(message.since)} UTC"}
+        details = displayed(message, opened.details())
         values = {
             "message": message,
             "step": None if message.state else await next_step(self._services, source, message),
             "details": {name: value for name, value in details.items() if name not in _SHOWN_ELSEWHERE},
+            "places": where_to_look(self._services.target, message.reason, delivery),
             "headers": [*delivery.properties.items(), *delivery.headers.items(), *delivery.system_properties.items()],
             "show_headers": bool(asked.get("headers")),
             "body": EditableBody.of(delivery.body) if "body" in asked else None,

@@ -79,7 +79,7 @@ def resolution(form: Mapping[str, object]) -> Operation:
         f"{'Correct' if correct else 'Resolve'} {effect}",
         partial(effects.resolve, effect=effect, result=result, correct=correct),
         "resolved as done" if result else "resolved as not done",
-        f"After resubmission, the handler receives `{text}`."
+        f"After resubmission, the handler receives this result: {text}"
         if result
         else "After resubmission, the call is made again.",
     )

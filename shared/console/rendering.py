@@ -14,11 +14,13 @@ from aiohttp.typedefs import Handler
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
+from ..operations.causes import cause_of
 from ..operations.effects import unresolved
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.target import Target
 from ..operations.text import age, escaped, labelled, moment, tally
 from .auth import Auth
+from .wording import for_console
 
 type CommandLine = Callable[[Sequence[str]], str]
 """Formats arguments as a command to paste into a shell."""
@@ -30,7 +32,7 @@ _TITLES = {
     "sessions": "Blocked sessions",
     "outbox": "Stuck outbox messages",
 }
-_CODE = re.compile(r"`([^`]+)`|\b([0-9a-f]{32,64})\b")
+_HASH = re.compile(r"\b([0-9a-f]{32,64})\b")
 _ALIASES = {"claims": "effects", "lines": "sessions", "story": "history"}
 
 
@@ -54,6 +56,7 @@ class Renderer:
         templates.globals.update(form_token=auth.form_token, target=target, titles=_TITLES)
         templates.globals.update(url=_url, unresolved=unresolved)
         templates.filters.update(moment=moment, age=age, command_line=command_line, tally=tally, labelled=labelled)
+        templates.filters.update(cause=cause_of, advice=lambda text: _prose(for_console(str(text))))
         templates.filters.update(
             rate=_rate, prose=_prose, number="{:,}".format, json=partial(json.dumps, ensure_ascii=False)
         )
@@ -90,13 +93,13 @@ def _visible(value: object) -> str:
 
 
 def _prose(text: str) -> Markup:
-    """Convert text to HTML, wrapping hexadecimal hashes and anything in backticks in `<code>` elements.
+    """Convert text to HTML, wrapping hexadecimal hashes in `<code>` elements.
 
     The style sheet displays a hash shortened, but copying it gives the full value.
     """
-    forms = cycle(map(Markup, ("{0}", "<code>{0}</code>", '<code class="hash" title="{0}">{0}</code>')))
+    forms = cycle(map(Markup, ("{0}", '<code class="hash" title="{0}">{0}</code>')))
     return Markup().join(
-        form.format(part) for form, part in zip(forms, _CODE.split(_visible(text)), strict=False) if part
+        form.format(part) for form, part in zip(forms, _HASH.split(_visible(text)), strict=False) if part
     )
 
 

@@ -29,6 +29,7 @@ from ..idempotency.effects.stored_claims import EXPIRING_SCHEMA, relisted_state
 from ..idempotency.markers.marker import MARKER_PREFIX
 from . import once_keys
 from .audit import Audit
+from .causes import cause_of
 from .cosmos_queries import Stored
 from .errors import Gaps, InvalidRequest
 from .pending import WHY, Pending, Step, changing, named
@@ -36,6 +37,8 @@ from .services import Services
 
 IN_DOUBT, UNACCOUNTED, UNCOMMITTED = once_keys.IN_DOUBT, "unaccounted call", "uncommitted message"
 _UNRESOLVED = ("in-doubt", "invalid-result")
+_NOT_COMMITTED = "Its external calls have started, and it has not committed."
+_SEND_AGAIN = "No call is in doubt, so the message can finish when it is sent again."
 
 
 async def find(services: Services) -> list[Pending]:
@@ -220,7 +223,10 @@ def _pending(services: Services, stored: Stored, *, qualified: bool) -> Pending 
     else:
         state = UNACCOUNTED if refusal else UNCOMMITTED
         lift = " To process the message instead, fix the cause and use `effects lift`." if refusal else ""
-        step = Step(f"{wait}Reverse the completed calls by hand.{lift}", ("effects", "close", name, *WHY))
+        completed = any(call["state"] == "done" for call in calls)
+        advice = "reverse the completed calls by hand, then close it" if completed else "close it"
+        advice = f"{advice.capitalize()}.{lift}" if refusal else f"{wait}{_SEND_AGAIN} To give it up instead, {advice}."
+        step = Step(advice, ("effects", "close", name, *WHY))
     return Pending(
         name=name,
         owner=marker.consumer,
@@ -228,7 +234,7 @@ def _pending(services: Services, stored: Stored, *, qualified: bool) -> Pending 
         partition=stored.partition,
         since=marker.processed_at,
         state=state,
-        description=refusal.description if refusal else "Its external calls have started, and it has not committed.",
+        description=cause_of(refusal.description) if refusal else _NOT_COMMITTED,
         next_step=step,
         stored=stored,
         calls=calls,

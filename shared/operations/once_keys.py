@@ -13,6 +13,7 @@ from ..app.once.messages import KEY_PROPERTY
 from ..idempotency import Document, Done, Marker, Reason
 from ..idempotency.once import Once
 from .audit import Audit
+from .causes import cause_of
 from .cosmos_queries import Stored
 from .errors import InvalidRequest, gather
 from .failed_messages import OpenMessage, Selection
@@ -71,7 +72,7 @@ async def stopped(services: Services, function: str, key: str) -> Pending | None
         partition=partition,
         since=marker.processed_at,
         state=IN_DOUBT,
-        description=marker.claim.refusal.description,
+        description=cause_of(marker.claim.refusal.description),
         next_step=Step(_ADVICE, ("effects", "resolve", key, function, "--done", "RESULT", *WHY)),
         stored=Stored(container, partition, {**document.body, "_etag": document.etag}),
         calls=[{**call, "result": None, "expected_result": "what the function returns"}],

@@ -5,19 +5,23 @@ The message is either in a dead-letter queue or "parked", which means that the a
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from ..app import Declared, Service
 from ..app.declarations import default_name
-from ..idempotency import Delivery, IdempotentConsumer, Reason, StoredClaim, read_claim
-from . import once_resubmission
+from ..idempotency import Delivery, IdempotentConsumer, Marker, Reason
+from . import once_keys, once_resubmission
+from .cosmos_queries import Stored
 from .edits import identity_options, options_for
 from .errors import InvalidRequest, ServiceUnavailable
 from .failed_messages import FailedMessage, FailedMessages, peek
 from .identification import deliveries_of, entity_of, key_of, marker_id_of, partition_of
+from .marker_events import result_of
 from .pending import WHY, Step
 from .prediction import retention_of
 from .services import Services
+from .text import age, moment
 
 _BODY, _NEW_ID = ("--body", "FILE"), ("--new-id", "ID")
 REMEDIES: Mapping[str, Step] = {
@@ -39,6 +43,10 @@ REMEDIES: Mapping[str, Step] = {
 _OTHER = Step("Remove the cause that the description names.", ("resubmit",))
 _IN_BULK = frozenset({"Failed", "Blocked", "MaxDeliveryCountExceeded", "TTLExpiredException"})
 """Messages with one of these reasons usually have a common cause, so one command resubmits them all."""
+_MAX_CAUSE = 200
+_WAIT_FOR_OPERATOR = (Reason.UNCERTAIN, Reason.UNACCOUNTED)
+_DEPEND_ON_MARKER = (Reason.UNCERTAIN, Reason.FINGERPRINT_MISMATCH)
+_PROCESSED = "Its work has since been recorded as done. Resubmitting it only removes it from the list."
 _OUT_OF_ORDER = (
     "Later messages of its session may have been processed. Check with `explain` that it can still be applied, "
     "and discard it if not."
@@ -48,7 +56,7 @@ _OUT_OF_ORDER = (
 async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
     """Suggest a command for this message, or for all messages with its failure reason if they usually share a cause."""
     if message.consumer in services.runtime.declarations.once:
-        return await once_resubmission.next_step(services, source, message)
+        return await _once_step(services, source, message)
     remedy = REMEDIES.get(message.reason, _OTHER)
     advice, (action, *options) = remedy.advice, remedy.arguments
     discard = (source.command, "discard", message.name, *WHY)
@@ -59,12 +67,14 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
         )
     if action == "discard":
         return Step(advice, discard)
-    if claim := await _claim(services, source, declared, message):
-        name = f"{claim.marker.key}:{claim.partition}"
-        if claim.claim.closed:
-            return Step("An operator has closed its external calls.", discard)
-        if claim.claim.is_final:
-            return Step("Remove the cause of the provider's refusal.", ("effects", "lift", name, *WHY))
+    found, is_mismatch = (
+        await _marker(services, source, declared, message),
+        message.reason == Reason.FINGERPRINT_MISMATCH,
+    )
+    if found and not is_mismatch and (step := _step_for_calls(source, message, *found)):
+        if "resubmit" not in step.arguments:
+            return step
+        advice, options = step.advice, []
     if tuple(options) == _NEW_ID and (opened := await peek(source, message)):
         options = list(_key_options(declared, opened.delivery, message.reason))
         if not options:
@@ -73,36 +83,90 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
         advice += f" To get a file to edit, run `{source.command} show NAME --save-body FILE`."
     if declared.consumer.name != message.consumer:
         options += ["--to", declared.consumer.name]
-    alike = ("--consumer", message.consumer, "--reason", message.reason)
+    alike = ["--consumer", message.consumer, "--reason", message.reason]
+    if message.reason == Reason.FAILED and (cause := message.description.partition(";")[0][:_MAX_CAUSE].strip()):
+        alike += ["--cause", cause]
     selected: Sequence[str] = alike if message.reason in _IN_BULK and not message.gap else [message.name]
     if message.gap:
         advice += f" {_OUT_OF_ORDER}"
     if (retention := retention_of(declared.consumer)) and message.since + retention <= datetime.now(UTC):
         advice += " Its marker may have expired: check that it was not processed."
         selected = [message.name, "--beyond-retention"]
-    return Step(advice, (source.command, action, *selected, *options, *WHY))
+    step = Step(advice, (source.command, action, *selected, *options, *WHY))
+    return _with_first_message(step, found[1] if found else None, source, message) if is_mismatch else step
 
 
-async def _claim(
+async def _once_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
+    step = await once_resubmission.next_step(services, source, message)
+    opened = await peek(source, message) if message.reason in _DEPEND_ON_MARKER else None
+    if not (key := opened and once_keys.key_of(opened)):
+        return step
+    found = await once_keys.marker_of(services, message.consumer, key)
+    marker, can_resubmit = found[1] if found else None, "resubmit" in step.arguments
+    resubmit = (source.command, "resubmit", message.name, *WHY)
+    if marker is None:
+        advice = "Its key is free now, so the function will run."
+        return Step(advice, resubmit) if can_resubmit else step
+    if message.reason == Reason.FINGERPRINT_MISMATCH:
+        return _with_first_message(step, marker, source, message) if can_resubmit else step
+    return step if marker.claim else Step(_PROCESSED, resubmit)
+
+
+def _step_for_calls(source: FailedMessages, message: FailedMessage, partition: str, marker: Marker) -> Step | None:
+    """Advise from the present state of a message's external calls, which may have changed since it was rejected."""
+    claim, waited = marker.claim, message.reason in _WAIT_FOR_OPERATOR
+    resubmit = (source.command, "resubmit", message.name, *WHY)
+    if claim is None:
+        return Step(_PROCESSED, resubmit) if waited else None
+    if claim.refusal and claim.closed:
+        return Step("An operator has closed its external calls.", (source.command, "discard", message.name, *WHY))
+    if claim.refusal and not claim.is_final:
+        return Step(REMEDIES[claim.refusal.reason].advice, resubmit)
+    if claim.refusal or (claim.closed and any(each.refusal for each in marker.effects.values())):
+        lift = ("effects", "lift", f"{marker.key}:{partition}", *WHY)
+        return Step("Remove the cause of the provider's refusal, then lift the refusal.", lift)
+    if waited or (message.reason == Reason.REFUSED and not claim.closed):
+        return Step("Nothing stops it any longer, so resubmit it. Completed calls are not repeated.", resubmit)
+    return None
+
+
+def _with_first_message(step: Step, first: Marker | None, source: FailedMessages, message: FailedMessage) -> Step:
+    """Add what is known about the message that first used this id, and the step for a copy of that message."""
+    otherwise = Step(
+        "If it is a copy, such as a retry with a new timestamp, discard it. To accept such copies, exclude the field "
+        "that differs from the fingerprint.",
+        (source.command, "discard", message.name, *WHY),
+    )
+    if first is None:
+        return replace(step, otherwise=otherwise)
+    at, result = first.processed_at, result_of(first)
+    verb, is_later = "started" if first.claim else "processed", message.since > at
+    facts = f"A message with this id was {verb} at {moment(at)[:19]} UTC" + (f", with {result}." if result else ".")
+    facts += f" This one {'was parked' if message.failed_at else 'arrived'} {age(at, message.since)} later." * is_later
+    return Step(f"{facts} {step.advice}", step.arguments, otherwise)
+
+
+async def _marker(
     services: Services, source: FailedMessages, declared: Declared, message: FailedMessage
-) -> StoredClaim | None:
-    """Return the stored record of the external calls, such as payments, that were made for this message, or None.
-
-    The record shows whether an external service refused a call. If so, resubmitting does not help, because the consumer
-    rejects every copy of the message. The `effects list` command omits such messages, so the record is read directly.
-    """
+) -> tuple[str, Marker] | None:
+    """Read the partition and the marker of the message's id, if the advice depends on them."""
     consumer = declared.consumer
-    if not isinstance(consumer, IdempotentConsumer) or not consumer.effects:
+    if not isinstance(consumer, IdempotentConsumer) or not (consumer.effects or message.reason in _DEPEND_ON_MARKER):
         return None
-    opened = await peek(source, message)
+    opened, found = await peek(source, message), []
     for delivery in deliveries_of(declared, opened.delivery) if opened else ():
         if (partition := partition_of(consumer, delivery)) and (id := marker_id_of(consumer, delivery)):
             # Errors can be ignored: this is only advice, and the `resubmit` command reads the marker again.
             with suppress(InvalidRequest, ServiceUnavailable):
                 async with services.calling(Service.COSMOS):
-                    if claim := await read_claim(consumer, partition, id):
-                        return claim
-    return None
+                    document = await consumer.store.read(partition, id)
+                marker = Stored("", partition, document.body).marker if document else None
+                if marker and marker.consumer == consumer.name:
+                    if marker.claim:
+                        return partition, marker
+                    found.append((partition, marker))
+    # If the message is a batch, one committed event says nothing about the others.
+    return found[0] if opened and len(found) == 1 == len(deliveries_of(declared, opened.delivery)) else None
 
 
 def _successor(services: Services, source: FailedMessages, message: FailedMessage) -> Declared | None:
