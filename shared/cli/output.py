@@ -10,7 +10,7 @@ from typing import TextIO
 import click
 
 from ..operations.text import escaped, plain
-from .tables import lay_out
+from .tables import lay_out, wrapped
 
 _COLUMNS = "OPS_COLUMNS"
 """The environment variable that sets the width of tables, even in a pipe. The usual `COLUMNS` is not used, because GNU
@@ -32,6 +32,12 @@ class Output:
     def line(self, text: str = "") -> None:
         """Print one line without wrapping it. Line breaks in the text are escaped."""
         self.text(escaped(text))
+
+    def paragraph(self, prefix: str, text: str) -> None:
+        """Print `text` after `prefix`. On a terminal it is wrapped at spaces; in a pipe it is one line."""
+        width = self._width()
+        for line in [prefix + text] if width is None else wrapped(prefix, escaped(text), width):
+            self.line(line)
 
     def text(self, text: str) -> None:
         """Print text that may have several lines."""

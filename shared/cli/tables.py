@@ -27,13 +27,13 @@ def lay_out(rows: Sequence[Sequence[str]], width: int | None) -> Iterator[str]:
         if width is None or not rest:
             yield line.rstrip()
         elif fitting == len(columns) - 1 and starts[fitting] <= width // 2:
-            yield from _wrapped(line, rest, width)
+            yield from wrapped(line, rest, width)
         else:
             yield line.rstrip()
-            yield from _wrapped(_INDENT, rest, width)
+            yield from wrapped(_INDENT, rest, width)
 
 
-def _wrapped(prefix: str, text: str, width: int) -> Iterator[str]:
+def wrapped(prefix: str, text: str, width: int) -> Iterator[str]:
     """Wrap `text` at spaces, after `prefix` and indented as far. A word that is too long exceeds the width."""
     first, *others = _WORD.findall(text) or [""]
     line, indent = prefix + first, " " * cell_len(prefix)

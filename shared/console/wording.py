@@ -5,7 +5,7 @@ IN_CONSOLE = {
     "see `effects list`": "see the Effects page",
     "See `sessions list`": "See the Sessions page",
     "Check with `explain`": "Check in its message history",
-    "RESULT is JSON:": "If the call happened, press Resolve as done with this result:",
+    "RESULT is JSON:": "If the call happened, press Resolve as done. The result is JSON:",
     "RESULT is the JSON that": "If it was, press Resolve as done with the JSON that",
     "use --not-done": "press Resolve as not done",
     "use `effects lift`": "press Lift refusal",

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from typing import Any, Protocol
 
 from ..idempotency import Delivery
-from .causes import cause_of, has_cause
+from .causes import has_cause
 from .errors import Gaps, InvalidRequest
 from .text import moment
 
@@ -163,10 +163,8 @@ class FailedMessages(Protocol):
 def displayed(message: FailedMessage, details: Mapping[str, Any]) -> dict[str, Any]:
     """Return the `details` to show below a message's reason and cause, with its time named for what it is."""
     time = "parked" if message.failed_at else "settled" if message.state else "enqueued"
-    shown = {time if name == "since" else name: value for name, value in details.items() if name != "reason"}
-    if cause_of(message.description) == message.description:
-        del shown["description"]
-    return shown | {time: f"{moment(message.since)} UTC"}
+    shown = {name: value for name, value in details.items() if name not in ("reason", "description", "since")}
+    return {time: f"{moment(message.since)} UTC", **shown}
 
 
 async def open_by_name(source: FailedMessages, name: str) -> OpenMessage:

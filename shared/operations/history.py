@@ -157,7 +157,7 @@ def _causes(message: FailedMessage, processed: MarkerEvents) -> Sequence[Event]:
     if message.state:
         return ()
     if message.reason == Reason.FINGERPRINT_MISMATCH:
-        return [processed.end]
+        return processed.events[-1:]
     if message.failed_at:
         return [processed.end] if claim and claim.refusal and claim.refusal.reason == message.reason else ()
     if claim and processed.end.what != "in progress":

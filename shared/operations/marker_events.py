@@ -67,8 +67,7 @@ def _end(processing: Processing, actions: Sequence[Action]) -> Event:
         *([] if marker.claim else [result]),
         f"marker expires {moment(expiry)}" if expiry else "marker does not expire",
     ]
-    delivery = f"delivery {marker.delivery_attempt}" if marker.delivery_attempt > 1 else ""
-    summary = ", ".join(filter(None, (subject, delivery, result_of(marker))))
+    summary = ", ".join(filter(None, (subject, result_of(marker))))
     return Event(
         marker.processed_at,
         marker.consumer,

@@ -10,9 +10,9 @@ from datetime import UTC, datetime
 
 from ..app import Declared, Service
 from ..app.declarations import default_name
-from ..idempotency import Delivery, IdempotentConsumer, Marker, Reason
+from ..idempotency import Delivery, IdempotentConsumer, IdentityMismatch, Marker, Reason, TransientFailure
+from ..idempotency.markers.placement import marker_in
 from . import once_keys, once_resubmission
-from .cosmos_queries import Stored
 from .edits import identity_options, options_for
 from .errors import InvalidRequest, ServiceUnavailable
 from .failed_messages import FailedMessage, FailedMessages, peek
@@ -157,11 +157,10 @@ async def _marker(
     for delivery in deliveries_of(declared, opened.delivery) if opened else ():
         if (partition := partition_of(consumer, delivery)) and (id := marker_id_of(consumer, delivery)):
             # Errors can be ignored: this is only advice, and the `resubmit` command reads the marker again.
-            with suppress(InvalidRequest, ServiceUnavailable):
+            with suppress(InvalidRequest, ServiceUnavailable, IdentityMismatch, TransientFailure):
                 async with services.calling(Service.COSMOS):
                     document = await consumer.store.read(partition, id)
-                marker = Stored("", partition, document.body).marker if document else None
-                if marker and marker.consumer == consumer.name:
+                if (marker := marker_in(document)) and marker.consumer == consumer.name:
                     if marker.claim:
                         return partition, marker
                     found.append((partition, marker))

@@ -1,14 +1,16 @@
 """A message's history is true and in causal order, and the advice for a failed message follows its current state."""
 
+import json
 import re
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 from azure.servicebus import ServiceBusMessage
 
-from shared.idempotency import Effect, Refused, Replace
+from shared.idempotency import Create, Effect, Refused, Replace
 from shared.operations.causes import cause_of
 from shared.operations.timeline import Event, in_causal_order
 from shared.parking.reading import ParkedRows
@@ -89,6 +91,12 @@ async def test_a_refusal_that_the_handler_caught_reads_as_refused(hotel):
     assert (call["summary"], end["what"]) == ("refused: The card was declined.", "processed")
 
 
+async def test_a_refusal_that_version_0_1_0_recorded_reads_as_refused(hotel):
+    claim = json.loads(Path(__file__).with_name("refused_claims_69464a0.json").read_text())["declined"]
+    await hotel.rooms.commit("declined", [Create(claim["id"], claim)])
+    assert (await explained(hotel, "declined"))[0]["text"].startswith("refused: ")
+
+
 async def test_a_refusal_that_the_handler_replaced_is_not_taken_for_an_operators_closing(hotel):
     def refuse():
         raise Refused("No payment.")
@@ -106,7 +114,7 @@ async def test_advice_follows_a_resolution(hotel, leases_ended, answer):
     name = await reject(hotel, booking("7", fault="Uncertain"))
     assert "Resolve the in-doubt call first" in (await step_of(hotel, name))["advice"]
     await resolve(hotel, *answer)
-    for command in (("effects", "list"), ("status",), ("dead-letters", "list")):
+    for command in (("effects", "list"), ("status",), ("dead-letters", "list"), ("dead-letters", "show", name)):
         out = (await hotel.cli(*command)).out
         assert not re.search("Resolve the in-doubt|effects resolve", out), out
     step = await step_of(hotel, name)
