@@ -9,11 +9,11 @@ from yarl import URL
 
 
 @asynccontextmanager
-async def table_proxy(storage, intercept):
+async def table_proxy(storage, intercept, *, whole_request=False):
     """Start the proxy and yield a connection string that points to it.
 
     `intercept(body, forward)` is called for each request and returns the response. It can await `forward()` to get
-    Azurite's response.
+    Azurite's response. With `whole_request`, it receives the request in place of the body.
     """
     origin = re.search(r"TableEndpoint=(http://[^/]+)", storage)[1]
 
@@ -28,7 +28,7 @@ async def table_proxy(storage, intercept):
                 headers.popall("Transfer-Encoding", None)
                 return web.Response(status=response.status, headers=headers, body=await response.read())
 
-        return await intercept(body, forward)
+        return await intercept(request if whole_request else body, forward)
 
     async with aiohttp.ClientSession() as session:
         runner = web.ServerRunner(web.Server(handle, handler_cancellation=True), shutdown_timeout=0.1)

@@ -20,6 +20,17 @@ _SUMMARY_COLUMNS = (
     *("MessageId", "BodyBytes", "State", "ParkedAt", "Timestamp"),
 )
 """The columns to read when listing events. The body is left out; `ParkedRows.opened` fetches it."""
+BUSY_RETRIES: Mapping[str, Any] = {
+    "retry_total": 5,
+    "retry_status": 5,
+    "retry_connect": 1,
+    "retry_read": 1,
+    "retry_backoff_factor": 0.2,
+}
+"""The SDK options that repeat an operator's read of a throttled or busy table five times, over about six seconds.
+
+A scan repeats only the page that failed.
+"""
 
 
 class ParkedRows:
@@ -34,14 +45,14 @@ class ParkedRows:
     async def all(self) -> AsyncIterator[Kept]:
         """Yield all rows, ordered by consumer and stream position. Yields nothing if the table does not exist yet."""
         try:
-            async for entity in self._clients.table.list_entities(select=list(_SUMMARY_COLUMNS)):
+            async for entity in self._clients.table.list_entities(select=list(_SUMMARY_COLUMNS), **BUSY_RETRIES):
                 yield _kept(entity)
         except ResourceNotFoundError:
             return
 
     async def opened(self, kept: Kept) -> Delivery:
         """Load the body and properties of a saved event, and return them as the `Delivery` that was rejected."""
-        entity = await self._clients.table.get_entity(*kept.place)
+        entity = await self._clients.table.get_entity(*kept.place, **BUSY_RETRIES)
         message = entity["Message"] if "Message" in entity else await self._blob(entity["MessageBlob"])
         body = entity["Body"] if "Body" in entity else await self._blob(entity["BodyBlob"])
         fields, position = json.loads(message), kept.position

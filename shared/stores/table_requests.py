@@ -31,6 +31,10 @@ The status alone is ambiguous: a missing table also returns 404, and a table tha
 """
 _SIZE_CODES = frozenset({"EntityTooLarge", "PropertyValueTooLarge", "RequestBodyTooLarge"})
 _NOT_EXECUTED = frozenset({400, 401, 403, 404, 409, 429})
+_BUSY = frozenset({429, 500, 503})
+"""The statuses of a throttled request: TooManyRequests, OperationTimedOut and ServerBusy."""
+_PAGE_DELAYS = (0.2, 0.4, 0.8, 1.6, 3.2)
+"""The delays in seconds before a throttled page is requested again."""
 _CHECK_ACCESS = "Check the storage connection, the firewall and the role Storage Table Data Contributor."
 _REMEDIES = {
     0: "Check the storage connection setting and network access.",
@@ -119,17 +123,32 @@ class TableRequests:
     async def pages(
         self, operation: str, where: str, *, start: Continuation | None = None, size: int = _PAGE, **options: Any
     ) -> AsyncGenerator[tuple[list[Row], Continuation | None]]:
-        """Yield each page of rows that match an OData filter, with its continuation token. Any page can be empty."""
+        """Yield each page of rows that match an OData filter, with its continuation token. Any page can be empty.
+
+        A throttled page is requested again, because a new scan would start at the first page and add to the load.
+        """
         query: Any = self.client.query_entities(where, results_per_page=size, **options)
-        pages = query.by_page(continuation_token=start)
         while True:
-            rows = []
-            with suppress(_NoTable):
-                async with self._request(operation):
-                    rows = [_row(entity) async for entity in await anext(pages)]
-            yield rows, pages.continuation_token
-            if not pages.continuation_token:
+            rows, start = await self._page(operation, query, start)
+            yield rows, start
+            if not start:
                 return
+
+    async def _page(
+        self, operation: str, query: Any, start: Continuation | None
+    ) -> tuple[list[Row], Continuation | None]:
+        delays = iter(_PAGE_DELAYS)
+        while True:
+            pages = query.by_page(continuation_token=start)
+            try:
+                async with self._request(operation):
+                    return [_row(entity) async for entity in await anext(pages)], pages.continuation_token
+            except _NoTable:
+                return [], None
+            except TransientFailure as failure:
+                if getattr(failure.__cause__, "status_code", 0) not in _BUSY or not (delay := next(delays, None)):
+                    raise
+            await self.clock.sleep(delay)
 
     @asynccontextmanager
     async def _request(self, operation: str, *, writes: bool = False) -> AsyncIterator[None]:
