@@ -12,6 +12,7 @@ from ..stores.late import SearchedStore
 from .context import current_scope
 from .errors import SettingsError
 from .parsing import encode_body
+from .settings import refuse_reference
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,8 +80,9 @@ class Setting:
     """Describes a valid value. It is shown in error messages, as in "Expected <description>"."""
 
     def read(self, environment: Mapping[str, str]) -> str:
-        """Return the value from `environment`. Raises `SettingsError` if it is missing or invalid."""
+        """Return the value from `environment`. Raises `SettingsError` if it is missing, unresolved or invalid."""
         value = environment.get(self.name, "")
+        refuse_reference(self.name, value)
         try:
             valid = value.strip() and (self.check is None or self.check(value))
         except ValueError:  # Do not re-raise: the exception's text may contain a secret value.

@@ -40,6 +40,20 @@ class Connections:
         return str(getattr(self, service))
 
 
+def is_secret_reference(value: str) -> bool:
+    """Whether a setting still holds the reference that azd or App Service should have replaced with its value."""
+    return value.lstrip().casefold().startswith(("akvs://", "@microsoft.keyvault(", "@microsoft.appconfiguration("))
+
+
+def refuse_reference(name: str, value: str) -> None:
+    """Raise `SettingsError` for an unresolved reference. Its text is not secret, so it must never serve as a key."""
+    if is_secret_reference(value):
+        raise SettingsError(
+            f"{name}: Expected a value, but the setting holds an unresolved Key Vault or App Configuration reference. "
+            "In Azure, check that the secret exists and that the app's identity may read it. Elsewhere, set the value."
+        )
+
+
 def read_all(*readers: Callable[[], Any]) -> list[Any]:
     """Call each function and return the results. Any `SettingsError`s that they raise are combined into one."""
     results, faults = [], []
@@ -154,6 +168,8 @@ class ConnectionSettings(BaseModel):
         present = {key.casefold(): value for key, value in environment.items() if value.strip()}
         suffixes = [str(field.alias).removeprefix(default) for field in cls.model_fields.values()]
         given = {suffix: value for suffix in suffixes if (value := present.get((name + suffix).casefold()))}
+        for suffix, value in given.items():
+            refuse_reference(name + suffix, value)
         faults = cls._contradictions(name, given)
         try:
             settings = cls.model_validate({default + suffix: value for suffix, value in given.items()})

@@ -121,7 +121,7 @@ def _signature(secret: Secret | str, payload: bytes) -> str:
     key = secret if isinstance(secret, str) else secret.value
     # If Azure cannot resolve a Key Vault reference, the setting holds the reference text. Never use that as the secret,
     # because an attacker could guess it.
-    if not key or key.startswith("@Microsoft.KeyVault("):
+    if not key or key.startswith(("@Microsoft.KeyVault(", "akvs://")):
         raise TransientFailure("The signing secret is empty or an unresolved Key Vault reference. Check the setting.")
     return hmac.digest(key.encode(), payload, "sha256").hex()
 
