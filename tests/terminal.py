@@ -17,6 +17,11 @@ from shared.cli.main import main
 WHY = ("--why", "The producer was fixed.")
 
 
+def with_reason(arguments) -> list[str]:
+    """Replace the placeholder for the reason in a suggested command."""
+    return [WHY[1] if word == "REASON" else word for word in arguments]
+
+
 @dataclass(frozen=True)
 class Run:
     code: int

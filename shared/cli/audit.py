@@ -1,18 +1,22 @@
 """The `audit` command shows the changes that operators have made, and the messages that they edited or discarded."""
 
 import json
+import textwrap
 from pathlib import Path
 
 import click
 
 from ..operations.audit import Action, find_actions, find_original
 from ..operations.errors import Gaps, InvalidRequest
-from ..operations.text import labelled, moment
+from ..operations.text import escaped, labelled
 from .failed_messages import save, save_body_option
 from .operating import Operator, limit_option, limited, operator_command
+from .output import Output
 
 command = click.Group("audit", help="Changes that operators have made.")
-_COLUMNS = ("time (UTC)", "operator", "action", "name", "message id", "outcome", "reason", "parameters")
+_WIDTH = 80
+_MAX_SHOWN = 2_000
+"""The most characters of a body or document that are printed."""
 
 
 @command.command("list")
@@ -22,11 +26,14 @@ _COLUMNS = ("time (UTC)", "operator", "action", "name", "message id", "outcome",
 async def _list(operator: Operator, id: str | None, limit: int | None) -> None:
     """List operators' actions, newest first.
 
-    ID filters the list. It is a value from the "name" column, a message id or a partition key value.
+    ID filters the list. It is the name that follows an action, a message id or a partition key value.
     """
     gaps, actions = Gaps(), await find_actions(operator.services, {id} if id else None)
     shown = limited(operator, actions[::-1], limit, gaps)
-    operator.out.table(_COLUMNS, map(_row, shown))
+    for action in shown:
+        _print(operator.out, action)
+    if not actions:
+        operator.out.line("No actions.")
     operator.finish({"count": len(actions), "actions": shown}, gaps)
 
 
@@ -39,18 +46,40 @@ async def _show(operator: Operator, name: str, save_body: Path | None) -> None:
     action, original = await find_original(operator.services, name)
     if save_body and "body" not in original:
         raise InvalidRequest(f"{name} is a document, not a message body. Use --json to export it.")
-    details = dict(original)
-    body, diff = details.pop("body", b""), details.pop("diff", ())
+    out, details = operator.out, {key: value for key, value in original.items() if not key.startswith("encoded_")}
+    body, diff, document = details.pop("body", b""), details.pop("diff", ()), details.pop("document", None)
+    if not body and "encoded_message" in original:
+        body = bytes.fromhex(original["encoded_message"])
+        details["note"] = "No body could be decoded. The content is the whole AMQP message."
     save(save_body, body)
-    operator.out.table(_COLUMNS, [_row(action)])
-    operator.out.line()
-    operator.out.table(("", ""), labelled(details))
-    operator.out.text(body.decode(errors="backslashreplace"))
-    for line in diff:
-        operator.out.line(line)
+    values = {**details.pop("headers", {}), **details.pop("properties", {})}
+    details.pop("property_names", None)
+    _print(out, action)
+    out.table(("", ""), labelled(details) + [(f"property {each}", str(value)) for each, value in values.items()])
+    if "body" in original:
+        _excerpt(out, body.decode(errors="backslashreplace"), "--save-body FILE saves the whole body")
+    else:
+        _excerpt(out, json.dumps(document, indent=2, ensure_ascii=False), "--json prints the whole document")
+    if diff:
+        _excerpt(out, "\n".join(map(escaped, diff)), "--json prints the whole diff")
     operator.finish({"action": action, "original": original})
 
 
-def _row(each: Action) -> tuple[str, ...]:
-    parameters = json.dumps(each.parameters, ensure_ascii=False) if each.parameters else ""
-    return moment(each.at), each.who, each.action, each.subject, each.message_id, each.outcome, each.why, parameters
+def _print(out: Output, action: Action) -> None:
+    out.line(f"{action.at:%Y-%m-%d %H:%M:%S} UTC  {action.action[:1].upper()}{action.action[1:]} {action.subject}")
+    details = {"message id": action.message_id, "operator": action.who, "reason": action.why, "outcome": action.outcome}
+    for name, value in (*details.items(), *action.parameters.items()):
+        label = f"  {name.replace('_', ' ')}: "
+        text = escaped(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
+        for line in textwrap.wrap(
+            text, _WIDTH, initial_indent=label, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False
+        ):
+            out.line(line)
+    out.line()
+
+
+def _excerpt(out: Output, text: str, advice: str) -> None:
+    out.line()
+    out.text(text[:_MAX_SHOWN])
+    if len(text) > _MAX_SHOWN:
+        out.line(f"({len(text) - _MAX_SHOWN:,} more characters. {advice}.)")

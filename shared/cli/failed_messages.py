@@ -18,6 +18,7 @@ from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages import FailedMessages, Selection, displayed, open_by_name
 from ..operations.remedies import next_step
 from ..operations.resubmission import Discard, Resubmission, Result
+from ..operations.selection import find_selected
 from ..operations.status import SOURCES
 from ..operations.text import age, labelled, tally
 from .invocation import ExitCode
@@ -87,7 +88,8 @@ def _source(operator: Operator) -> FailedMessages:
 async def _list(operator: Operator, limit: int | None, **filters: Any) -> None:
     """List messages, oldest first."""
     gaps = Gaps()
-    messages = sorted(await _source(operator).find(Selection(**filters), gaps), key=lambda each: each.since)
+    found = await find_selected(operator.services, _source(operator), Selection(**filters), gaps, partial=True)
+    messages = sorted(found, key=lambda each: each.since)
     shown, reasons = limited(operator, messages, limit, gaps), Counter(each.reason for each in messages)
     if messages:
         operator.out.table(
@@ -209,7 +211,8 @@ def _selection(filters: dict[str, Any], *, everything: bool) -> Selection:
 
 async def _run(operator: Operator, work: Resubmission | Discard, selection: Selection) -> ExitCode:
     """Resubmit or discard the selected messages with a progress bar. Print the results even after an interruption."""
-    messages, results, gaps = await work.source.find(selection), list[Result](), Gaps()
+    results, gaps = list[Result](), Gaps()
+    messages = await find_selected(operator.services, work.source, selection, gaps)
     if missing := ", ".join(sorted(selection.names - {message.name for message in messages})):
         gaps.errors.append(InvalidRequest(f"Not found: {missing}. `{work.source.command} list` shows the names."))
     try:

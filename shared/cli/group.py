@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from importlib import import_module, metadata
+from itertools import pairwise, takewhile
 
 import click
 
@@ -29,6 +30,17 @@ COMMANDS = {
 }
 """Each command's summary, in the order that `--help` lists them. Each command is defined in the module of the same
 name: `dead-letters` is the `command` attribute of dead_letters.py."""
+_PLACEHOLDERS = {
+    "REASON": ("--why", "--reason"),
+    "ID": ("--id", "--new-id", "--message-id", "--session"),
+    "FILE": ("--body", "--save-body", "--settings"),
+    "KEY": ("--partition-key",),
+    "RESULT": ("--done",),
+    "CONSUMER": ("--to", "--consumer"),
+    "NAME": ("--remove-property",),
+    "VALUE": ("--property",),
+}
+"""The words that stand for an option's value in suggested commands, errors and the manual."""
 
 
 class _LazyGroup(click.Group):
@@ -90,11 +102,24 @@ def _expand(arguments: Sequence[str], error: click.ClickException) -> list[str]:
     ]
 
 
+def _refuse_placeholders(arguments: Sequence[str]) -> None:
+    words = [part for word in arguments for part in (word.split("=", 1) if word.startswith("--") else [word])]
+    pasted = [
+        f"{option} {value}"
+        for option, value in pairwise(words)
+        if option in _PLACEHOLDERS.get(value.partition("=")[2] if option == "--property" else value, ())
+    ]
+    if pasted:
+        raise InvalidRequest(f"Replace the placeholder in capitals with your own value: {', '.join(pasted)}.")
+
+
 def run(arguments: Sequence[str], program: str, *, abbreviations: bool = False) -> int:
     """Run a command line and return its exit code."""
     # --json is detected before parsing, because usage errors must be printed as JSON too.
-    invocation = Invocation(program, Output(as_json="--json" in arguments))
+    options = list(takewhile(lambda word: word != "--", arguments))
+    invocation = Invocation(program, Output(as_json="--json" in options))
     try:
+        _refuse_placeholders(options)
         return int(group.main(list(arguments), program, standalone_mode=False, obj=invocation) or ExitCode.OK)
     except click.exceptions.NoArgsIsHelpError as error:
         error.show()
@@ -104,6 +129,8 @@ def run(arguments: Sequence[str], program: str, *, abbreviations: bool = False) 
             return run(expanded, program, abbreviations=True)
         context = getattr(error, "ctx", None)
         hint = f" See `{context.command_path} --help`." if context else ""
+        if isinstance(error, click.NoSuchOption) and not error.possibilities:
+            hint = f" If an id starts with a hyphen, put it last, after `--`.{hint}"
         code, message = ExitCode.INVALID, " ".join(error.format_message().split()) + hint
     except ServiceUnavailable as error:
         code, message = ExitCode.UNAVAILABLE, f"{error} It is safe to run this command again."

@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from ..operations.errors import InvalidRequest, first_line
-from ..operations.settings_file import read_settings
+from ..operations.settings_file import read_object, read_settings
 from ..operations.target import Target, connections_in, find_target
 from ..operations.text import shell_words
 from .output import Output
@@ -62,7 +62,7 @@ class Invocation:
         import azure.functions as func
 
         if not self._has_exported and (context := click.get_current_context(silent=True)):
-            context.with_resource(_exported(self._local_settings()))
+            context.with_resource(exported(self._local_settings()))
         folder, name, attribute = self._location()
         missing = InvalidRequest(f"No module {name} in {folder}. Change to the app's folder, or pass --app.")
         if self.app_option and name == _DEFAULT_MODULE and not (folder / f"{name}.py").exists():
@@ -89,12 +89,13 @@ class Invocation:
     def exported_settings(self) -> Iterator[None]:
         """Temporarily put the selected deployment's app settings in `os.environ`, where the user's code may read them.
 
-        Connection settings that were already in the environment are hidden meanwhile.
+        Connection settings that were already in the environment are hidden meanwhile. A reference to a secret is
+        exported as an empty string.
         """
-        settings = dict(self.target.settings)
+        settings = {**self._import_defaults(), **self.target.settings, **dict.fromkeys(self.target.references, "")}
         self._has_exported = True
         try:
-            with _exported(settings, hidden=connections_in(os.environ)):
+            with exported(settings, hidden=connections_in(os.environ)):
                 yield
         finally:
             self._has_exported = False
@@ -102,7 +103,21 @@ class Invocation:
     def command_line(self, words: Sequence[str]) -> str:
         """Build a quoted command for the user to paste. It uses the same app and settings as the current command."""
         app = ("--app", self.app_option) if self.app_option else ()
+        match words:
+            case ["explain", id] if id.startswith("-"):
+                words = ["explain", "--", id]
         return f"{self.program} {shell_words([*app, *self._target_options(), *words])}".rstrip()
+
+    def _import_defaults(self) -> Mapping[str, str]:
+        """Let an app that reads a secret setting at import be imported, although an azd environment's file omits it.
+
+        No handler runs with these values; see `handler_settings.py`.
+        """
+        with suppress(InvalidRequest, AttributeError):  # Importing the app reports a damaged file.
+            if self.target.is_azd:
+                entries = read_object(self.folder / "topology.json").get("deployment", {}).get("appSettings", {})
+                return {name: str(entry.get("default", "")) for name, entry in entries.items()}
+        return {}
 
     def _local_settings(self) -> Mapping[str, str]:
         """As in Core Tools, an environment variable takes precedence over local.settings.json."""
@@ -155,7 +170,8 @@ class Invocation:
 
 
 @contextmanager
-def _exported(settings: Mapping[str, str], hidden: Iterable[str] = ()) -> Iterator[None]:
+def exported(settings: Mapping[str, str], hidden: Iterable[str] = ()) -> Iterator[None]:
+    """Temporarily add `settings` to `os.environ`, and remove the `hidden` names from it."""
     before = {name: os.environ.pop(name, None) for name in {*hidden, *settings}}
     os.environ.update(settings)
     try:

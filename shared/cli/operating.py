@@ -3,21 +3,25 @@
 import asyncio
 import functools
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
 import click
 
 from ..app import DeclarationError
-from ..operations.audit import Audit
-from ..operations.errors import Gaps, InvalidRequest
+from ..operations.audit import Audit, Subject
+from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.pending import Step
 from ..operations.services import Services
-from .invocation import ExitCode, Invocation, common_options
+from ..operations.text import shell_words
+from .confirmation import confirmed, terminal
+from .invocation import ExitCode, Invocation, common_options, exported
 from .output import Output
 
 _DEFAULT_LIMIT = 50
+_NO_REASON = "No reason was given."
 
 # Silence these loggers. Commands print each failure themselves, and Python would otherwise print its log record too.
 for _name in ("azure", "idempotency"):
@@ -36,9 +40,50 @@ class Operator:
         self.out.line(f"Target: {self.services.target}")
 
     async def begin_change(self, why: str | None, *, dry_run: bool) -> Audit | None:
-        """Print which environment will be changed, and start the audit trail unless this is a dry run."""
+        """Print which environment will be changed. Unless this is a dry run, confirm it and start the audit trail."""
         self.show_target()
-        return await Audit.begin(self.services, why, dry_run=dry_run)
+        if audit := await Audit.begin(self.services, why, dry_run=dry_run):
+            self._confirm()
+        return audit
+
+    @asynccontextmanager
+    async def recording(
+        self, action: str, subject: Subject, parameters: Mapping[str, Any], why: str | None
+    ) -> AsyncIterator[set[str]]:
+        """Confirm and audit a change whose reason is optional. A local change is audited only if it has one.
+
+        Earlier releases made these changes without access to the audit table. A script that passes no reason therefore
+        gets a warning, not an error, if the table cannot be written.
+        """
+        self._confirm()
+        async with AsyncExitStack() as recorded:
+            failed = set[str]()
+            try:
+                if why is not None or self.services.target.is_deployed:
+                    audit = await Audit.begin(self.services, _NO_REASON if why is None else why)
+                    assert audit  # noqa: S101 - only a dry run has none
+                    failed = await recorded.enter_async_context(audit.recording(action, [subject], parameters))
+            except (InvalidRequest, ServiceUnavailable) as error:
+                if why is not None or terminal():
+                    raise type(error)(f"Nothing was changed, because it cannot be audited. {error}") from error
+                self.out.note(f"Warning: This change is not in the audit trail. {error}")
+            yield failed
+            try:
+                await recorded.aclose()
+            except (InvalidRequest, ServiceUnavailable) as error:  # The change is made, and must not be repeated.
+                self.out.note(f"Warning: The outcome of this change is not in the audit trail. {error}")
+
+    def _confirm(self) -> None:
+        target = self.services.target
+        if target.is_named or not target.is_deployed or not (device := terminal()):
+            return
+        command = " ".join(click.get_current_context().command_path.removeprefix(self.invocation.program).split())
+        if not confirmed(device, f"`{command}` changes a deployed environment: {target}. Continue?"):
+            option = shell_words(["--settings", str(target.path)] if target.path else ["--from-env"])
+            raise InvalidRequest(
+                f"Nothing was changed. To work locally, start `{self.invocation.program} dev`. To change {target.name} "
+                f"without this question, pass `{option}`."
+            )
 
     def show_step(self, step: Step, label: str = "Next") -> dict[str, Any]:
         """Print what the operator should do next and the command for it. Return the same advice for --json."""
@@ -73,7 +118,8 @@ def operator_command(body: Callable[..., Awaitable[ExitCode | None]]) -> Callabl
         except (DeclarationError, TypeError) as error:
             raise InvalidRequest(f"Cannot use the app: {error}") from error
         try:
-            return await body(Operator(invocation, services, invocation.output), **options)
+            with exported({}, hidden=services.unknown_settings):  # The operator's shell may have its own values.
+                return await body(Operator(invocation, services, invocation.output), **options)
         finally:
             await services.close()
 
@@ -93,6 +139,7 @@ def change_options[F: Callable[..., Any]](command: F) -> F:
     return click.option("--dry-run", is_flag=True, help="Validate and show what would happen.")(why(command))
 
 
+why_option = click.option("--why", metavar="REASON", help="Recorded in the audit trail.")
 limit_option = click.option("--limit", type=click.IntRange(0), help="Items to show. Default: 50, or all with --json.")
 
 

@@ -2,11 +2,13 @@
 
 import json
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 import click
 
 from ..app import Service
+from ..operations.audit import Subject
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.prediction import retention_of
 from ..operations.replay.files import File
@@ -14,7 +16,7 @@ from ..operations.replay.inputs import consumer_named, files_in, reader_of
 from ..operations.replay.journal import Journal
 from ..operations.replay.replay import Replay, Stopped, comparing
 from .invocation import ExitCode
-from .operating import Operator, operator_command
+from .operating import Operator, operator_command, why_option
 from .progress import Bar
 
 
@@ -33,6 +35,7 @@ def _encoding(name: str) -> str:
 @click.option("--journal", type=click.Path(path_type=Path), help="Record progress here, and resume from it.")
 @click.option("--past-retention", is_flag=True, help="Include messages whose markers may have expired.")
 @click.option("--encoding", type=_encoding, metavar="NAME", help="For JSON that is not Unicode, such as cp1252.")
+@why_option
 @operator_command
 async def command(
     operator: Operator,
@@ -42,6 +45,7 @@ async def command(
     journal: Path | None,
     past_retention: bool,
     encoding: str | None,
+    why: str | None,
 ) -> ExitCode:
     """Process messages from files or blobs. Messages that were already processed are skipped as duplicates.
 
@@ -53,6 +57,8 @@ async def command(
     out.note(f"Target: {services.target}")
     if dry_run:
         comparing(declared.consumer)
+    else:
+        services.require_settings(consumer)
     files: list[File] = []
     for place in places:
         found, skipped = await files_in(services, place, declared, journal)
@@ -72,10 +78,20 @@ async def command(
             f"Files older than the marker retention ({retention_of(replay.consumer)}): {len(expired):,}. Their messages"
             " are skipped, because they could be processed twice. --past-retention includes them."
         )
-    gaps = Gaps()
+    parameters = {"places": places, "files": len(files)} | ({"past_retention": True} if past_retention else {})
+    recording = operator.recording("Replayed", Subject(consumer, None), parameters, why)
+    async with nullcontext(set[str]()) if dry_run else recording as failed:
+        await _run(operator, replay, files)
+        if not replay.report.is_clean:
+            failed.add(consumer)
+    return ExitCode.OK if replay.report.is_clean else ExitCode.ATTENTION
+
+
+async def _run(operator: Operator, replay: Replay, files: Sequence[File]) -> None:
+    gaps, out = Gaps(), operator.out
     try:
-        async with services.calling(Service.COSMOS, timeout=None):
-            with Bar(size) as bar:
+        async with operator.services.calling(Service.COSMOS, timeout=None):
+            with Bar(sum(file.size for file in files)) as bar:
                 await replay.run(files, bar.advance)
     except Stopped:
         out.note("Stopped at an exception in the app's code. After the fix, it is safe to run this command again.")
@@ -83,7 +99,6 @@ async def command(
         gaps.errors.append(error)
     finally:
         _report(operator, replay, gaps)
-    return ExitCode.OK if replay.report.is_clean else ExitCode.ATTENTION
 
 
 def _report(operator: Operator, replay: Replay, gaps: Gaps) -> None:

@@ -2,7 +2,8 @@
 
 import asyncio
 import dataclasses
-from collections.abc import AsyncIterator
+import hashlib
+from collections.abc import AsyncIterator, Collection
 from typing import Any, BinaryIO
 from uuid import uuid4
 
@@ -10,12 +11,13 @@ import click
 from click.core import ParameterSource
 
 from ..idempotency import Outgoing
+from ..operations.audit import Subject
 from ..operations.dev_deliveries import DevDeliveries, Result
 from ..operations.dev_entities import STORAGE_QUEUE, DevEntities, DevEntity
-from ..operations.sending import send_copies, send_to_function, unknown_entity
+from ..operations.sending import destination_of, send_copies, send_to_function, unknown_entity
 from ..operations.target import DEV_SETTINGS
 from .invocation import ExitCode, Invocation, common_options
-from .operating import Operator, operator_command
+from .operating import Operator, operator_command, why_option
 from .output import Output
 
 _MAX_BODY_BYTES = 1024 * 1024
@@ -60,10 +62,19 @@ def _properties(_context: click.Context, _parameter: click.Parameter, pairs: tup
     help="Seconds to wait for each copy's outcome.",
 )
 @click.option("--bypass-detection", is_flag=True, help="Carry the id in a property, so that the broker drops no copy.")
+@why_option
 @common_options
 @click.pass_obj
 def command(
-    invocation: Invocation, /, entity: str, file: bytes, times: int, wait: int, bypass_detection: bool, **fields: Any
+    invocation: Invocation,
+    /,
+    entity: str,
+    file: bytes,
+    times: int,
+    wait: int,
+    bypass_detection: bool,
+    why: str | None,
+    **fields: Any,
 ) -> ExitCode | None:
     """Send FILE or standard input, unchanged and up to 1 MiB, to a queue, topic or event hub.
 
@@ -79,7 +90,7 @@ def command(
         if (other_names := entities.names) and not entities.consumed:
             raise unknown_entity(entity, other_names)
     options = {"times": times, "wait": wait, "bypass_detection": bypass_detection, "other_names": other_names}
-    return _to_consumers(entity=entity, message=message, **options)
+    return _to_consumers(entity=entity, message=message, why=why, **options)
 
 
 async def _to_function(
@@ -108,13 +119,28 @@ def _given_message_options() -> list[str]:
 
 
 @operator_command
-async def _to_consumers(operator: Operator, entity: str, message: Outgoing, wait: int, **options: Any) -> ExitCode:
+async def _to_consumers(
+    operator: Operator,
+    entity: str,
+    message: Outgoing,
+    *,
+    times: int,
+    wait: int,
+    bypass_detection: bool,
+    other_names: Collection[str],
+    why: str | None,
+) -> ExitCode:
     invocation = operator.invocation
     dev = DevDeliveries(invocation.folder / DEV_SETTINGS) if wait and invocation.target.is_dev else None
+    services = operator.services
+    destination = await destination_of(services, entity, message, other_names)
     operator.show_target()
-    copies = await _show(
-        operator.out, send_copies(operator.services.runtime, entity, message, dev=dev, wait=wait, **options)
-    )
+    parameters = {"times": times, "body_sha256": hashlib.sha256(message.body).hexdigest()}
+    async with operator.recording("Sent", Subject(destination.name, message.message_id), parameters, why):
+        sending = send_copies(
+            services, destination, message, times=times, dev=dev, wait=wait, bypass_detection=bypass_detection
+        )
+        copies = await _show(operator.out, sending)
     operator.out.line(f"History: {invocation.command_line(['explain', message.message_id])}")
     operator.finish({"message_id": message.message_id, "copies": copies})
     unfinished = any(result.outcome in ("rejected", "pending") for results in copies for result in results)

@@ -10,9 +10,10 @@ import zlib
 from collections.abc import Mapping
 from typing import Any
 
+from ..idempotency.outbox.stored_messages import UNSENT, Unsent
 from .failed_messages import OpenMessage
 from .services import Services
-from .text import plain
+from .text import plain, public_fields
 
 TABLE = "OperatorOriginals"
 _CHUNK_BYTES = 60_000
@@ -30,6 +31,19 @@ def snapshot(message: OpenMessage) -> dict[str, Any]:
         "meaning": delivery.meaning,
     }
     return message.details() | {name: value for name, value in content.items() if value} | {"body": delivery.body}
+
+
+def outbox_content(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Decode the message in an outbox document into fields like those of `snapshot`. Other documents give none."""
+    unsent = Unsent.read({**document, UNSENT: 0}, partition="", etag="")
+    if unsent is None or "message" not in document:
+        return {}
+    if (message := unsent.message) is None:
+        note = "The message cannot be decoded. The body is the text of the document's `message` field."
+        return {"destination": unsent.destination, "note": note, "body": str(document["message"]).encode()}
+    fields = {"destination": unsent.destination, **public_fields(message), "properties": dict(message.properties)}
+    content = {name: value for name, value in fields.items() if value}
+    return content | {"body_bytes": len(message.body), "body": message.body}
 
 
 async def save(services: Services, key: str, originals: Mapping[str, Mapping[str, Any]]) -> None:
@@ -50,4 +64,6 @@ async def load(services: Services, key: str, subject: str) -> dict[str, Any] | N
     original: dict[str, Any] | None = json.loads(zlib.decompress(data)).get(subject) if data else None
     if original and "body" in original:
         original["body"] = base64.b64decode(original["body"]["base64"])
+    elif original and "document" in original:
+        original |= outbox_content(original["document"])
     return original

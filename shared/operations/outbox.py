@@ -14,6 +14,7 @@ from ..idempotency.outbox.stored_messages import field_of
 from .audit import Audit
 from .cosmos_queries import Stored
 from .errors import InvalidRequest
+from .originals import outbox_content
 from .pending import WHY, Pending, Step, changing, named
 from .services import Services
 
@@ -75,6 +76,12 @@ async def discard(services: Services, name: str, audit: Audit | None) -> Pending
     return item
 
 
+async def read(services: Services, name: str) -> tuple[Pending, dict[str, Any]]:
+    """Return a listed outbox message and its decoded content."""
+    item, document = await _read(services, name, "message", "has been sent")
+    return item, outbox_content(document.whole)
+
+
 async def _read(services: Services, name: str, state: str, otherwise: str) -> tuple[Pending, Document]:
     item = named(await find(services), name, "outbox")
     async with services.calling(Service.COSMOS):
@@ -113,5 +120,6 @@ def _next_step(name: str, state: str, refusal: Mapping[str, Any] | None) -> Step
         advice = "Fix the cause; the relay retries every minute. To release the messages behind it instead:"
         return Step(advice, ("outbox", "give-up", name, *WHY))
     if refusal["reason"] in _NEVER_SENDABLE:
-        return Step("The broker cannot accept it. Inform its receivers.", ("outbox", "discard", name, *WHY))
+        advice = f"The broker cannot accept it. Read it with `outbox show {name} --body`, and inform its receivers."
+        return Step(advice, ("outbox", "discard", name, *WHY))
     return Step("Fix the destination or the app's role.", ("outbox", "send", name, *WHY))

@@ -68,6 +68,11 @@ def redelivery_to(services: Services, declared: Declared) -> Redelivery:
     return _InProcess(services, declared)
 
 
+def runs_in_process(declared: Declared) -> bool:
+    """Whether redelivery runs the consumer's handler in this process."""
+    return not isinstance(declared, QueueConsumer | SubscriptionConsumer | StreamConsumer)
+
+
 class _ServiceBus:
     def __init__(self, services: Services, declared: Subscribed[Any]) -> None:
         self._services = services

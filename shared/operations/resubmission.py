@@ -9,22 +9,24 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
+from datetime import UTC
 from enum import StrEnum
 from functools import partial
 from itertools import groupby
 
 from ..app import Declared, Service
+from ..idempotency.markers.marker import Marker
 from ..idempotency.ordering.sessions import REPLACES
-from . import once_resubmission
+from . import once_keys, once_resubmission
 from .audit import Audit, Subject
-from .edits import Edit, diff
+from .edits import Edit, diff, processed_before_edit
 from .encoded_messages import BODY
 from .errors import InvalidRequest, first_line, gather
 from .failed_messages import FailedMessage, FailedMessages, OpenMessage
 from .identification import deliveries_of, search_terms
 from .originals import snapshot
 from .prediction import Advice, Prediction, predict
-from .redelivery import Copy, Redelivery, redelivery_to
+from .redelivery import Copy, Redelivery, redelivery_to, runs_in_process
 from .services import Services
 from .sessions import SessionOrder
 
@@ -114,6 +116,9 @@ class Resubmission:
             message.consumer in (*consumers, *self.services.runtime.declarations.once) for message in messages
         ):
             raise InvalidRequest("--to applies only to messages whose consumer no longer exists.")
+        for name in sorted({self.to or message.consumer for message in messages} & consumers.keys()):
+            if runs_in_process(consumers[name]):
+                self.services.require_settings(name)
 
     async def _resubmit(
         self, declared: Declared, redelivery: Redelivery, order: SessionOrder, batch: Sequence[OpenMessage]
@@ -124,6 +129,10 @@ class Resubmission:
             predicted = await predict(declared.consumer, deliveries, beyond_retention=self.beyond_retention)
         checked = [await self._checked(redelivery, *pair) for pair in zip(copies, predicted, strict=True)]
         async with self.services.calling(Service.COSMOS):
+            for index, (copy, prediction) in enumerate(zip(copies, checked, strict=True)):
+                if self.edit and prediction.advice is Advice.SEND:
+                    earlier = await processed_before_edit(declared, copy.original.delivery)
+                    checked[index] = _with_warning(prediction, earlier)
             planned = [(copies[index], prediction) for index, prediction in await order.plan(deliveries, checked)]
         failures = await self._carry_out(self.audit, declared, redelivery, planned) if self.audit else {}
         return [
@@ -142,6 +151,9 @@ class Resubmission:
         for message in batch:
             failed, copy = message.failed, self.edit.apply_content(message.delivery)
             prediction = await once_resubmission.predict(self.services, message)
+            if self.edit and prediction.advice is Advice.SEND and (key := once_keys.key_of(message)):
+                found = await once_keys.marker_of(self.services, failed.consumer, key)
+                prediction = _with_warning(prediction, found[1] if found else None)
             changes = diff(message.delivery, copy) if self.edit else ()
             if self.audit and prediction.advice is not Advice.SKIP:
                 action = RESUBMITTED if prediction.advice is Advice.SEND else FOUND_DONE
@@ -227,6 +239,15 @@ class Discard:
             async with self.audit.recording(DISCARDED, subjects):
                 await gather(each.remove(DISCARDED) for each in batch)
         return [Result(each.failed.name, Disposition.DISCARDED, "The audit trail keeps a copy.") for each in batch]
+
+
+def _with_warning(prediction: Prediction, original: Marker | None) -> Prediction:
+    """Say if the message was processed under the id that it had before the edit."""
+    if original is None or original.claim:
+        return prediction
+    at = f"{original.processed_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
+    why = f"The old id {original.message_id} was processed at {at}. Under another id, this message is applied as well."
+    return replace(prediction, why=why)
 
 
 async def _in_batches(

@@ -8,8 +8,9 @@ from functools import partial
 from typing import Any
 from uuid import uuid4
 
-from ..app import Runtime
+from ..app import Runtime, Service
 from ..app.declarations import SOURCE_KINDS
+from ..app.settings import EventHubsSettings, ServiceBusSettings
 from ..idempotency import Destination, DestinationKind, Outgoing, TransientFailure
 from ..relay.brokers import Brokers
 from ..relay.namespace import KeyedNamespace
@@ -18,46 +19,56 @@ from ..transports.resubmission import MESSAGE_ID
 from .dev_deliveries import DevDeliveries, Result
 from .dev_entities import STORAGE_QUEUE, DevEntity
 from .errors import InvalidRequest, ServiceUnavailable
+from .services import Services
 from .storage_queue_sender import StorageQueueSender
 
 _SEND_SECONDS = 30.0
 _DROPPED = "Service Bus has seen this id in its duplicate detection window. --bypass-detection delivers it to the app."
 
 
+async def destination_of(
+    services: Services, entity: str, message: Outgoing, other_names: Collection[str] = ()
+) -> Destination:
+    """Check the request without sending anything. The error for an unknown entity also suggests `other_names`."""
+    topology = services.topology
+    try:
+        destination = topology.destination(_declared_name(services.runtime, entity))
+    except LookupError as error:
+        known = {*topology.queues, *topology.topics, *topology.event_hubs, *other_names}
+        advice = "" if services.target.is_dev else " To send to a plain function, start `idempotent-consumers dev`."
+        raise InvalidRequest(f"{unknown_entity(entity, known)}{advice}") from error
+    if destination.requires_session and not message.session_id:
+        raise InvalidRequest(f"{entity} requires sessions. Pass --session ID.")
+    is_hub, clients = destination.kind is DestinationKind.EVENT_HUB, services.runtime.clients
+    async with services.calling(Service.EVENT_HUBS if is_hub else Service.SERVICE_BUS):
+        clients.settings(EventHubsSettings if is_hub else ServiceBusSettings)
+        clients.resolve(destination.name)
+    return destination
+
+
 async def send_copies(
-    runtime: Runtime,
-    entity: str,
+    services: Services,
+    destination: Destination,
     message: Outgoing,
     *,
     times: int,
     dev: DevDeliveries | None,
     wait: float,
     bypass_detection: bool,
-    other_names: Collection[str] = (),
 ) -> AsyncIterator[list[Result]]:
     """Send the message `times` times, yielding the results of each copy before sending the next.
 
     If the app runs locally, `dev` reports how each consumer handled the copy. If `dev` is None, the result is just
-    "sent". The error for an unknown entity also suggests `other_names`. Raises `InvalidRequest` or
-    `ServiceUnavailable`.
+    "sent". Raises `InvalidRequest` or `ServiceUnavailable`.
     """
-    entity, resolve = _declared_name(runtime, entity), runtime.clients.resolve
-    try:
-        destination = runtime.topology.destination(entity)
-    except LookupError as error:
-        topology = runtime.topology
-        raise unknown_entity(
-            entity, {*topology.queues, *topology.topics, *topology.event_hubs, *other_names}
-        ) from error
-    if destination.requires_session and not message.session_id:
-        raise InvalidRequest(f"{entity} requires sessions. Pass --session ID.")
+    runtime = services.runtime
     sender = runtime.clients.brokers.sender(destination)
-    local = replace(destination, name=resolve(entity)) if dev else destination
+    local = replace(destination, name=runtime.clients.resolve(destination.name)) if dev else destination
     try:
         for _ in range(times):
             copy = _copy_of(message, bypass_detection)
             before = await dev.counters(local) if dev else {}
-            await _send(sender, copy)
+            await _send(sender, copy, services.target.advice)
             if dev is None:
                 yield [Result("sent")]
                 continue
@@ -120,13 +131,14 @@ def _copy_of(message: Outgoing, bypass_detection: bool) -> Outgoing:
     return replace(copy, message_id=str(uuid4()), properties={**message.properties, MESSAGE_ID: message.message_id})
 
 
-async def _send(sender: Sender, message: Outgoing) -> None:
+async def _send(sender: Sender, message: Outgoing, advice: str = "") -> None:
     try:
         await asyncio.wait_for(sender.send([message]), _SEND_SECONDS)
     except SendingRefused as error:
         raise InvalidRequest(f"The broker refused the message: {error}") from error
     except (TransientFailure, TimeoutError) as error:
-        raise ServiceUnavailable(str(error) or f"The broker did not respond within {_SEND_SECONDS:.0f} s.") from error
+        cause = str(error) or f"The broker did not respond within {_SEND_SECONDS:.0f} s."
+        raise ServiceUnavailable(cause + advice) from error
 
 
 def _receivers(

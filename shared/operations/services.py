@@ -17,14 +17,16 @@ from azure.servicebus.exceptions import (
     ServiceBusAuthorizationError,
 )
 
-from ..app import Runtime, Service, SettingsError
+from ..app import Adapters, Runtime, Service, SettingsError, declarations_of
 from ..app.discovery import connect_once
 from ..idempotency import TransientFailure
+from ..parking.reading import BUSY_RETRIES
 from ..parking.storage_account import Clients
 from ..relay.sender import SendingRefused
 from ..stores.cosmos_account import ContainerUnusable
 from ..stores.errors import TableError
 from .errors import InvalidRequest, ServiceUnavailable, first_line
+from .handler_settings import how_to_supply, require_settings, unknown_settings
 from .table_queries import Queries
 from .target import Target
 from .throttle import Throttle
@@ -52,13 +54,20 @@ class Services:
         self.queries = Queries(runtime, lambda: self.calling(Service.COSMOS))
         self.throttle = Throttle()
         self.insights = target.settings.get("APPLICATIONINSIGHTS_CONNECTION_STRING")
+        self.unknown_settings = unknown_settings(runtime.declarations, target)
         self._tables: dict[str, TableClient] = {}
 
     @classmethod
     def of(cls, app: object, target: Target) -> "Services":
         """Create the services for the user's function app."""
         connect_once(app)  # Resubmission needs the trigger of each `once` function.
-        return cls(Runtime(app, target.settings), target)
+        hidden = dict.fromkeys(unknown_settings(declarations_of(app), target), "")
+        adapters = Adapters(settings_advice=how_to_supply(target))
+        return cls(Runtime(app, {**target.settings, **hidden}, adapters), target)
+
+    def require_settings(self, consumer: str) -> None:
+        """Raise `InvalidRequest` if this process lacks a deployed setting that the consumer's handler might read."""
+        require_settings(self.runtime.declarations, self.target, consumer, self.unknown_settings)
 
     def service_bus(self) -> ServiceBusClient:
         """Return the Service Bus client. Make calls through `self.throttle`, because SDK retries are disabled."""
@@ -97,7 +106,7 @@ class Services:
 
         async def rows() -> AsyncIterator[Mapping[str, Any]]:
             with suppress(ResourceNotFoundError):
-                async for row in self._table(table).query_entities(where, parameters=values):
+                async for row in self._table(table).query_entities(where, parameters=values, **BUSY_RETRIES):
                     yield row
 
         return self.each(Service.STORAGE, rows())
@@ -153,9 +162,8 @@ class Services:
         for cause in causes(error):
             status = getattr(cause, "status_code", None)
             if isinstance(cause, SettingsError):
-                return InvalidRequest(
-                    f"Cannot connect to {_NAMES[service]} with {self.target.name}. {first_line(cause)}."
-                )
+                problem = f"Cannot connect to {_NAMES[service]} with {self.target.name}. {first_line(cause)}."
+                return InvalidRequest(problem + self.target.advice)
             if isinstance(cause, _DENIED) or status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
                 return InvalidRequest(f"{name} denied access. {check}, your sign-in and your roles.")
             if isinstance(cause, ServiceBusAuthenticationError) and "client-error" in str(cause):
@@ -168,10 +176,10 @@ class Services:
             "Check the output of `idempotent-consumers dev`" if self.target.is_dev else f"{check}, and network access"
         )
         if isinstance(error, TimeoutError):
-            return ServiceUnavailable(f"{name} did not respond in time. {advice}.")
+            return ServiceUnavailable(f"{name} did not respond in time. {advice}.{self.target.advice}")
         # A database error ends with generic advice ("Check ..."). Replace it with the advice for this environment.
         failure = first_line(error).partition(". Check ")[0]
-        return ServiceUnavailable(f"{name} is unavailable: {failure}. {advice}.")
+        return ServiceUnavailable(f"{name} is unavailable: {failure}. {advice}.{self.target.advice}")
 
 
 def causes(error: BaseException | None) -> Iterator[BaseException]:

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import psutil  # type: ignore[import-untyped,unused-ignore]
@@ -19,6 +19,8 @@ _CONNECTIONS = ("CosmosConnection", "ServiceBusConnection", "EventHubConnection"
 _KEYLESS = ("__accountendpoint", "__fullyqualifiednamespace")
 _ENDPOINT = re.compile(r"(?:accountendpoint=https?|endpoint=sb)://([\w.:-]+)(?:[/;]|$)", re.IGNORECASE)
 _URL_SUFFIXES = ("accountendpoint", "fullyqualifiednamespace", "blobserviceuri", "tableserviceuri")
+_STORAGE = re.compile(r"(?:^|;)\s*accountname=", re.IGNORECASE)
+_LOCAL = re.compile(r"(?:localhost|127(?:\.\d+){3}|\[::1\])(?::\d+)?(?:/|$)|usedevelopmentstorage=true")
 _SCHEME_OR_DEFAULT_PORT = re.compile(r"^\w+://|:(?:443|5671)(?=/|$)")
 
 
@@ -35,11 +37,44 @@ class Target:
     Commands suggested to the operator name this file, so that they still act on the same environment if `dev` stops or
     another azd environment is selected.
     """
+    path: Path | None = None
+    """The file that the settings were read from, if any."""
+    is_named: bool = False
+    """Whether the command line chose this environment, with --settings or --from-env."""
+    holds_defaults: bool = False
+    """Whether the provisioning hook of an earlier release wrote the file, with defaults in place of deployed values."""
+    references: frozenset[str] = frozenset()
+    """The settings that hold an unresolved reference to a secret."""
+
+    @property
+    def is_azd(self) -> bool:
+        """Whether the settings are those that the provisioning hook wrote."""
+        return self.path is not None and _is_from_hook(self.path)
+
+    @property
+    def is_deployed(self) -> bool:
+        """Whether this is an azd environment, or any connection leads to another machine."""
+        if self.is_dev:
+            return False
+        if self.path and self.path.resolve().parent.parent.name == ".azure":
+            return True
+        settings = self.settings
+        storage = {name for name, value in settings.items() if _is_storage(name, value)}
+        names = connections_in(settings) | storage
+        return any(not _LOCAL.match(address) for name in names for address in _addresses(name, settings[name]))
 
     @property
     def is_dev(self) -> bool:
         """Whether the target is the local environment of the `dev` command, which generates its own settings."""
         return self.name == _DEV
+
+    @property
+    def advice(self) -> str:
+        """What to add to a connection error if the command fell back on these settings because `dev` has stopped."""
+        was_dev = self.path is not None and self.path.match(str(DEV_SETTINGS))
+        if self.is_dev or self.is_deployed or (self.is_named and not was_dev):
+            return ""
+        return " Start `idempotent-consumers dev` in the app's folder, or select an environment with --settings FILE."
 
     def __str__(self) -> str:
         hosts = sorted({host for name, value in self.settings.items() if (host := _host(name, value))})
@@ -60,14 +95,14 @@ def find_target(
             raise InvalidRequest("Pass either --settings or --from-env, not both.")
         if not connections_in(environment):
             raise InvalidRequest("The environment variables define no connection. Export them, or omit --from-env.")
-        return Target(_VARIABLES, environment)
+        return Target(_VARIABLES, environment, is_named=True, references=_references(environment))
     if settings_file:
-        return Target(str(settings_file), read_settings(settings_file))
+        return replace(_from_file(str(settings_file), settings_file), is_named=True)
     if dev_is_running(folder):
-        return Target(_DEV, read_settings(folder / DEV_SETTINGS), folder / DEV_SETTINGS)
+        return replace(_from_file(_DEV, folder / DEV_SETTINGS), file=folder / DEV_SETTINGS)
     selected = _azd_environment(folder, environment)
     if selected and (path := folder / ".azure" / selected / "settings.json").exists():
-        target = Target(f"azd environment {selected}", read_settings(path), path)
+        target = replace(_from_file(f"azd environment {selected}", path), file=path)
         if conflicts := _conflicts(environment, target.settings):
             raise InvalidRequest(
                 f"The selected {target.name} points to other accounts or namespaces than these environment variables:"
@@ -80,11 +115,32 @@ def find_target(
         if selected:
             raise InvalidRequest(
                 f"The selected azd environment has no .azure/{selected}/settings.json."
-                " Run `azd provision`, start `idempotent-consumers dev`, or pass --settings FILE."
+                " If it is already deployed, run `azd env refresh` and `azd hooks run postprovision`; if it is new, run"
+                " `azd provision`. To use other settings, start `idempotent-consumers dev` or pass --settings FILE."
             )
         if (path := folder / "local.settings.json").exists():
-            return Target(path.name, read_settings(path))
-    return Target(_VARIABLES, environment)
+            return _from_file(path.name, path)
+    return Target(_VARIABLES, environment, references=_references(environment))
+
+
+def _from_file(name: str, path: Path) -> Target:
+    settings = read_settings(path)
+    holds_defaults = _is_from_hook(path) and read_object(path).get("deployedvalues") is not True
+    return Target(name, settings, path=path, holds_defaults=holds_defaults, references=_references(settings))
+
+
+def _is_from_hook(path: Path) -> bool:
+    return path.resolve().match(".azure/*/settings.json")
+
+
+def _references(settings: Mapping[str, str]) -> frozenset[str]:
+    from ..app.settings import is_secret_reference  # `--help` imports this module, and must not load the Azure SDKs.
+
+    return frozenset(name for name, value in settings.items() if is_secret_reference(value))
+
+
+def _is_storage(name: str, value: str) -> bool:
+    return name.lower().endswith(("__accountname", "__tableserviceuri")) or bool(_STORAGE.search(value))
 
 
 def connections_in(settings: Mapping[str, str]) -> set[str]:

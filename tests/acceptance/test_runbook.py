@@ -26,7 +26,7 @@ from shared.operations.remedies import REMEDIES
 from shared.operations.services import Services
 from shared.operations.target import Target
 from tests.hotel import app, booking
-from tests.terminal import Terminal, side_by_side
+from tests.terminal import Terminal, side_by_side, with_reason
 
 CONSUMERS = declarations_of(app).consumers
 EXPIRED, EXHAUSTED = "TTLExpiredException", "MaxDeliveryCountExceeded"
@@ -142,7 +142,7 @@ class Incident:
         (file := self.folder / room).write_bytes(booking(room))
         values = {"FILE": str(file), "ID": f"{room}-new", "KEY": room, "RESULT": '{"chargeId": "ch-1"}'}
         _, *words = shlex.split(group["next_step"]["command"])
-        return tuple(values.get(word, word) for word in words)
+        return tuple(values.get(word, word).replace("=VALUE", f"={room}") for word in with_reason(words))
 
     async def follow(self, groups):
         """Run the commands that `status` suggests. Consumers are handled in parallel, each one's commands in order.

@@ -1,6 +1,7 @@
 """Tests that changes made by operators are recorded in the audit table and in the app's telemetry."""
 
 import asyncio
+import base64
 import json
 import logging
 import random
@@ -9,6 +10,7 @@ import sys
 import pytest
 
 from local.monitor import Monitor
+from shared.idempotency import Create
 from shared.operations.audit import Audit, Subject, find_actions
 from shared.operations.errors import Gaps, ServiceUnavailable
 from tests.hotel import booking
@@ -68,3 +70,33 @@ async def test_log_records_are_exported_before_the_process_exits(tmp_path) -> No
         assert await process.wait() == 0
         [line] = [json.loads(each) for each in monitor.logs.read_text().splitlines()]
     assert (line["fields"]["event"], line["fields"]["messageId"]) == ("OperatorActed", "1001/placed")
+
+
+async def test_an_outbox_message_can_be_shown_and_is_saved_after_its_discard(hotel, tmp_path) -> None:
+    body = b"Dear guest. " * 20_000
+    header = dict.fromkeys(("contentType", "sessionId", "partitionKey", "correlationId", "due"))
+    header |= {"partition": "1", "id": "a", "subject": "Confirmed", "properties": {"guest": "Ann"}}
+    document = {
+        "id": "outbox-a",
+        "type": "outbox",
+        "destination": "mail",
+        "parked": {"reason": "TooLarge", "description": "No.", "at": "2026-01-31T12:00:00+00:00"},
+        "message": base64.b64encode(json.dumps(header).encode() + b"\n" + body).decode(),
+    }
+    await hotel.rooms.commit("1", [Create("outbox-a", document)])
+    shown = (await hotel.cli("outbox", "show", "a", "--save-body", tmp_path / "shown")).out
+    assert [text in shown for text in ("Confirmed", "Ann", "Dear")] == [True, False, False]
+    shown = (await hotel.cli("outbox", "show", "a", "--body", "--properties")).out
+    assert [text in shown for text in ("Ann", "Dear")] == [True, True]
+    await hotel.cli.json("outbox", "discard", "a", *WHY)
+    kept = (await hotel.cli("audit", "show", "a", "--save-body", tmp_path / "kept")).out
+    assert (len(kept) < 3_000, "Dear guest." in kept, "Confirmed" in kept, "{" in kept) == (True, True, True, False)
+    assert (tmp_path / "shown").read_bytes() == (tmp_path / "kept").read_bytes() == body
+
+
+async def test_the_list_fits_80_columns_without_splitting_a_word(hotel) -> None:
+    name, why = await hotel.park(booking("1"), "e" * 40), "The producer sent it twice by mistake. " * 4
+    await hotel.cli.json("parked", "discard", name, "--why", why)
+    listed = (await hotel.cli("audit", "list")).out
+    assert max(map(len, listed.splitlines())) <= 80
+    assert all(text in " ".join(listed.split()) for text in (f"Discarded {name}", "e" * 40, why.strip()))

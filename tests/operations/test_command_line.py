@@ -14,7 +14,7 @@ from shared.cli.group import COMMANDS, group
 from shared.cli.main import main
 from shared.operations.text import shell_words
 from tests.hotel import booking
-from tests.terminal import run
+from tests.terminal import run, with_reason
 
 ODD = "order:new:7 [/bold] $(echo x) it's \x1b[31m\u202e\n"
 
@@ -112,7 +112,7 @@ async def test_control_characters_are_escaped_and_ids_are_not_rewritten(hotel, m
 async def test_a_suggested_command_is_quoted_and_names_its_target(hotel):
     await hotel.deliver(booking("it's $(echo x)", fault="Refused"), "m", "stays")
     _, *arguments = shlex.split((await hotel.cli("sessions", "list")).out.splitlines()[-1])
-    ran = await run(*arguments)
+    ran = await run(*with_reason(arguments))
     assert (ran.code, ran.out.startswith(f"Target: {hotel.cli.file} (")) == (0, True)
 
 

@@ -14,7 +14,7 @@ from shared.operations.errors import InvalidRequest
 from shared.operations.services import Services
 from shared.operations.target import DEV_SETTINGS, Target, connections_in, find_target
 from tests.hotel import app, booking
-from tests.terminal import run
+from tests.terminal import run, with_reason
 
 APP_OPTION = ("--app", "tests.hotel:app")
 SECRET = "c2VjcmV0"
@@ -135,5 +135,5 @@ async def test_a_suggested_command_keeps_from_env(hotel, tmp_path, monkeypatch):
     select_azd_environment(tmp_path, {})
     await hotel.deliver(booking("1", fault="Refused"), "m", "stays")
     listed = await run("--from-env", *APP_OPTION, "sessions", "list")
-    ran = await run(*shlex.split(listed.out.splitlines()[-1])[1:])
+    ran = await run(*with_reason(shlex.split(listed.out.splitlines()[-1])[1:]))
     assert (ran.code, ran.out.startswith("Target: environment variables (")) == (0, True)

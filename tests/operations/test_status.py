@@ -16,7 +16,7 @@ from shared.operations.status import status
 from shared.operations.target import Target
 from shared.stores.cosmos_errors import read_failure
 from tests.hotel import app, booking
-from tests.terminal import WHY
+from tests.terminal import WHY, with_reason
 
 
 async def test_messages_without_a_consumer_are_listed(hotel):
@@ -28,7 +28,7 @@ async def test_messages_without_a_consumer_are_listed(hotel):
         "old-portal": (1, ["parked", "resubmit", name, "--to", "portal"]),
     }
     await hotel.cli.json("parked", "resubmit", name, *WHY, code=1)
-    await hotel.cli.json(*groups["old-portal"]["next_step"]["arguments"])
+    await hotel.cli.json(*with_reason(groups["old-portal"]["next_step"]["arguments"]))
     assert await hotel.nights("1") == 1
 
 
@@ -46,7 +46,7 @@ async def test_outbox_messages_are_grouped_and_their_next_steps_work(hotel):
     for action in ("give-up", "discard"):
         step = (await hotel.cli.json("outbox", "list", code=1))["items"][-1]["next_step"]["arguments"]
         assert step[:3] == ["outbox", action, "a"]
-        await hotel.cli.json(*step)
+        await hotel.cli.json(*with_reason(step))
     assert await hotel.rooms.read("1", "outbox-a") is None
     assert (await hotel.cli.json("audit", "show", "a"))["original"]["document"]["message"] == "kept"
 
@@ -82,7 +82,7 @@ async def test_a_session_whose_message_is_gone_is_unblocked(hotel):
     await hotel.deliver(booking("1", fault="Refused"), "m", "stays")
     [item] = (await hotel.cli.json("lines", "list", code=1))["items"]
     assert "not found in the dead-letter queue" in (await hotel.cli("status")).out
-    await hotel.cli.json(*item["next_step"]["arguments"])
+    await hotel.cli.json(*with_reason(item["next_step"]["arguments"]))
     assert isinstance(await hotel.deliver(booking("1"), "next", "stays"), Processed)
 
 
@@ -108,7 +108,7 @@ async def test_each_session_with_an_unrecorded_gap_is_named(hotel):
     assert "Later messages of its session may have been processed" in first["next_step"]["advice"]
     assert second["next_step"]["arguments"][:3] == ["dead-letters", "resubmit", "stays:2"]
     assert "Session b\\x1b[2J has a gap" in (await hotel.cli("status")).out
-    await hotel.cli.json(*second["next_step"]["arguments"])
+    await hotel.cli.json(*with_reason(second["next_step"]["arguments"]))
     assert hotel.counts("stays") == (1, 2)
 
 

@@ -15,7 +15,7 @@ from shared.idempotency import Processed
 from shared.transports import http_resource
 from tests.contract.conftest import ShiftedClock
 from tests.hotel import booking
-from tests.terminal import WHY
+from tests.terminal import WHY, with_reason
 
 APP = "tests.operations.stores_app:app"
 
@@ -49,7 +49,7 @@ async def test_a_blocked_session_is_listed_and_unblocked(hotel):
     await hotel.deliver(booking("1", fault="Refused"), "m", "table-stays")
     [group] = (await hotel.cli.json("status", code=1))["groups"]
     assert group["count"] == 1
-    await hotel.cli.json(*group["next_step"]["arguments"])
+    await hotel.cli.json(*with_reason(group["next_step"]["arguments"]))
     assert isinstance(await hotel.deliver(booking("1"), "next", "table-stays"), Processed)
 
 

@@ -1,0 +1,71 @@
+"""Tests that common slips at the command line are refused with their real cause and the valid values."""
+
+import shlex
+
+import pytest
+from azure.servicebus import ServiceBusMessage
+
+from tests.hotel import booking
+from tests.terminal import WHY, run
+
+from .test_exported_connections import APP_OPTION, clean_shell, write_settings  # noqa: F401
+
+
+@pytest.mark.parametrize(
+    "pasted",
+    [
+        "dead-letters resubmit bookings:1 --why x --new-id ID",
+        "dead-letters discard bookings:1 --why REASON",
+        "dead-letters resubmit bookings:1 --why x --body FILE",
+        "dead-letters resubmit bookings:1 --why x --partition-key KEY",
+        "dead-letters resubmit bookings:1 --why x --property Reference=VALUE",
+        "dead-letters resubmit bookings:1 --why x --remove-property NAME",
+        "dead-letters show bookings:1 --save-body FILE",
+        "effects resolve key charge --why x --done RESULT",
+    ],
+)
+async def test_a_placeholder_is_refused(pasted):
+    *command, option, value = pasted.split()
+    for words in ((option, value), (f"{option}={value}",)):
+        ran = await run(*APP_OPTION, *command, *words)
+        assert (ran.code, ran.err.endswith(f"your own value: {option} {value}.\n")) == (2, True)
+
+
+async def test_a_new_id_says_that_the_old_one_was_processed(hotel):
+    await hotel.deliver(booking("1"), "m")
+    await hotel.dead_letter(*(ServiceBusMessage(booking("1", nights=2), message_id=id) for id in ("m", "other")))
+    command = ("dead-letters", "resubmit", "--new-id", "new", "--property", "ID=FILE", "--dry-run")
+    first, second = [(await hotel.cli.json(*command, f"bookings:{n}"))["results"][0]["detail"] for n in (1, 2)]
+    assert (first.startswith("The old id m was processed at 20"), second) == (True, "Not previously processed.")
+
+
+async def test_a_wrong_consumer_or_reason_lists_the_valid_ones(hotel):
+    for words, code, expected in (
+        ("dead-letters list --consumer bookigns", 2, "Unknown consumer 'bookigns'. Use one of: agency, bookings,"),
+        ("dead-letters list --consumer billing", 2, "Its consumer is named 'news/billing'"),
+        ("parked discard --consumer doors --why x", 2, "Its consumer is named 'doors/$Default'"),
+        ("dead-letters list --consumer portal", 0, "`parked list` shows"),
+        ("parked list --reason malformed", 2, "Malformed, IdentityMismatch"),
+        ("parked discard --reason OurOwn --why x", 0, "Malformed, IdentityMismatch"),
+        ("dead-letters list --consumer retired", 0, "No messages."),
+    ):
+        ran = await hotel.cli(*words.split())
+        assert (ran.code, expected in ran.out + ran.err, "Connection" in ran.err) == (code, True, False), ran
+
+
+@pytest.mark.parametrize("has_local_settings", [False, True])
+async def test_send_before_dev_says_to_start_it(tmp_path, has_local_settings):
+    (tmp_path / "body").write_text("{}")
+    if has_local_settings:
+        write_settings(tmp_path / "local.settings.json", {"AzureWebJobsStorage": "UseDevelopmentStorage=true"})
+    ran = await run(*APP_OPTION, "send", "bookings", "body")
+    assert (ran.code, "Start `idempotent-consumers dev`" in ran.err) == (2, True)
+
+
+async def test_an_id_that_starts_with_a_hyphen_can_be_explained(hotel, tmp_path):
+    (tmp_path / "body").write_text("{}")
+    await hotel.deliver(booking("1"), "-x7")
+    sent = await hotel.cli("send", "bookings", "body", "--id", "-x7", *WHY)
+    explained = await run(*shlex.split(sent.out.splitlines()[-1])[2:])
+    assert (explained.code, "processed" in explained.out) == (0, True)
+    assert "after `--`" in (await hotel.cli("explain", "-x7")).err
