@@ -115,7 +115,7 @@ def options_for(declared: Declared, message: Delivery, function: Callable[[Deliv
     reads = reads_of(function, deliveries[0] if deliveries else message)
     in_envelope = [each.body for each in deliveries] != [message.body]
     options: list[str] = []
-    if "body" in reads.fields or (in_envelope and reads.fields & {"message_id", "meaning", "subject"}):
+    if "body" in reads.fields or (in_envelope and reads.fields & {"message_id", "meaning", "subject", "attributes"}):
         options += ["--body", "FILE"]
     if "message_id" in reads.fields and not in_envelope:
         options += ["--new-id", "ID"]

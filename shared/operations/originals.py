@@ -29,6 +29,7 @@ def snapshot(message: OpenMessage) -> dict[str, Any]:
         "encoded_message": message.encoded.hex(),
         "headers": delivery.headers,
         "meaning": delivery.meaning,
+        "attributes": dict(delivery.attributes),
     }
     return message.details() | {name: value for name, value in content.items() if value} | {"body": delivery.body}
 

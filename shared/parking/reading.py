@@ -12,6 +12,7 @@ from azure.core.exceptions import ResourceModifiedError, ResourceNotFoundError
 from azure.data.tables import TableEntity, UpdateMode
 
 from ..idempotency import Delivery, Property
+from ..idempotency.identity.delivery import Attributes
 from ..transports.parking import Kept, Position
 from .storage_account import Clients
 
@@ -121,6 +122,7 @@ def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
         system_properties=_properties(message.get("systemProperties", {})),
         headers=message.get("headers", {}),
         query={name: tuple(values) for name, values in message.get("query", {}).items()},
+        attributes=Attributes(message.get("attributes", {})),
         content_type=message["contentType"],
         meaning=tuple(message.get("meaning", ())),
         subject=message["subject"],

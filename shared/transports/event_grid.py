@@ -35,7 +35,7 @@ def read(carrier: Delivery, *, split_arrays: bool) -> tuple[Delivery, ...]:
     A single event, which is what Event Grid sends to Service Bus, keeps its body and its key, because consumers of
     earlier releases expect the envelope. It only gains its attributes.
     """
-    if b'"eventTime"' not in carrier.body:
+    if b'"eventTime"' not in carrier.body or b'"eventType"' not in carrier.body:
         return (carrier,)
     if _ARRAY.match(carrier.body):
         return deliveries_in(carrier) if split_arrays else (carrier,)

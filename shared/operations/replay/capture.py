@@ -80,6 +80,7 @@ class CaptureReader:
             position,
             keyless=self.subscribed.keyless,
             max_body_bytes=self.subscribed.consumer.max_body_bytes,
+            split_event_grid=self.subscribed.split_event_grid,
         )
         deliveries = tuple(arrival.delivery for arrival in arrivals)
         return Record(number, deliveries, captured_at=window.began_at if window else None)

@@ -62,6 +62,7 @@ class LineReader:
     """The queue, topic or event hub that the messages came from. It is part of their deduplication keys."""
     max_body_bytes: int
     encoding: str | None = None
+    split_event_grid: bool = False
 
     def __call__(self, name: str, file: BinaryIO) -> Iterator[Record]:  # noqa: ARG002 - protocol requires `name`
         limit = max(_MAX_ENTRY, 2 * self.max_body_bytes)
@@ -71,7 +72,7 @@ class LineReader:
             except (ValueError, RecursionError) as error:
                 yield Record(line, unreadable=_cause(error))
             else:
-                yield Record(line, deliveries_in(message, self.max_body_bytes))
+                yield Record(line, deliveries_in(message, self.max_body_bytes, split_event_grid=self.split_event_grid))
 
     def _message(self, fields: Mapping[str, str]) -> Delivery:
         line = Line.model_validate({name: json.loads(text) for name, text in fields.items() if name != "body"})

@@ -208,5 +208,5 @@ def _take(records: Iterator[Record], count: int) -> tuple[list[Record], Damaged 
 
 
 def _size(delivery: Delivery) -> int:
-    properties = chain(*delivery.properties.items(), *delivery.system_properties.items())
+    properties = chain(*delivery.properties.items(), *delivery.system_properties.items(), *delivery.attributes.items())
     return len(delivery.body) + sum(map(sys.getsizeof, properties))
