@@ -161,11 +161,19 @@ class CosmosQueries:
         """
         return await self._select(container, "c.id = @id AND ARRAY_LENGTH(c.awaited) > 0", {"id": id})
 
-    async def processed_since(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
+    async def with_prefix(self, container: str, prefix: str, limit: int) -> list[Stored]:
+        """Find the documents whose id begins with `prefix`, in any partition."""
+        return await self._select(container, "STARTSWITH(c.id, @prefix)", {"prefix": prefix}, limit=limit)
+
+    async def processed_since(
+        self, container: str, since: datetime, limit: int, consumer: str | None = None
+    ) -> list[tuple[str, datetime]]:
         """Return the consumer name and processing time of the newest messages committed since `since`."""
         where = "c._ts >= @second AND c.marker.processedAt >= @since AND NOT IS_DEFINED(c.marker.claim.until)"
-        where += " ORDER BY c._ts DESC"
         values = {"second": int(since.timestamp()), "since": since.isoformat()}
+        if consumer:
+            where, values = f"{where} AND c.marker.consumer = @consumer", values | {"consumer": consumer}
+        where += " ORDER BY c._ts DESC"
         rows = await self._rows(container, "c.marker.consumer, c.marker.processedAt", where, values, limit)
         return [(row["consumer"], datetime.fromisoformat(row["processedAt"])) for row in rows]
 

@@ -63,12 +63,20 @@ class Queries(CosmosQueries):
         pages = self._scan(container, f"RowKey eq '{row_key(id)}'")
         return [each async for page in pages for each in page if each.body.get(AWAITED)][:MAX_RESULTS]
 
-    async def processed_since(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
+    async def with_prefix(self, container: str, prefix: str, limit: int) -> list[Stored]:
         if not self._is_table(container):
-            return await super().processed_since(container, since, limit)
+            return await super().with_prefix(container, prefix, limit)
+        return await self._newest(container, f"RowKey ge '{row_key(prefix)}' and RowKey lt '{row_key(prefix)}~'", limit)
+
+    async def processed_since(
+        self, container: str, since: datetime, limit: int, consumer: str | None = None
+    ) -> list[tuple[str, datetime]]:
+        if not self._is_table(container):
+            return await super().processed_since(container, since, limit, consumer)
         try:
             async with asyncio.timeout(_RATE_SECONDS):
-                written = await self._newest(container, "Timestamp ge @since", limit, markers=True, since=since)
+                where = "Timestamp ge @since"
+                written = await self._newest(container, where, limit, markers=True, consumer=consumer, since=since)
         except TimeoutError:
             raise ServiceUnavailable(
                 f"Scanning table {container} took more than {_RATE_SECONDS:g} s. See the workbook for its rates."
@@ -80,15 +88,24 @@ class Queries(CosmosQueries):
         return name in self._runtime.declarations.tables
 
     async def _newest(
-        self, table: str, where: str, limit: int = MAX_RESULTS, *, markers: bool = False, **values: Any
+        self,
+        table: str,
+        where: str,
+        limit: int = MAX_RESULTS,
+        *,
+        markers: bool = False,
+        consumer: str | None = None,
+        **values: Any,
     ) -> list[Stored]:
         """Return the newest documents that match `where`.
 
-        If `markers` is true, only documents that contain a deduplication marker are returned.
+        If `markers` is true, only documents with a deduplication marker are returned: those of `consumer`, if given.
         """
         found: list[Stored] = []
         async for page in self._scan(table, where, **values):
-            found += (each for each in page if not markers or each.marker)
+            found += (
+                each for each in page if not markers or (each.marker and consumer in (None, each.marker.consumer))
+            )
             found = sorted(found, key=lambda each: each.written_at, reverse=True)[:limit]
         return found
 
