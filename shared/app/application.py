@@ -21,6 +21,7 @@ from .host_rules import host_problems
 from .old_topology import old_file_conflict
 from .once.bindings import connect
 from .once.runner import BackgroundRunner, Runner
+from .routing import routing_problems
 from .runtime import Runtime
 from .settings import Connections, Service
 from .topology import Topology
@@ -99,7 +100,7 @@ class _Registry(ConsumerApi):
 
     def _validate_type(self, func: Any) -> FunctionBuilder:
         """Refuse a consumer's handler. Every decorator of the SDK passes its function through this method."""
-        for consumer in self.declarations.consumers.values():
+        for consumer in self.declarations.handlers:
             if consumer.handler is func:
                 raise DeclarationError(f"{consumer.function_name}: {SDK_DECORATOR}")
         return DecoratorApi._validate_type(cast(DecoratorApi, self), func)
@@ -132,6 +133,8 @@ class _Registry(ConsumerApi):
         if conflict := old_file_conflict(declarations):
             _logger.warning("%s", conflict)
         report_topology(self.runtime)
+        for mistake in routing_problems(declarations, os.environ):
+            self.runtime.mistakes.report(mistake)
         own = self._function_builders.copy() if declarations.once else []
         connect(declarations.once.values(), own, self.runtime.mistakes)
         functions = functions_for(self.runtime, qualify_timers=qualify_timers)

@@ -47,6 +47,7 @@ from .options import Selector
 from .parsing import body_parser, describe, json_body, key_parser
 from .producers import consumer_values, transport_values
 from .renaming import renaming
+from .routing import routed
 from .topology import Queue, Subscription, Topology
 
 type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
@@ -90,6 +91,9 @@ class ConsumerFactory:
 
     def consumer(self, declaration: ConsumerDeclaration) -> Consumer:
         """Build the consumer. Raises `ValueError` for options that cannot be combined."""
+        return routed(declaration, [self._for_handler(each) for each in declaration.handlers], self.topology)
+
+    def _for_handler(self, declaration: ConsumerDeclaration) -> Consumer:
         options = declaration.options
         for problem in declaration.likely_mistakes:
             self._report(declaration, problem)
@@ -136,6 +140,10 @@ class ConsumerFactory:
         """Wrap a consumer in the adapter for its trigger, such as `QueueConsumer` for a queue."""
         source, telemetry = declaration.source, self.telemetry
         session = self._session_entity(declaration)
+        of_handlers = [transport_values(each, self.scope) for each in declaration.handlers]
+        # An array of events has no type of its own, except for the subject by which a subscription selects it.
+        by_event_type = declaration.subjects and "subject_from" not in declaration.options
+        needs_events = by_event_type and declaration.trigger is not Trigger.SUBSCRIPTION
         values = {
             "consumer": consumer,
             "parking": self.parking,
@@ -143,7 +151,9 @@ class ConsumerFactory:
             "respond": functools.partial(Answer, declaration.options.get("status", 200)),
             "allowed_origins": (_EVENT_GRID,),
             **declaration.options,
-            **transport_values(declaration, self.scope),
+            **of_handlers[0],
+            "headers": list(dict.fromkeys(name for each in of_handlers for name in each["headers"])),
+            "split_event_grid": bool(needs_events) or any(each["split_event_grid"] for each in of_handlers),
         }
         match declaration.trigger:
             case Trigger.QUEUE:

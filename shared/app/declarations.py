@@ -11,11 +11,12 @@ from typing import Any, Self
 import azure.functions as func
 
 from ..idempotency import Body, Destination, DestinationKind, Effect, Json
-from .errors import DeclarationError
+from .errors import DeclarationError, require
 from .handles import Container, Setting, Table
 from .once.declaration import DEFAULT_TABLE
 from .once.protected import Protected
 from .settings import Connections, Service
+from .shared_sources import function_name_for, shared_options, subjects_in
 from .topology import Topology
 from .topology_merge import TopologyMerge
 
@@ -55,7 +56,7 @@ def default_name(source: str, group: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class ConsumerDeclaration:
-    """A handler, together with the arguments of its `on_*` decorator."""
+    """A handler with the arguments of its `on_*` decorator, or the combination of several that share a source."""
 
     name: str
     function_name: str
@@ -72,6 +73,48 @@ class ConsumerDeclaration:
     """The decorator's keyword arguments; see `options.py`."""
     likely_mistakes: Sequence[str] = ()
     """The problems to report when the consumer is built. Only then is it known whether the app is strict."""
+    parts: Sequence["ConsumerDeclaration"] = ()
+    """If several handlers share the source, their own declarations. `handler` and its types are then the first's."""
+
+    @property
+    def handlers(self) -> Sequence["ConsumerDeclaration"]:
+        """A declaration for each handler, which includes the options of the whole source."""
+        if not self.parts:
+            return (self,)
+        shared = shared_options([(each.function_name, each.options) for each in self.parts])
+        return [replace(each, options={**each.options, **shared}) for each in self.parts]
+
+    @property
+    def subjects(self) -> Sequence[str]:
+        return subjects_in(self.options)
+
+    def joined(self, other: "ConsumerDeclaration") -> "ConsumerDeclaration":
+        """Combine two declarations with the same name. Raises `DeclarationError` unless they can share a source."""
+        if other is self:
+            return self
+        twice = f"The consumer {self.name!r} is declared twice. Give one of them another name=."
+        require((self.trigger, self.source, self.group) == (other.trigger, other.source, other.group), twice)
+        require(self.trigger not in (Trigger.HTTP, Trigger.TIMER), twice)
+        require(self.subjects and other.subjects, f"{twice} To share its source, give each handler its own subject=.")
+        parts = tuple(dict.fromkeys((*(self.parts or [self]), *(other.parts or [other]))))
+        shared = shared_options([(each.handler_name, each.options) for each in parts])
+        combined = {
+            "subject": tuple(subject for each in parts for subject in each.subjects),
+            "publishes": tuple(dict.fromkeys(to for each in parts for to in each.publishes)),
+            "effects": tuple({effect.name: effect for each in parts for effect in each.effects}.values()),
+        }
+        return replace(
+            parts[0],
+            function_name=shared.get("function_name") or function_name_for(self.name),
+            options={name: value for each in reversed(parts) for name, value in each.options.items()}
+            | shared
+            | combined,
+            parts=parts,
+        )
+
+    @property
+    def handler_name(self) -> str:
+        return getattr(self.handler, "__name__", self.function_name)
 
     @property
     def key_source(self) -> str:
@@ -163,13 +206,16 @@ class Declarations:
         """Combine these declarations with `other`. Raises `DeclarationError` if the two conflict."""
         default = Connections()
         connections = [each.connections for each in (self, other) if each.connections != default]
+        consumers = dict(self.consumers)
+        for name, each in other.consumers.items():
+            consumers[name] = consumers.get(name, each).joined(each)
         return type(self)(
             database=_common_value("database", self.database, other.database),
             strict=self.strict or other.strict,
             connections=_common_value("connections", *connections) or default,
             configured=_common_value("topology", self.configured, other.configured),
             topology_file=self.topology_file or other.topology_file,
-            consumers=_union("consumer", self.consumers, other.consumers, "Give one of them another name=."),
+            consumers=consumers,
             containers=_union("container", self.containers, other.containers),
             entities=_union("entity", self.entities, other.entities),
             resources=_union("resource", self.resources, other.resources, "Give one of them another name=."),
@@ -177,6 +223,10 @@ class Declarations:
             endpoints=_union("endpoint", self.endpoints, other.endpoints, "Remove one of them."),
             once=_union("function", self.once, other.once, "Give one of them another name in @app.once."),
         )
+
+    @property
+    def handlers(self) -> Sequence[ConsumerDeclaration]:
+        return [handler for each in self.consumers.values() for handler in each.parts or [each]]
 
     @property
     def tables(self) -> Mapping[str, Table]:
@@ -231,7 +281,9 @@ class Declarations:
             if each.trigger is Trigger.QUEUE:
                 merge.entity(DestinationKind.QUEUE, each.source, sessions)
             elif each.trigger is Trigger.SUBSCRIPTION:
-                merge.subscription(each.source, each.group, sessions, each.options.get("subject"))
+                merge.subscription(
+                    each.source, each.group, sessions, () if "subject_from" in each.options else each.subjects
+                )
             elif each.trigger is Trigger.EVENT_HUB:
                 merge.consumer_group(each.source, each.group)
         return merge

@@ -192,7 +192,7 @@ class ConsumerApi(ABC):
             built = target._function if isinstance(target, FunctionBuilder) else None
             function = built.get_user_function() if built else target
             try:
-                require(all(function is not each.handler for each in self.declarations.consumers.values()), _TWICE)
+                require(all(function is not each.handler for each in self.declarations.handlers), _TWICE)
                 declaration = OnceDeclaration(
                     name=name,
                     function=function,

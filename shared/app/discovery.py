@@ -37,7 +37,14 @@ def declarations_of(app: object) -> Declarations:
             f"This {type(app).__name__} declares no idempotent consumers. "
             "Use an IdempotentApp, or register an IdempotentBlueprint on it."
         )
-    return reduce(Declarations.merged, found)
+    merged = reduce(Declarations.merged, found)
+    for name, consumer in merged.consumers.items():
+        if any(each.consumers.get(name, consumer) is not consumer for each in found):
+            raise DeclarationError(
+                f"Separate blueprints read {consumer.source!r}, so their functions would compete for its messages. "
+                "Register them on an IdempotentApp, or on one IdempotentBlueprint that the FunctionApp registers."
+            )
+    return merged
 
 
 def connect_once(app: object, mistakes: Mistakes | None = None) -> None:

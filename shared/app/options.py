@@ -32,7 +32,7 @@ class ConsumerOptions(TypedDict, total=False):
     """The consumer's name, which is part of every deduplication key. If you change it, copies of earlier messages are
     processed again. Defaults to the queue name, the route, `topic/subscription` or `hub/consumer group`."""
     function_name: str
-    """The name of the Azure function. Defaults to the handler's name."""
+    """The name of the Azure function. Defaults to the handler's name, or to `name` if several share the source."""
     parse: Callable[[Delivery], Any]
     """A function that turns the `Delivery` into the handler's first argument. By default, the body is parsed into the
     type that this argument is annotated with."""
@@ -90,7 +90,21 @@ class ConsumerOptions(TypedDict, total=False):
     request. 0 turns the cache off. Defaults to 10,000 for queues, subscriptions and event hubs, and otherwise to 0."""
 
 
-class BrokerOptions(ConsumerOptions, total=False):
+class RoutingOptions(TypedDict, total=False):
+    """Options with which several handlers share a queue, subscription, event hub or webhook."""
+
+    subject: str | Sequence[str]
+    """The message types that this handler takes. By default, the type is the Service Bus subject or the event's type,
+    and a subscription gets a rule for each one."""
+    subject_from: Callable[[Delivery], object]
+    """Where the type is instead: a selector such as `BodyField("type")`, or a function of the `Delivery`. Pass it to
+    any one handler of the source."""
+    ignore: Sequence[str]
+    """The types to acknowledge and count without parsing them, such as `["ping", "customer.*"]`. `"*"` means every type
+    that no handler takes. Any other type is rejected. Pass it to any one handler of the source."""
+
+
+class BrokerOptions(ConsumerOptions, RoutingOptions, total=False):
     """Options shared by queues, subscriptions and event hubs."""
 
     latest_state: bool
@@ -117,10 +131,6 @@ class QueueOptions(BrokerOptions, total=False):
 
 class SubscriptionOptions(QueueOptions, total=False):
     """Options of `on_subscription`."""
-
-    subject: str
-    """Receive only messages with this subject. The filter is a subscription rule, so it takes effect when the
-    subscription is provisioned. By default, no rule is added."""
 
 
 class EventHubOptions(BrokerOptions, total=False):
@@ -164,7 +174,7 @@ class HttpOptions(RouteOptions, total=False):
     set, `status` is used only in the OpenAPI document."""
 
 
-class WebhookOptions(RouteOptions, total=False):
+class WebhookOptions(RouteOptions, RoutingOptions, total=False):
     """Options of `on_webhook`."""
 
     verify: Callable[[func.HttpRequest], bool | Awaitable[bool]]

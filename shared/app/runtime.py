@@ -191,9 +191,13 @@ class Runtime:
             isinstance(found, QueueConsumer | SubscriptionConsumer)
             and self.container_of(found) == resource.container.name
         ):
-            return found
+            if not (routing := getattr(found.consumer, "routing", None)):
+                return found
+            if len(routing.routes) == 1:  # A PUT has no type, and always means this handler.
+                return replace(found, consumer=replace(found.consumer, routing=None))
         raise DeclarationError(
-            f"created_by= of resource {resource.name!r} must name a queue or subscription consumer of its container."
+            f"created_by= of resource {resource.name!r} must name a queue or subscription consumer of its container, "
+            "with a single handler."
         )
 
     async def sweep(self) -> None:

@@ -1,6 +1,8 @@
 """Combines topology.json with the queues, topics, event hubs and containers that the code declares."""
 
-from collections.abc import Iterable
+import hashlib
+import re
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pydantic import ValidationError
@@ -38,16 +40,18 @@ class TopologyMerge:
             _set(entity, "requiresSession", sessions, f"queue {name!r}")
         return entity
 
-    def subscription(self, topic: str, name: str, sessions: bool | None, subject: str | None) -> None:
+    def subscription(self, topic: str, name: str, sessions: bool | None, subjects: Sequence[str]) -> None:
         label = f"subscription {name!r} of topic {topic!r}"
         subscription = self._entry(self.entity(DestinationKind.TOPIC, topic), "subscriptions", name, label)
         _set(subscription, "requiresSession", sessions, label)
-        if subject is not None:
-            if subscription.get("rules") == {}:
-                del subscription["rules"]
-                self.added.append(f"the rule of {label}")
-            rule_name = next(iter(subscription.get("rules", ())), "$Default")
-            _set(subscription, "rules", {rule_name: {"correlationFilter": {"label": subject}}}, label)
+        is_new, rules = "rules" not in subscription, subscription.setdefault("rules", {})
+        if any(rule != _rule(rule.get("correlationFilter", {}).get("label")) for rule in rules.values()):
+            return  # These rules are the user's own. `routing_problems` judges them when all handlers are declared.
+        for subject in subjects:
+            if _rule(subject) not in rules.values():
+                if not is_new:
+                    self.added.append(f"the rule for {subject!r} of {label}" if rules else f"the rule of {label}")
+                rules[_rule_name(subject) if rules else "$Default"] = _rule(subject)
 
     def consumer_group(self, hub: str, name: str) -> None:
         label = f"consumer group {name!r} of event hub {hub!r}"
@@ -79,6 +83,16 @@ def describe_faults(error: ValidationError) -> str:
         unknown = each["type"] == "unexpected_keyword_argument"
         faults.append(f"{path}: {'Unknown setting' if unknown else each['msg'].rstrip('.')}.")
     return " ".join(faults)
+
+
+def _rule(subject: str | None) -> dict[str, Any]:
+    return {"correlationFilter": {"label": subject}}
+
+
+def _rule_name(subject: str) -> str:
+    """A rule's name has at most 50 characters and ignores case, so a digest keeps it unique."""
+    readable = re.sub(r"[^A-Za-z0-9]+", "-", subject)[:40].strip("-")
+    return f"{readable}-{hashlib.sha256(subject.encode(errors='replace')).hexdigest()[:8]}".lstrip("-")
 
 
 def _set(entry: dict[str, Any], setting: str, declared: object, label: str) -> None:

@@ -22,6 +22,8 @@ from .handles import Container, Table
 from .key_fields import check_key_fields
 from .parsing import body_parser
 from .partitioning import check_partitioning
+from .shared_sources import check_routing_options
+from .unions import ambiguous_unions
 
 _OPTIONS: Mapping[Trigger, type] = {
     Trigger.QUEUE: accepted.QueueOptions,
@@ -44,6 +46,7 @@ _LISTS = {
     "methods": object,
     "allowed_origins": str,
     "headers": str,
+    "ignore": str,
     "credential_parameters": str,
 }
 
@@ -78,6 +81,8 @@ def declare(
     _check_source(declaration)
     problems = _check_pydantic_version(declaration)
     _check_message(declaration)
+    if "parse" not in options and message_type is not Delivery:
+        problems += ambiguous_unions(message_type)
     check_partitioning(declaration)
     problems += check_key_fields(declaration)
     return replace(declaration, likely_mistakes=tuple(problems))
@@ -99,7 +104,8 @@ def check_distinct(consumers: Iterable[ConsumerDeclaration]) -> None:
             require(
                 first is each,
                 f"{first.function_name} and {each.function_name} both read {each.source!r}, so a copy of a message "
-                "could be processed by each. Give each its own queue, subscription, consumer group or route.",
+                "could be processed by each. Give each its own queue, subscription, consumer group or route. "
+                "To share it, give each its own subject= and both the same name=.",
             )
 
 
@@ -123,6 +129,7 @@ def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
         items = {"publishes": "app.topic(...)", "effects": "Effect(...)"}.get(name, '"..."')
         is_list = isinstance(value, Collection) and not isinstance(value, str)
         require(is_list and all(isinstance(each, kind) for each in value), f"Pass a list: {name}=[{items}].")
+    check_routing_options(options)
     for name in ("parse", "fingerprint", "meaning", "respond"):
         require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
     require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")

@@ -75,7 +75,7 @@ from .ordering.versions import Versions
 from .outbox.messages import Destination, DestinationKind, OutboxMessage, WhenRefused
 from .outbox.origin import Origin, downstream_headers
 from .outbox.stored_messages import Outgoing, Unsent
-from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected, Stale
+from .outcome import Busy, Duplicate, Ignored, Json, Outcome, Processed, Rejected, Stale
 from .retries.policy import Holding
 from .store import (
     Body,
@@ -139,6 +139,7 @@ __all__ = [
     "IdempotentConsumer",
     "IdentityMismatch",
     "Ignore",
+    "Ignored",
     "InboxMarker",
     "Include",
     "IndexedStore",

@@ -2,11 +2,15 @@
 
 import random
 from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import timedelta
+from functools import partial
+from typing import Any
 
 from .clock import Clock, SystemClock
 from .delivery_state import DeliveryState, reporting
+from .documents.unit_of_work import UnitOfWork
 from .effects.declaration import Claims, Effect
 from .handler_run import Handler
 from .hooks import Hook, silent
@@ -23,10 +27,11 @@ from .ordering.versions import Versions
 from .outbox.messages import Destination
 from .outbox.origin import producers_trace
 from .outbox.stored_messages import Unsent
-from .outcome import Outcome
+from .outcome import Json, Outcome
 from .retries.classification import ExceptionTypes, check_transient
 from .retries.loop import Retries
 from .retries.policy import Holding, QueueLimits
+from .routing import Route, Routing
 from .store import Store
 from .supervision.crashes import Crashes
 from .supervision.time_limit import check_timeout, deadlines_of
@@ -42,6 +47,7 @@ _PATIENCE = 30.0
 seconds. Whoever keeps a message locked for longer says so."""
 
 _CLAIMS = Claims()
+_CHOSEN: ContextVar[Handler[Any]] = ContextVar("chosen handler")
 
 
 def message_id(delivery: Delivery) -> object:
@@ -54,9 +60,22 @@ def nothing_else(delivery: Delivery) -> Sequence[Property]:  # noqa: ARG001 - th
     return ()
 
 
+async def dispatch_to_handler(message: object, work: UnitOfWork) -> Json:
+    """The `handler` of a consumer that has several. Tests and commands can wrap or replace it like any other."""
+    return await _CHOSEN.get()(message, work)
+
+
+async def _choosing(chosen: Handler[Any], handler: Handler[Any], message: object, work: UnitOfWork) -> Json:
+    token = _CHOSEN.set(chosen)
+    try:
+        return await handler(message, work)
+    finally:
+        _CHOSEN.reset(token)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IdempotentConsumer[M]:
-    """Processes deliveries with an effectively-once result. The decorators build one for each handler.
+    """Processes deliveries with an effectively-once result. The decorators build one for each source.
 
     A message is rejected if `parse`, `partition`, `identity` or the placement raises a `Rejection` or returns an
     unusable value. Unexpected exceptions, also from the handler, are retried according to `holding`.
@@ -136,7 +155,10 @@ class IdempotentConsumer[M]:
     """Uniform in [0, 1): jitter."""
     threads: HandlerThreads | None = field(default=None, repr=False, compare=False)
     """The decorators set this if `handler` calls a `def` function in a thread."""
+    routing: Routing | None = field(default=None, repr=False, compare=False)
+    """The decorators set this if the type of a message decides which handler takes it, if any."""
     crashes: Crashes | None = field(init=False, repr=False, compare=False)
+    _views: dict[Route, "IdempotentConsumer[M]"] = field(init=False, repr=False, compare=False, default_factory=dict)
     _retries: Retries = field(init=False, repr=False, compare=False)
     _turns: Turns = field(init=False, repr=False, compare=False, default_factory=Turns)
     _sessions: Sessions[M] | None = field(init=False, repr=False, compare=False)
@@ -169,6 +191,24 @@ class IdempotentConsumer[M]:
     def defines_copies(self) -> bool:
         """Whether the consumer has its own rule for which messages are copies of each other."""
         return self.identity is not message_id or self.fingerprint is not None
+
+    def for_delivery(self, delivery: Delivery) -> "IdempotentConsumer[M]":
+        """Return the consumer with the functions and options of the delivery's handler. Raises like `Routing.route`."""
+        return self.for_route(self.routing.route(delivery)) if self.routing else self
+
+    def for_route(self, route: Route) -> "IdempotentConsumer[M]":
+        if not route.values:
+            return self
+        if route not in self._views:
+            # A copy of the consumer may have replaced its handler and effects, or removed its versions.
+            names = {effect.name for effect in route.values["effects"]}
+            derived = {
+                "handler": partial(_choosing, route.values["handler"], self.handler),
+                "effects": tuple(effect for effect in self.effects if effect.name in names),
+                "versions": self.versions and route.values["versions"],
+            }
+            self._views[route] = Route(route.subjects, {**route.values, **derived}).applied_to(self)
+        return self._views[route]
 
     def as_keyed(self, delivery: Delivery) -> Delivery:
         """Return the delivery with the source that appears in its key."""

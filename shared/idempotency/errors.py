@@ -148,6 +148,10 @@ def rejection_of(reason: Reason, description: str) -> Rejection:
     return next(kind for kind in Rejection.__subclasses__() if kind.reason is reason)(description)
 
 
+class Unwanted(Exception):
+    """The consumer does not want this type of message. Its outcome is `Ignored`."""
+
+
 class Superseded(Exception):
     """Raise this in a handler to drop an outdated message. Nothing is written, and the outcome is `Stale`."""
 

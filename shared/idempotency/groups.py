@@ -87,10 +87,10 @@ class Groups[M]:
 
     async def _run_handler(self, message: PendingMessage, reads: Reads) -> Unit:
         if not (crashes := self._config.crashes):
-            return await run_handler(self._config, message, reads, self._ends_at)
+            return await run_handler(message.config, message, reads, self._ends_at)
         crashes.running.append(message)
         try:
-            unit = await run_handler(self._config, message, reads, self._ends_at)
+            unit = await run_handler(message.config, message, reads, self._ends_at)
         finally:
             crashes.running.remove(message)
         if unit.failure:

@@ -39,6 +39,14 @@ class Stale:
 
 
 @dataclass(frozen=True, slots=True)
+class Ignored(Stale):
+    """The consumer does not want this type of message. It was not parsed, and the store was not used.
+
+    It is a kind of `Stale`, so code that handles the five outcomes acknowledges it.
+    """
+
+
+@dataclass(frozen=True, slots=True)
 class Busy:
     """Another worker held the message's claim for the whole retry budget. The message must be redelivered.
 

@@ -53,7 +53,7 @@ class Recovery[M]:
             if message.claim and not isinstance(error, TransientFailure):
                 await message.claim.release()
             # Strict versions keep their own order, and the missing version may be further back in the batch.
-            is_strict = self._config.versions and self._config.versions.strict and message.state.own_failure
+            is_strict = message.config.versions and message.config.versions.strict and message.state.own_failure
             if message.state.error and not is_strict:
                 for later in self._messages[self._messages.index(message) + 1 :]:
                     if later.state.is_open:

@@ -75,7 +75,7 @@ def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str |
     """
     with suppress(Exception):
         if key := key_of(consumer, delivery):
-            return consumer.placement.marker_id(delivery, key)
+            return consumer.for_delivery(delivery).placement.marker_id(delivery, key)
     return None
 
 

@@ -1,11 +1,11 @@
 """Compares the consumers' keys with those recorded in topology.json, and says how to keep the recorded ones."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from ..app.declarations import SETTING_REFERENCE, Declarations, default_name
 from .errors import InvalidRequest
-from .key_records import KeyRecord, key_records
+from .key_records import FOR_TYPE, KeyRecord, key_records
 
 KEYS = "keys"
 """The records are inside `deployment`, which the app ignores, so an earlier release can still load the file."""
@@ -37,7 +37,7 @@ class KeyChange:
             f"  {self.consumer}: {self.part}",
             f"    recorded: {self.recorded or 'not set'}",
             f"    now:      {self.current or 'not set'}",
-            f"    {_RISKS.get(self.part, _PROCESSED_AGAIN)}",
+            f"    {_RISKS.get(self.part.partition(FOR_TYPE)[0], _PROCESSED_AGAIN)}",
             f"    To keep the keys, {self.remedy}.",
         ]
 
@@ -86,6 +86,16 @@ def _likely_predecessor(record: KeyRecord, removed: Mapping[str, KeyRecord]) -> 
     return max(related, key=lambda name: ("source" in shared[name], len(shared[name])), default=None)
 
 
+def _pairs(old: KeyRecord, new: KeyRecord, subjects: Sequence[str]) -> Iterator[tuple[str, str | None, str | None]]:
+    """Yield each part with its recorded and current value. A type that is known to be new has nothing to compare."""
+    by_type = {each.partition(FOR_TYPE)[0] for each in (*old, *new) if FOR_TYPE in each}
+    recorded = list(dict.fromkeys(each.partition(FOR_TYPE)[2] for each in old if FOR_TYPE in each))
+    kept = [each for each in recorded if each in subjects or not subjects] if recorded else subjects
+    for part in dict.fromkeys(each.partition(FOR_TYPE)[0] for each in (*old, *new)):
+        for name in [f"{part}{FOR_TYPE}{each}" for each in kept] if part in by_type else [part]:
+            yield name, old.get(name, old.get(part)) or None, new.get(name, new.get(part)) or None
+
+
 def _changes(
     declarations: Declarations, name: str, old_name: str, old: KeyRecord, new: KeyRecord
 ) -> Iterator[KeyChange]:
@@ -97,8 +107,7 @@ def _changes(
     restored = default_name(old_source or "", consumer.group) if consumer and is_derived else name
     if restored != old_name:
         yield KeyChange(function, "name", old_name, name, f"pass name={old_name!r} to the decorator")
-    for part in dict.fromkeys([*old, *new]):
-        before, after = old.get(part), new.get(part)
+    for part, before, after in _pairs(old, new, consumer.subjects if consumer else ()):
         if before == after or (is_moved and all("route parameter" in (each or "") for each in (before, after))):
             continue
         if part == "fingerprint" and not consumer and None in (before, after):  # `once` then compares no content.

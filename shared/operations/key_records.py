@@ -24,14 +24,30 @@ from .code_digest import code_digest, source_parts
 
 type KeyRecord = dict[str, str]
 
+FOR_TYPE = " for "
 _OPTIONS = ("identity", "partition", "entity_id", "caller", "fingerprint", "meaning")
 _CONVERSIONS = ("strip_whitespace", "to_lower", "to_upper")
 """The string constraints of pydantic that change a value. A model's configuration has them with the prefix `str_`."""
 
 
 def key_records(declarations: Declarations) -> dict[str, KeyRecord]:
-    consumers = {name: _record(each) for name, each in declarations.consumers.items()}
+    consumers = {name: _joined_record(each) for name, each in declarations.consumers.items()}
     return consumers | {name: _once_record(each.declaration) for name, each in declarations.once.items()}
+
+
+def _joined_record(consumer: ConsumerDeclaration) -> KeyRecord:
+    """A part in which the handlers agree is recorded as for one handler. Any other is recorded for each type."""
+    records = {subject: _record(each) for each in consumer.handlers for subject in each.subjects or [""]}
+    joined = {}
+    for part in dict.fromkeys(part for record in records.values() for part in record):
+        values = {subject: record.get(part, "") for subject, record in records.items()}
+        if part == "effects":
+            joined[part] = ", ".join(sorted({name for each in values.values() for name in each.split(", ") if name}))
+        elif len({*values.values()}) == 1:
+            joined[part] = next(iter(values.values()))
+        else:
+            joined |= {f"{part}{FOR_TYPE}{subject}": value for subject, value in values.items()}
+    return joined
 
 
 def _once_record(once: OnceDeclaration) -> KeyRecord:

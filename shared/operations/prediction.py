@@ -16,6 +16,7 @@ from ..idempotency import (
     Document,
     Duplicate,
     IdempotentConsumer,
+    Ignored,
     InboxMarker,
     LatestStateConsumer,
     Operation,
@@ -28,6 +29,7 @@ from ..idempotency import (
     UnitOfWork,
     silent,
 )
+from ..idempotency.errors import Unwanted
 from ..idempotency.places import place_of
 from ..idempotency.store import MOST_PLACES
 from ..idempotency.store_features import read_across, read_many
@@ -42,7 +44,7 @@ class Advice(StrEnum):
     SEND = "send"
     """The message has not been processed, and its consumer can parse it."""
     DONE = "done"
-    """The message has already been processed with the same content."""
+    """The message has already been processed with the same content, or its type is ignored."""
     SKIP = "skip"
     """The message would fail again, or could be processed twice."""
 
@@ -113,6 +115,8 @@ async def _from_marker(
     match outcome:
         case Duplicate(processed_at=at):
             return Prediction(Advice.DONE, f"Processed at {at:%Y-%m-%d %H:%M:%S} with the same content.")
+        case Ignored(description=description):
+            return Prediction(Advice.DONE, description)
         case Rejected(reason=reason, description=description):
             return Prediction(Advice.SKIP, f"{reason}: {description}")
         case Busy(description=description):
@@ -132,7 +136,10 @@ def _from_content(consumer: LatestStateConsumer[Any], delivery: Delivery) -> Pre
     try:
         if delivery.rejection:
             raise delivery.rejection
-        consumer.state(consumer.parse(delivery))
+        chosen = consumer.for_delivery(delivery)
+        chosen.state(chosen.parse(delivery))
+    except Unwanted as unwanted:
+        return Prediction(Advice.DONE, str(unwanted))
     except Rejection as rejection:
         return Prediction(Advice.SKIP, f"{rejection.reason}: {rejection.description}")
     except Exception as error:  # noqa: BLE001 - one message must not stop the others

@@ -8,6 +8,7 @@ from ..idempotency import (
     DeliveryEnded,
     Duplicate,
     Held,
+    Ignored,
     LineBroken,
     Processed,
     Reason,
@@ -26,6 +27,7 @@ class End(StrEnum):
     PROCESSED = "processed"
     DUPLICATE = "duplicate"
     STALE = "stale"
+    IGNORED = "ignored"
     BUSY = "busy"
     """Another worker is processing the message, so it will be redelivered."""
     REJECTED = "rejected"
@@ -40,6 +42,8 @@ def end_in(event: DeliveryEnded) -> End:
             return End.PROCESSED
         case Duplicate():
             return End.DUPLICATE
+        case Ignored():
+            return End.IGNORED
         case Stale():
             return End.STALE
         case Busy():

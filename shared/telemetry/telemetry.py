@@ -7,7 +7,7 @@ from typing import Self
 
 from opentelemetry import metrics, trace
 
-from ..idempotency import Clock, Delivery, DeliveryEnded, Event, Processed, SystemClock, Unsent
+from ..idempotency import Clock, Delivery, DeliveryEnded, Event, Ignored, Processed, SystemClock, Unsent
 from . import logs, tracebacks
 from .harmless import harmless
 from .metrics import Metrics
@@ -50,7 +50,7 @@ class Telemetry:
             invocation.ended.append(event)  # Metrics for all of an invocation's messages are recorded when it ends.
         else:
             harmless(self._metrics.tell, event)
-        if self._log_every_event or not isinstance(event.outcome, Processed) or event.delivery.attempt > 1:
+        if self._log_every_event or not isinstance(event.outcome, Processed | Ignored) or event.delivery.attempt > 1:
             harmless(logs.tell, event)
 
     def message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:

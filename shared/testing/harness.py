@@ -89,6 +89,8 @@ class Harness:
     async def send(self, source: str, body: object, **fields: Unpack[_MessageFields]) -> Outcome:
         """Deliver a `Message` with these fields, and return its outcome.
 
+        A topic applies its subscriptions' rules. To deliver a message that they exclude, send to `topic/subscription`.
+
         A message has several outcomes if it reaches several subscriptions or holds a batch of CloudEvents. The first
         rejection is then returned, or the first outcome if nothing was rejected. Raises `TransientFailure` if the
         broker would have to deliver the message again.

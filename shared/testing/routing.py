@@ -9,7 +9,7 @@ from urllib.parse import unquote, urlsplit
 
 from azure.functions.timer import TimerRequest
 
-from ..app.declarations import ROUTE_PARAMETER, SOURCE_KINDS, Declarations, Trigger
+from ..app.declarations import ROUTE_PARAMETER, SOURCE_KINDS, Declarations, Trigger, default_name
 from ..transports.timer import Every, due_in
 from .messages import Input, Message, Request, Tick, encode
 from .route_constraints import satisfies
@@ -33,6 +33,13 @@ class Target:
     sessions: bool = False
     catches_up: bool = False
     every: Every | None = None
+    old_names: Collection[str] = ()
+    """The addresses that the source had before it was renamed."""
+
+    @property
+    def alias(self) -> str | None:
+        """The consumer's name, unless it is also an address that no longer exists."""
+        return None if self.name in self.old_names else self.name
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,9 +89,15 @@ class Router:
 
     def _message(self, message: Message, now: datetime, number: int) -> Sequence[Envelope]:
         name = message.source
+        # A message that is addressed to one subscription is already in it, so the rules do not apply.
         targets = [each for each in self._receivers if each.source == name] or [
-            each for each in self._receivers if name in (each.name, f"{each.source}/{each.group}")
+            replace(each, subjects=())
+            for each in self._receivers
+            if name in (each.alias, f"{each.source}/{each.group}")
         ]
+        for each in () if targets else self._receivers:
+            if name in each.old_names:
+                raise LookupError(f"{name!r} was renamed, and nothing reads it any more. Send to {each.source!r}.")
         if not targets:
             known("consumer of the queue, topic or event hub", name, {each.source for each in self._receivers})
         body, content_type = encode(message.body)
@@ -93,7 +106,10 @@ class Router:
         if envelopes := _envelopes(targets, message, now, number):
             return envelopes
         subjects = sorted({subject for each in targets for subject in each.subjects})
-        raise LookupError(f"No subscription of {name!r} accepts subject={message.subject!r}. Use one of {subjects}.")
+        raise LookupError(
+            f"No subscription of {name!r} accepts subject={message.subject!r}. Use one of {subjects}. "
+            f"To get past the rules, send it to '{name}/{targets[0].group}'."
+        )
 
     def _request(self, request: Request, now: datetime, number: int) -> Envelope:
         method, url = request.method.upper(), urlsplit(request.path)
@@ -103,13 +119,15 @@ class Router:
         headers["content-length"] = str(len(body))
         headers |= {name.lower(): value for name, value in request.headers.items()}
         routes = [each for each in self._targets if method in each.methods]
-        # Try routes in the same order as the Functions host: literals, constrained and plain parameters, catch-alls.
-        routes.sort(key=lambda each: [("{*" in part, "{" in part, ":" not in part) for part in each.source.split("/")])
         given = url.path.strip("/")
-        for path, target in itertools.product((given.removeprefix("api/"), given), routes):
-            match = re.fullmatch(_pattern(target.source), f"/{path}", re.IGNORECASE)
-            params = {name: unquote(value) for name, value in match.groupdict().items() if value} if match else {}
-            if match and satisfies(target.source, params):
+        for path in (given.removeprefix("api/"), given):
+            matches = [(each, params) for each in routes if (params := _parameters(each.source, path)) is not None]
+            if len(matches) > 1:
+                raise LookupError(
+                    f"{method} {url.path} matches the routes {[each.source for each, _ in matches]}. The Functions "
+                    "host takes the first match, not the most specific one. Change a route, or add a constraint."
+                )
+            for target, params in matches:
                 full = url._replace(scheme="http", netloc="localhost", path=f"/api/{path}").geturl()
                 return Envelope(target, Request(method, full, body, headers=headers), now, route_params=params)
         declared = [f"{method} {each.source}" for each in self._targets for method in each.methods]
@@ -135,6 +153,13 @@ def _envelopes(targets: Sequence[Target], message: Message, now: datetime, numbe
     return envelopes
 
 
+def _parameters(route: str, path: str) -> dict[str, str] | None:
+    """Return the values of the route's parameters, or None if the path does not match it."""
+    match = re.fullmatch(_pattern(route), f"/{path}", re.IGNORECASE)
+    params = {name: unquote(value) for name, value in match.groupdict().items() if value} if match else {}
+    return params if match and satisfies(route, params) else None
+
+
 def _pattern(route: str) -> str:
     """Convert a route template to a regular expression."""
     pattern, end, route = "", 0, "/" + route.strip("/")
@@ -151,6 +176,8 @@ def _targets(declarations: Declarations) -> Iterator[Target]:
     topology = declarations.topology
     for each in declarations.consumers.values():
         target = Target(each.name, each.source, each.trigger, each.methods, each.group)
+        if each.key_source != each.source:
+            target = replace(target, old_names=(each.key_source, default_name(each.key_source, each.group)))
         if each.trigger is Trigger.QUEUE:
             target = replace(target, sessions=topology.queue(each.source).requires_session)
         elif each.trigger is Trigger.SUBSCRIPTION:

@@ -14,6 +14,7 @@ from typing import Any
 from ..app import Adapters, Runtime, declarations_of
 from ..app.consumers import Consumer
 from ..app.once.runner import RUNNER
+from ..app.routing import routing_problems
 from ..app.triggers import functions_for
 from ..idempotency import (
     DeliveryEnded,
@@ -106,6 +107,8 @@ class Sandbox:
         )
         self._runtime = Runtime(declarations, settings or {}, adapters)
         self.mistakes = self._runtime.mistakes
+        for mistake in routing_problems(declarations, {}):
+            self.mistakes.report(mistake)
         http_answers._logger.addFilter(_capture_http_error)
         self.reset()
 

@@ -14,9 +14,10 @@ from secrets import token_hex
 
 from ..config import ConsumerConfig
 from ..delivery_state import DeliveryState
-from ..errors import IdentityMismatch, Malformed, Rejection, TooLarge, TransientFailure
+from ..errors import IdentityMismatch, Malformed, Rejection, TooLarge, TransientFailure, Unwanted
 from ..markers.marker import LEGACY_IDENTITY, Marker
 from ..markers.placement import marker_for
+from ..markers.subjects import digest_of
 from ..retries.backoff import Backoff
 from ..store_features import read_latest
 from .delivery import Delivery
@@ -34,7 +35,10 @@ class Identifier[M]:
     """Identifies the deliveries of one invocation."""
 
     def __init__(self, config: ConsumerConfig[M], deadline: float) -> None:
-        self._config = config
+        self._consumer = config
+        self.config = config
+        """The consumer with the functions of the current delivery's handler. They also read its legacy forms."""
+        self._type_digest: str | None = None
         self._deadline = deadline
         self._count = 0
         self._outage: TransientFailure | None = None
@@ -54,11 +58,20 @@ class Identifier[M]:
         self._count += 1
         if self._count % _YIELD_EVERY == 0:
             await asyncio.sleep(0)
-        config, delivery = self._config, state.delivery
+        config, delivery = self._consumer, state.delivery
         if (size := len(delivery.body)) > config.max_body_bytes:
             raise TooLarge(
                 f"The body has {size} bytes; {config.name} accepts at most {config.max_body_bytes} (max_body_bytes)."
             )
+        if routing := config.routing:
+            try:
+                config = self.config = config.for_delivery(delivery)
+            except (Malformed, Unwanted):
+                if not delivery.rejection:  # An unreadable event has no reliable type, so it is never ignored.
+                    raise
+                config = self.config = config.for_route(routing.routes[0])
+            else:
+                self._type_digest = digest_of(routing.type_of(delivery)) if routing.subject_from else None
         try:
             if delivery.rejection:
                 raise delivery.rejection
@@ -80,7 +93,7 @@ class Identifier[M]:
         return message
 
     async def _message(self, delivery: Delivery, key: DeduplicationKey) -> IdentifiedMessage:
-        config = self._config
+        config = self.config
         meaning = (*delivery.meaning, *config.meaning(delivery))
         if config.fingerprint and len(delivery.body) > INLINE_BYTES:
             selected: bytes | None = await asyncio.to_thread(config.fingerprint, delivery)
@@ -94,6 +107,7 @@ class Identifier[M]:
             partition=named_partition(config.partition(delivery), config.store),
             marker_id=config.placement.marker_id(delivery, key),
             attempt_id=token_hex(16),
+            type_digest=self._type_digest,
         )
 
     async def _with_legacy(
@@ -103,7 +117,7 @@ class Identifier[M]:
             old = await self._legacy_message(variant[0])
             if old and message and len(variant) == 1 and _marker_location(old) == _marker_location(message):
                 message = replace(message, legacy=(*message.legacy, old))
-            elif old and self._config.legacy_markers and await self._all_recorded(variant):
+            elif old and self.config.legacy_markers and await self._all_recorded(variant):
                 return _as_redelivery(old)
         return message
 
@@ -112,7 +126,7 @@ class Identifier[M]:
 
         The model may have become stricter since then, or one of its rules may depend on the time.
         """
-        config = self._config
+        config = self.config
         try:
             if config.salvage is None:
                 return None
@@ -128,7 +142,7 @@ class Identifier[M]:
         if id(delivery) not in self._legacy:
             self._legacy[id(delivery)] = None
             with suppress(Exception):  # The earlier release failed in the same way, so it wrote no marker.
-                config, keyed = self._config, self._config.as_keyed(delivery)
+                config, keyed = self.config, self.config.as_keyed(delivery)
                 key = DeduplicationKey.of(config.name, keyed.source, config.identity(keyed), legacy=True)
                 self._legacy[id(delivery)] = replace(await self._message(keyed, key), identity_version=LEGACY_IDENTITY)
         return self._legacy[id(delivery)]
@@ -144,7 +158,7 @@ class Identifier[M]:
         return True
 
     async def _read(self, message: IdentifiedMessage, *, latest: bool = False) -> Marker | None:
-        config = self._config
+        config = self.config
         backoff = Backoff(self._deadline, config.clock, config.random)
         read = partial(read_latest, config.store) if latest else config.store.read
         while True:

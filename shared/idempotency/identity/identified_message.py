@@ -30,6 +30,8 @@ class IdentifiedMessage:
     """
     selected_fingerprint: Fingerprint | None = None
     """The fingerprint of the fields that the consumer compares, or None if it compares the whole body."""
+    type_digest: str | None = None
+    """A digest of the type that the consumer's `subject_from` read."""
     identity_version: int = IDENTITY_VERSION
     """The version of the rules by which the message was identified."""
     legacy: tuple["IdentifiedMessage", ...] = ()
@@ -45,6 +47,7 @@ class IdentifiedMessage:
             fingerprint=self.fingerprint,
             selected_fingerprint=self.selected_fingerprint,
             subject_digest=subject_digest(self.delivery),
+            type_digest=self.type_digest,
             identity_version=self.identity_version,
             attempt_id=self.attempt_id,
             delivery_attempt=self.delivery.attempt,

@@ -45,6 +45,8 @@ class Marker:
     """The hash of the fields that the consumer compares. A copy may match either hash, so the selection can change."""
     subject_digest: str | None = None
     """A digest of the message's subject. None if it had no subject, or an earlier release wrote the marker."""
+    type_digest: str | None = None
+    """A digest of the type that `subject_from=` read. None if the consumer had no such option."""
     identity_version: int = IDENTITY_VERSION
     """The version of the rules by which the message was identified."""
     attempt_id: str
@@ -82,6 +84,7 @@ class Marker:
             "fingerprint": str(self.fingerprint),
             **({"selectedFingerprint": str(self.selected_fingerprint)} if self.selected_fingerprint else {}),
             **({"subjectDigest": self.subject_digest} if self.subject_digest else {}),
+            **({"typeDigest": self.type_digest} if self.type_digest else {}),
             "identityVersion": self.identity_version,
             "attemptId": self.attempt_id,
             "deliveryAttempt": self.delivery_attempt,
@@ -106,6 +109,7 @@ class Marker:
             fingerprint=Fingerprint.from_text(stored["fingerprint"]),
             selected_fingerprint=Fingerprint.from_text(selected) if selected else None,
             subject_digest=stored.get("subjectDigest"),
+            type_digest=stored.get("typeDigest"),
             identity_version=stored.get("identityVersion", LEGACY_IDENTITY),
             attempt_id=stored["attemptId"],
             delivery_attempt=stored["deliveryAttempt"],

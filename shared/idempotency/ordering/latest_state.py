@@ -27,6 +27,7 @@ from ..outcome import Outcome, Processed, Stale
 from ..retries.backoff import Backoff
 from ..retries.loop import Retries
 from ..retries.policy import Holding, QueueLimits
+from ..routing import Routing
 from ..serialization import to_json
 from ..store import Body, Create, Replace, Store
 from ..store_features import latest_bookmark
@@ -116,6 +117,8 @@ class LatestStateConsumer[M]:
     """Returns a uniform random number in [0, 1), which adds jitter to retries."""
     mistakes: Mistakes = field(default_factory=Mistakes, repr=False, compare=False)
     """Receives likely mistakes. With `Mistakes(strict=True)`, they are errors instead of warnings."""
+    routing: Routing | None = field(default=None, repr=False, compare=False)
+    """The decorators set this if the type of a message decides which handler takes it, if any."""
     crashes: Crashes | None = field(init=False, repr=False, compare=False)
     _retries: Retries = field(init=False, repr=False, compare=False)
     _known: OrderedDict[_Place, _StoredVersion] = field(
@@ -126,6 +129,10 @@ class LatestStateConsumer[M]:
         crashes = Crashes(self.name, self.store, self.clock, self.hook) if self.counts_crashes else None
         object.__setattr__(self, "crashes", crashes)
         object.__setattr__(self, "_retries", Retries(self))
+
+    def for_delivery(self, delivery: Delivery) -> "LatestStateConsumer[M]":
+        """Return the consumer with the functions of the delivery's handler. Raises like `Routing.route`."""
+        return self.routing.route(delivery).applied_to(self) if self.routing else self
 
     async def consume_all(
         self, deliveries: Sequence[Delivery], *, patience: float = 30.0, queue: QueueLimits | None = None
@@ -197,8 +204,9 @@ class LatestStateConsumer[M]:
                 raise TooLarge(
                     f"The body has {len(delivery.body)} bytes; {self.name} accepts at most {self.max_body_bytes}."
                 )
-            partition = named_partition(self.partition(delivery), self.store)
-            state = self.state(self.parse(delivery))
+            chosen = self.for_delivery(delivery)
+            partition = named_partition(chosen.partition(delivery), self.store)
+            state = chosen.state(chosen.parse(delivery))
             state = State(to_json(state.document, self.mistakes.check_model), state.order)
             return _Candidate(delivery_state, (partition, document_id(state.document["id"])), state)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the error fails only this event

@@ -48,6 +48,9 @@ class Sessions[M]:
         retried: dict[str, DeliveryState] = {}
         for state in states:
             try:
+                if self._config.routing and not state.delivery.rejection:
+                    with suppress(Rejection):  # an unknown type leaves a gap, but an ignored one does not
+                        self._config.routing.route(state.delivery)
                 partition = named_partition(self._config.partition(state.delivery), self._config.store)
             except Exception:  # noqa: BLE001 - the delivery has no session, and fails in the same way when it runs
                 await run([state])

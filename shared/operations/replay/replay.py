@@ -18,6 +18,7 @@ from ...idempotency import (
     Delivery,
     DeliveryEnded,
     IdempotentConsumer,
+    Ignored,
     LatestStateConsumer,
     Outcome,
     Reason,
@@ -175,7 +176,7 @@ class Replay:
                 return str(reason), cause
             case Busy(description=cause):
                 return "Busy", cause
-            case Stale() if self.dry_run:
+            case Stale() if self.dry_run and not isinstance(end, Ignored):
                 return "Missing", "Not previously processed."
             case Exception():
                 return ("Unfinished", str(end)) if isinstance(end, TransientFailure) else ("Failed", raised(end))

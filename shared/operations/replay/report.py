@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from ...idempotency import Busy, Duplicate, Outcome, Processed, Reason, Rejected, Stale
+from ...idempotency import Busy, Duplicate, Ignored, Outcome, Processed, Reason, Rejected, Stale
 
 _MAX_ID = 1_024
 _LISTED = 20
@@ -68,6 +68,8 @@ class Report:
     """Entries in the input files that could not be parsed as messages."""
     damaged: int = 0
     """Files that could not be read to the end."""
+    ignored: int = 0
+    """Messages of a type that the consumer does not want."""
 
     def count(self, outcome: Outcome | BaseException | None, *, dry_run: bool) -> None:
         """Count one message. An `outcome` of None means that the message was skipped as too old."""
@@ -80,6 +82,8 @@ class Report:
                 self.processed += 1
             case Duplicate():
                 self.duplicates += 1
+            case Ignored():
+                self.ignored += 1
             case Stale() if dry_run:
                 self.missing += 1
             case Stale():
@@ -103,7 +107,7 @@ class Report:
     def read(self) -> int:
         """The total number of messages."""
         ended = self.processed + self.missing + self.duplicates + self.stale + self.busy + self.mismatches
-        return ended + self.failed + sum(self.rejected.values()) + self.too_old
+        return ended + self.failed + sum(self.rejected.values()) + self.too_old + self.ignored
 
     @property
     def is_clean(self) -> bool:
