@@ -46,9 +46,9 @@ def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
     """
     if isinstance(declared, WebhookConsumer):
         return parked_deliveries(declared, message)
-    if entity_of(declared):
-        consumer = declared.consumer
-        deliveries = deliveries_in(as_broker_message(message), consumer.max_body_bytes)
+    if isinstance(declared, QueueConsumer | SubscriptionConsumer | StreamConsumer):
+        consumer, split = declared.consumer, declared.split_event_grid
+        deliveries = deliveries_in(as_broker_message(message), consumer.max_body_bytes, split_event_grid=split)
         return tuple(identified(each, consumer.name, trusts_original_id(declared)) for each in deliveries)
     return (message,)
 

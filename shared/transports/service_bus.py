@@ -72,6 +72,8 @@ class QueueConsumer[C: Consumes]:
     """Wraps each invocation, for example in a tracing span."""
     session_lock: timedelta | None = None
     """The queue's lock duration if it uses sessions; otherwise None."""
+    split_event_grid: bool = False
+    """Whether an array of Event Grid events is split into its events, instead of being passed on whole."""
 
     @property
     def source(self) -> str:
@@ -96,6 +98,8 @@ class SubscriptionConsumer[C: Consumes]:
     """Wraps each invocation, for example in a tracing span."""
     session_lock: timedelta | None = None
     """The subscription's lock duration if it uses sessions; otherwise None."""
+    split_event_grid: bool = False
+    """Whether an array of Event Grid events is split into its events, instead of being passed on whole."""
 
     @property
     def source(self) -> str:
@@ -159,7 +163,9 @@ async def consume[C: Consumes](
     With `limits`, the retry policy may release a failing message: this function then returns without settling it. Pass
     them only if the trigger has `auto_complete_messages=False`, because the host would otherwise complete the message.
     """
-    received = deliveries(message, subscribed.source, subscribed.consumer.max_body_bytes)
+    received = deliveries(
+        message, subscribed.source, subscribed.consumer.max_body_bytes, split_event_grid=subscribed.split_event_grid
+    )
     # A queue has only one consumer, so nobody else would process a message that was resubmitted under another name.
     is_queue = isinstance(subscribed, QueueConsumer)
     addressed = [delivery for delivery in received if is_queue or is_for(subscribed.consumer.name, delivery)]
@@ -251,7 +257,12 @@ def settlement_of(outcomes: Sequence[Outcome]) -> Settled:
 
 
 def deliveries(
-    message: func.ServiceBusMessage, source: str = "", max_body_bytes: int | None = None, *, queue: str = ""
+    message: func.ServiceBusMessage,
+    source: str = "",
+    max_body_bytes: int | None = None,
+    *,
+    queue: str = "",
+    split_event_grid: bool = False,
 ) -> tuple[Delivery, ...]:
     """Convert a Service Bus message to `Delivery` objects, which are the input of a consumer.
 
@@ -281,7 +292,7 @@ def deliveries(
         # The host sends UTC times without a time zone.
         enqueued_at=enqueued_at.replace(tzinfo=UTC) if enqueued_at and not enqueued_at.tzinfo else enqueued_at,
     )
-    return deliveries_in(plain, max_body_bytes)
+    return deliveries_in(plain, max_body_bytes, split_event_grid=split_event_grid)
 
 
 def _bounded(text: str) -> str:

@@ -70,9 +70,7 @@ def reader_of(name: str, declared: Messages, encoding: str | None = None, settin
     """Choose the reader for a file by its extension: JSON or Event Hubs Capture."""
     if name.lower().endswith(JSON):
         source = declared.hub if isinstance(declared, StreamConsumer) else declared.source
-        return LineReader(
-            source, declared.consumer.max_body_bytes, encoding, getattr(declared, "split_event_grid", False)
-        )
+        return LineReader(source, declared.consumer.max_body_bytes, encoding, declared.split_event_grid)
     if not isinstance(declared, StreamConsumer):
         raise InvalidRequest(f"{name} is a capture, but {declared.consumer.name} does not read an event hub.")
     window = Window.of(name)
