@@ -88,7 +88,7 @@ class Operator:
     def show_step(self, step: Step, label: str = "Next") -> dict[str, Any]:
         """Print what the operator should do next and the command for it. Return the same advice for --json."""
         command = self.invocation.command_line(step.arguments)
-        self.out.line(f"  {label}: {step.advice}")
+        self.out.paragraph(f"  {label}: ", step.advice)
         self.out.line(f"    {command}")
         otherwise = {"otherwise": self.show_step(step.otherwise, "Or")} if step.otherwise else {}
         return {"advice": step.advice, "command": command, "arguments": step.arguments, **otherwise}
@@ -102,7 +102,7 @@ class Operator:
         errors = {"error": " ".join(map(str, gaps.errors))} if gaps.errors else {}
         self.out.json({"target": str(self.services.target), **result, "notes": gaps.notes, **errors})
         for note in gaps.notes:
-            self.out.line(f"Note: {note}")
+            self.out.paragraph("Note: ", note)
         for error in gaps.errors[1:]:
             self.out.note(f"Error: {error}")
         if gaps.errors:

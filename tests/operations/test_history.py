@@ -138,7 +138,7 @@ async def test_a_resolved_call_without_a_failed_message_is_not_to_be_reversed_fi
     assert item["next_step"]["advice"].endswith("when it is sent again. To give it up instead, close it.")
 
 
-async def test_a_reused_id_is_compared_with_the_first_message_and_can_be_discarded(hotel):
+async def test_a_reused_id_is_compared_with_the_first_message_and_can_be_discarded(hotel, monkeypatch):
     await hotel.deliver(booking("7"), "m")
     name = await reject(hotel, booking("7", sentAt="later"))
     [processed, dead] = await explained(hotel)
@@ -146,6 +146,9 @@ async def test_a_reused_id_is_compared_with_the_first_message_and_can_be_discard
     step = await step_of(hotel, name)
     assert f"was processed at {processed['at'][:19].replace('T', ' ')} UTC" in step["advice"]
     assert f"dead-letters discard {name}" in (await hotel.cli("status")).out
+    monkeypatch.setenv("OPS_COLUMNS", "80")
+    lines = (await hotel.cli("dead-letters", "show", name)).out.splitlines()
+    assert [line for line in lines if len(line) > 80 and "--why" not in line] == []
     await hotel.cli.json(*step["otherwise"]["arguments"][:-2], *WHY)
     assert (hotel.counts(), await hotel.nights("7")) == ((0, 0), 1)
 
