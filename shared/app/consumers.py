@@ -23,6 +23,7 @@ from ..idempotency import (
     LatestStateConsumer,
     Line,
     Malformed,
+    NoStableKey,
     Occurrence,
     RetentionWindow,
     Versions,
@@ -307,8 +308,17 @@ def _levels(partition: Any) -> Sequence[Any]:
 
 
 def _partition(select: Callable[[Selector], _Select], given: Selector | tuple[Selector, ...]) -> _Select:
-    levels = [select(each) for each in _levels(given)]
+    levels = [_required(each, select(each)) if isinstance(each, str) else select(each) for each in _levels(given)]
     return levels[0] if len(levels) == 1 else lambda delivery: tuple(level(delivery) for level in levels)
+
+
+def _required(field: str, read: _Select) -> _Select:
+    def select(delivery: Delivery) -> object:
+        if (value := read(delivery)) is None:
+            raise NoStableKey(f"The message has no partition, because {field!r} is missing or null.")
+        return value
+
+    return select
 
 
 def _fields(cls: Any) -> set[str]:

@@ -78,6 +78,11 @@ async def test_other_types_are_acknowledged(harness, send, other):
     assert (await totals(harness), harness.rejected()) == ([], [])
 
 
+async def test_a_rejection_names_the_missing_partition_field(harness):
+    await stripe(harness, 0, 0, other={"type": "invoice.paid", "data": {"object": {"id": "in_1", "amount_paid": 1}}})
+    assert ["'data.object.customer' is missing" in each.description for each in harness.rejected()] == [True]
+
+
 async def test_a_stripe_event_that_is_resent_on_day_30_is_a_duplicate(harness):
     await stripe(harness, 0, 0)
     await harness.advance(timedelta(days=30))
