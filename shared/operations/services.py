@@ -46,8 +46,9 @@ _MISCONFIGURED = (ContainerUnusable, MessagingEntityNotFoundError, SendingRefuse
 class Services:
     """Holds an app's consumers and its Azure clients for one environment. Call `close` after use."""
 
-    def __init__(self, runtime: Runtime, target: Target) -> None:
+    def __init__(self, runtime: Runtime, target: Target, app: object = None) -> None:
         self.runtime = runtime
+        self.app = app
         self.target = target
         self.consumers = runtime.consumers
         self.topology = runtime.topology
@@ -63,7 +64,7 @@ class Services:
         connect_once(app)  # Resubmission needs the trigger of each `once` function.
         hidden = dict.fromkeys(unknown_settings(declarations_of(app), target), "")
         adapters = Adapters(settings_advice=how_to_supply(target))
-        return cls(Runtime(app, {**target.settings, **hidden}, adapters), target)
+        return cls(Runtime(app, {**target.settings, **hidden}, adapters), target, app)
 
     def require_settings(self, consumer: str) -> None:
         """Raise `InvalidRequest` if this process lacks a deployed setting that the consumer's handler might read."""
