@@ -6,7 +6,7 @@ metadata:
 requiredVersions:
   azd: ">= 1.23.5" # older versions ignore remoteBuild and always build in Azure
 hooks:
-  # Checks topology.json against the app, and sets the azd variables that are computed.
+  # Checks topology.json against the app and the azd variables against Azure, and sets the azd variables that are computed.
   preprovision:
     posix:
       shell: sh
@@ -22,6 +22,14 @@ hooks:
     windows:
       shell: pwsh
       run: infra/hooks/local-settings.ps1
+  # Checks topology.json, the keys, the app settings and the library's version, and that everything is provisioned.
+  predeploy:
+    posix:
+      shell: sh
+      run: infra/hooks/predeploy.sh
+    windows:
+      shell: pwsh
+      run: infra/hooks/predeploy.ps1
 services:
   api:
     project: .
@@ -34,13 +42,14 @@ services:
       prepackage:
         posix:
           shell: sh
-          run: infra/hooks/package.sh
+          run: infra/hooks/prepackage.sh
         windows:
           shell: pwsh
-          run: infra/hooks/package.ps1
+          run: infra/hooks/prepackage.ps1
 pipeline:
   provider: github
   variables:
+    - OPERATOR_GROUP_ID
     - PRIVATE_NETWORKING
     - ADDRESS_SPACE
     - APP_SUBNET_ID

@@ -1,5 +1,5 @@
 // Deploys the app and its services into one new resource group. Queues, topics, event hubs and containers come from
-// topology.json, which the app also reads. No app setting or output contains an access key or a password.
+// topology.json, which the app also reads. No connection setting or output contains an access key.
 targetScope = 'subscription'
 
 @minLength(1)
@@ -54,6 +54,9 @@ param principalId string = ''
 @description('Type of the principal that runs azd: User or ServicePrincipal. azd sets it. A service principal gets only the role to send the smoke test message, and cannot read data.')
 param principalType string = ''
 
+@description('Object id of a Microsoft Entra group whose members get the same roles as the user who runs azd.')
+param operatorGroupId string = ''
+
 @description('If true, the app uses private endpoints and the services disable public network access. This needs Service Bus Premium. Choose before the first deployment.')
 param privateNetworking bool = false
 
@@ -85,9 +88,14 @@ param lockDatabase bool = false
 @description('If true, omits the always-ready instances and log alerts, which make up most of the idle cost. Not for production.')
 param trial bool = false
 
+@secure()
 @description('Values of the app settings that topology.json lists under deployment.appSettings. The format is a base64-encoded JSON object keyed by setting name. The preprovision hook builds it from azd variables.')
 param appVariables string = ''
 
+@description('The Key Vault secrets that the app may read, as a base64-encoded JSON array of objects with subscription, group, vault and name. The preprovision hook builds it from the variables that were set with azd env set-secret.')
+param vaultReferences string = ''
+
+@secure()
 @description('Value of the app setting PaymentsUrl, used if topology.json declares that setting and appVariables has no value for it. This parameter exists so that older parameters files still deploy.')
 param paymentsUrl string = ''
 
@@ -280,6 +288,7 @@ module peopleAccess 'modules/people-access.bicep' = if (!empty(principalId) && p
   scope: group
   params: {
     principalId: principalId
+    principalType: 'User'
     uses: uses
     storageName: storage.outputs.name
     serviceBusName: uses.serviceBus ? serviceBus!.outputs.name : 'unused'
@@ -293,6 +302,37 @@ module peopleAccess 'modules/people-access.bicep' = if (!empty(principalId) && p
     appAccess
   ]
 }
+
+module groupAccess 'modules/people-access.bicep' = if (!empty(operatorGroupId)) {
+  name: 'group-access'
+  scope: group
+  params: {
+    principalId: operatorGroupId
+    principalType: 'Group'
+    uses: uses
+    storageName: storage.outputs.name
+    serviceBusName: uses.serviceBus ? serviceBus!.outputs.name : 'unused'
+    eventHubsName: uses.eventHubs ? eventHubs!.outputs.name : 'unused'
+    cosmosName: uses.cosmos ? cosmos!.outputs.name : 'unused'
+    componentName: monitoring.outputs.componentName
+  }
+  dependsOn: [
+    appAccess
+    peopleAccess
+  ]
+}
+
+var references = empty(vaultReferences) ? [] : base64ToJson(vaultReferences)
+
+module vaultAccess 'modules/vault-access.bicep' = [for one in references: {
+  name: 'vault-access-${uniqueString(token, one.vault, one.name)}'
+  scope: resourceGroup(one.subscription, one.group)
+  params: {
+    principalId: identity.outputs.principalId
+    vaultName: one.vault
+    secretName: one.name
+  }
+}]
 
 module pipelineAccess 'modules/pipeline-access.bicep' = if (!empty(principalId) && principalType == 'ServicePrincipal' && uses.serviceBus && !empty(topology.?deployment.?smokeTest)) {
   name: 'pipeline-access'
@@ -329,6 +369,7 @@ module privateNetwork 'modules/private-network.bicep' = if (privateNetworking) {
   dependsOn: [
     appAccess
     peopleAccess
+    groupAccess
   ]
 }
 
@@ -358,6 +399,7 @@ module functionApp 'modules/function-app.bicep' = {
   // few minutes.
   dependsOn: [
     appAccess
+    vaultAccess
   ]
 }
 
@@ -423,6 +465,15 @@ module budget 'modules/budget.bicep' = if (monthlyBudget > 0 && !empty(alertEmai
   }
 }
 
+// The hooks compare a project with this record before they provision or deploy it. Of the app settings, it has only
+// those that are part of a resource's name.
+var nameText = replace(join(declaredNames, ' '), ':', '__')
+var record = {
+  topology: shallowMerge([topology, { deployment: shallowMerge([topology.?deployment ?? {}, { keys: {} }]) }])
+  names: toObject(filter(items(nameSettings), one => contains(nameText, '%${one.key}%')), one => one.key, one => one.value)
+}
+
+output PROVISIONED string = base64(string(record))
 output AZURE_LOCATION string = location
 output AZURE_TENANT_ID string = tenant().tenantId
 output AZURE_RESOURCE_GROUP string = group.name

@@ -36,19 +36,22 @@ jobs:
       AZURE_SUBSCRIPTION_ID: ${{ vars.AZURE_SUBSCRIPTION_ID }}
       AZURE_ENV_NAME: ${{ vars.AZURE_ENV_NAME }}
       AZURE_LOCATION: ${{ vars.AZURE_LOCATION }}
-      PRIVATE_NETWORKING: ${{ vars.PRIVATE_NETWORKING || 'false' }}
-      ADDRESS_SPACE: ${{ vars.ADDRESS_SPACE || '10.0.0.0/16' }}
+      # Give these no fallback values. Provisioning stops if one is empty although the environment has a value for it.
+      OPERATOR_GROUP_ID: ${{ vars.OPERATOR_GROUP_ID }}
+      PRIVATE_NETWORKING: ${{ vars.PRIVATE_NETWORKING }}
+      ADDRESS_SPACE: ${{ vars.ADDRESS_SPACE }}
       APP_SUBNET_ID: ${{ vars.APP_SUBNET_ID }}
       ENDPOINT_SUBNET_ID: ${{ vars.ENDPOINT_SUBNET_ID }}
-      PRIVATE_DNS_ZONES: ${{ vars.PRIVATE_DNS_ZONES || 'true' }}
-      COSMOS_MAX_THROUGHPUT: ${{ vars.COSMOS_MAX_THROUGHPUT || '0' }}
-      ZONE_REDUNDANT: ${{ vars.ZONE_REDUNDANT || 'false' }}
-      TARGET_BASED_SCALING: ${{ vars.TARGET_BASED_SCALING || 'true' }}
-      LOCK_DATABASE: ${{ vars.LOCK_DATABASE || 'false' }}
-      TRIAL: ${{ vars.TRIAL || 'false' }}
+      PRIVATE_DNS_ZONES: ${{ vars.PRIVATE_DNS_ZONES }}
+      COSMOS_MAX_THROUGHPUT: ${{ vars.COSMOS_MAX_THROUGHPUT }}
+      ZONE_REDUNDANT: ${{ vars.ZONE_REDUNDANT }}
+      TARGET_BASED_SCALING: ${{ vars.TARGET_BASED_SCALING }}
+      LOCK_DATABASE: ${{ vars.LOCK_DATABASE }}
+      TRIAL: ${{ vars.TRIAL }}
       ALERT_EMAIL: ${{ vars.ALERT_EMAIL }}
-      MONTHLY_BUDGET: ${{ vars.MONTHLY_BUDGET || '0' }}
+      MONTHLY_BUDGET: ${{ vars.MONTHLY_BUDGET }}
       BUDGET_START: ${{ vars.BUDGET_START }}
+      ALLOW_UNSET: ${{ vars.ALLOW_UNSET }}
       # List here each variable that is named under deployment.appSettings in topology.json.
       PAYMENTS_URL: ${{ vars.PAYMENTS_URL }}
     steps:

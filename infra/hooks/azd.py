@@ -7,10 +7,14 @@ import subprocess
 import urllib.request
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 RESOURCE_MANAGER = "https://management.azure.com"
 _TIMEOUT = 60
 """The timeout in seconds for azd commands and HTTP requests. It is long because azd may have to refresh a token."""
+_MAX_PAGES = 200
+DISABLED = re.compile(r"AzureWebJobs\.(.+)\.Disabled")
+"""Matches the app setting that disables a function, and captures the function's name."""
 _EXPRESSION = re.compile(r"%([^%\s]+)%")
 
 
@@ -41,11 +45,30 @@ def value(name: str) -> str:
 
 def resource(group: str, path: str) -> Any:
     """Read a resource's properties from Azure Resource Manager. Raises `OSError`, or its subclass `HTTPError`."""
+    subscription = value("AZURE_SUBSCRIPTION_ID")
+    return request(f"/subscriptions/{subscription}/resourceGroups/{group}/providers/{path}")["properties"]
+
+
+def request(path: str, method: str = "GET") -> Any:
+    """Return Resource Manager's response to a request without a body. Raises `OSError`, or its subclass `HTTPError`."""
     token = json.loads(run("auth", "token", "--output", "json"))["token"]
-    url = f"{RESOURCE_MANAGER}/subscriptions/{value('AZURE_SUBSCRIPTION_ID')}/resourceGroups/{group}/providers/{path}"
-    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})  # noqa: S310 - always HTTPS
-    with urllib.request.urlopen(request, timeout=_TIMEOUT) as response:  # noqa: S310
-        return json.load(response)["properties"]
+    headers = {"Authorization": f"Bearer {token}"}
+    sent = urllib.request.Request(RESOURCE_MANAGER + path, headers=headers, method=method)  # noqa: S310 - always HTTPS
+    with urllib.request.urlopen(sent, timeout=_TIMEOUT) as response:  # noqa: S310
+        return json.load(response)
+
+
+def listing(path: str) -> list[Any]:
+    """Return the items on all pages of a Resource Manager collection."""
+    items = []
+    for _ in range(_MAX_PAGES):
+        page = request(path)
+        items += page["value"]
+        if not page.get("nextLink"):
+            return items
+        link = urlsplit(page["nextLink"])
+        path = f"{link.path}?{link.query}"
+    raise OSError(f"{path.partition('?')[0]} has more than {_MAX_PAGES} pages.")
 
 
 def topology() -> Any:

@@ -1,68 +1,8 @@
-"""Install requirements.txt into .python_packages for Azure's Linux hosts, and compile the libraries and the app.
+"""Check and package the app as `azd deploy` does. Run it before `func azure functionapp publish NAME --no-build`."""
 
-azd runs this before packaging. Run it yourself before `func azure functionapp publish NAME --python --no-build`.
-"""
-
-import compileall
-import shutil
-import subprocess
-import sys
-import tempfile
-import venv
-from importlib.util import find_spec
-from pathlib import Path
-from py_compile import PycInvalidationMode
-
-_TARGET = Path(".python_packages/lib/site-packages")
-_PLATFORMS = ["manylinux2014_x86_64", *(f"manylinux_2_{glibc}_x86_64" for glibc in range(17, 29))]
-_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
-
-
-def install(python: str) -> None:
-    """Install the requirements as wheels, because a build from source would target this machine instead of Azure.
-
-    pip still builds requirements that are given as git URLs or folders.
-    """
-    command = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
-    command += ["--no-warn-conflicts", f"--target={_TARGET}", "--only-binary=:all:", "--implementation=cp"]
-    command += [f"--python-version={_VERSION}", *(f"--platform={platform}" for platform in _PLATFORMS)]
-    command += ["--requirement=requirements.txt"]
-    if Path("constraints.txt").exists():
-        command += ["--constraint=constraints.txt"]
-    if subprocess.run(command).returncode:
-        sys.exit(f"Could not install requirements.txt as Linux x86-64 wheels for Python {_VERSION}. See pip's error.")
-
-
-def compile_app() -> bool:
-    """Compile the app's own modules. Python checks each .pyc file against its source, so later edits take effect."""
-    ignore_file = Path(".funcignore")
-    ignored = {line.strip("/") for line in ignore_file.read_text("utf-8-sig").split()} if ignore_file.exists() else ()
-    packages = [path.parent for path in Path().glob("*/__init__.py")]
-    files = [*Path().glob("*.py"), *(file for package in packages for file in package.rglob("*.py"))]
-    return all(
-        compileall.compile_file(file, quiet=1, force=True, invalidation_mode=PycInvalidationMode.CHECKED_HASH)
-        for file in files
-        if file.parts[0] not in ignored
-    )
-
-
-def main() -> None:
-    if Path(_TARGET.parts[0]).exists():
-        shutil.rmtree(_TARGET.parts[0])
-    if find_spec("pip"):
-        install(sys.executable)
-    else:  # uv creates environments without pip
-        with tempfile.TemporaryDirectory() as folder:
-            builder = venv.EnvBuilder(with_pip=True, symlinks=sys.platform != "win32")
-            builder.create(folder)
-            install(builder.ensure_directories(folder).env_exe)
-    # Compile the libraries now, or every new instance would do so at start-up. Use hash-based .pyc files, because
-    # deployment changes modification times. Like pip, ignore library files that do not compile, such as templates.
-    compileall.compile_dir(_TARGET, quiet=2, invalidation_mode=PycInvalidationMode.UNCHECKED_HASH)
-    if not compile_app():
-        sys.exit("The app does not compile. Fix the error above.")
-    print(f"Packaged for Python {_VERSION} in {_TARGET}")
-
+import predeploy
+import prepackage
 
 if __name__ == "__main__":
-    main()
+    predeploy.main()
+    prepackage.main()

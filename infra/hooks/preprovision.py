@@ -1,4 +1,4 @@
-"""The azd preprovision hook. It checks the azd variables and topology.json, and sets APP_VARIABLES and BUDGET_START."""
+"""The azd preprovision hook. It checks the azd variables and topology.json, and sets the computed variables."""
 
 import base64
 import json
@@ -13,6 +13,9 @@ from pathlib import Path
 from urllib.error import HTTPError
 
 import azd
+import deployed
+import drift
+import key_vault
 
 _BUDGET_RESOURCE = "Microsoft.Consumption/budgets/monthly?api-version=2023-11-01"
 _CLI_VENV = Path(".idempotent-consumers/provision")
@@ -41,6 +44,11 @@ def python_with_cli() -> str:
     return python
 
 
+def cli_command(*arguments: str) -> list[str]:
+    script = "import sys; from idempotent_consumers.cli.main import main; sys.exit(main())"
+    return [python_with_cli(), "-c", script, *arguments]
+
+
 def check_topology() -> None:
     """Exit with an error if the app declares a resource that topology.json lacks, because it would not be created.
 
@@ -49,22 +57,19 @@ def check_topology() -> None:
 
     The app is imported with the settings that it will have in Azure, so the names that they give are checked too.
     """
-    script = "import sys; from idempotent_consumers.cli.main import main; sys.exit(main())"
     check = [] if Path("shared/topology.json").exists() else ["--check"]
     try:
         settings = {name: value for name, value in azd.app_settings().items() if value}
     except (OSError, ValueError, TypeError, AttributeError):  # The command explains what is wrong with topology.json.
         settings = {}
-    command = [python_with_cli(), "-c", script, "topology", *check]
-    if code := subprocess.run(command, env=os.environ | settings).returncode:
+    if code := subprocess.run(cli_command("topology", *check), env=os.environ | settings).returncode:
         sys.exit(code)
 
 
 def ignored_variables() -> Iterator[str]:
     """Describe each azd variable that the templates would ignore.
 
-    Pipelines set every variable, so one that has its default value counts as unset. BUDGET_START is left out because
-    this hook sets it.
+    A variable that has its default value counts as unset. BUDGET_START is left out because this hook sets it.
     """
     topology = azd.topology()
     private = azd.value("PRIVATE_NETWORKING").lower() in _TRUE
@@ -94,11 +99,37 @@ def ignored_variables() -> Iterator[str]:
             yield f"{name} has no effect {condition}."
 
 
-def app_variables() -> str:
-    """Return the app settings whose values come from azd variables, as base64-encoded JSON.
+def check_nothing_is_dropped() -> None:
+    """Exit with an error if provisioning would delete or reset a value that the environment has in Azure."""
+    try:
+        if not (app := deployed.function_app()):
+            return
+        last, current = deployed.last_provisioning(app), deployed.app_settings(app)
+    except OSError as error:
+        sys.exit(f"Cannot compare the azd variables with Azure: {error}. {deployed.ACCESS_ADVICE}")
+    if not last.parameters:
+        print("The last provisioning is not in the deployment history, so only app settings are compared with Azure.")
+    allowed = azd.value("ALLOW_UNSET").replace(",", " ").split()
+    found = [*drift.dropped_parameters(last), *drift.dropped_settings(last, current)]
+    if dropped := [(name, text) for name, text in found if name not in allowed]:
+        lines = "".join(f"\n  {text}" for _, text in dropped)
+        sys.exit(
+            f"Provisioning would drop values that are configured in Azure:{lines}\n"
+            "To keep one, set its variable with `azd env set` or `azd env set-secret`; an app setting also needs an "
+            f"entry under appSettings. To drop them: azd env set ALLOW_UNSET {','.join(name for name, _ in dropped)}"
+        )
+    for name, value in azd.app_settings().items():
+        if name in current and current[name] != key_vault.setting_value(value):
+            print(f"Provisioning changes the value of the app setting {name}.")
 
-    The encoding is needed because azd does not escape the values that it inserts into the JSON parameters file.
-    """
+
+def encoded(content: object) -> str:
+    """Encode a parameter, because azd does not escape the values that it inserts into the JSON parameters file."""
+    return base64.b64encode(json.dumps(content).encode()).decode()
+
+
+def app_variables() -> dict[str, str]:
+    """Return the app settings whose values come from azd variables."""
     settings = azd.deployment().get("appSettings", {})
     values = {name: azd.value(setting["variable"]) for name, setting in settings.items() if "variable" in setting}
     if unset := [settings[name]["variable"] for name in values if not values[name] and "default" not in settings[name]]:
@@ -106,7 +137,7 @@ def app_variables() -> str:
             f"Set {', '.join(unset)} with `azd env set`. To make a setting optional, give it a `default`"
             " under appSettings in topology.json, and list the functions that need a real value in `requiredBy`."
         )
-    return base64.b64encode(json.dumps({name: value for name, value in values.items() if value}).encode()).decode()
+    return {name: value for name, value in values.items() if value}
 
 
 def budget_start(today: date) -> str:
@@ -128,10 +159,13 @@ def budget_start(today: date) -> str:
 
 
 def set_variables(today: date) -> None:
-    """Set APP_VARIABLES, and BUDGET_START if there is a budget, in the azd environment. azd passes them to Bicep."""
+    """Set APP_VARIABLES, VAULT_REFERENCES and BUDGET_START in the azd environment. azd passes them to Bicep."""
+    check_nothing_is_dropped()
     if ignored := " ".join(ignored_variables()):
         sys.exit(f'{ignored} Set what is missing with `azd env set NAME VALUE`, or clear a variable with the value "".')
-    azd.run("env", "set", "APP_VARIABLES", app_variables())
+    values = app_variables()
+    azd.run("env", "set", "VAULT_REFERENCES", encoded(key_vault.secrets_in(values.values())))
+    azd.run("env", "set", "APP_VARIABLES", encoded({name: key_vault.setting_value(values[name]) for name in values}))
     if azd.value("MONTHLY_BUDGET") not in ("", "0"):
         azd.run("env", "set", "BUDGET_START", budget_start(today))
 

@@ -15,6 +15,7 @@ param componentConnectionString string
 param connectionNames object
 @description('Names of the functions that get an always-ready instance.')
 param alwaysReady array
+@secure()
 @description('The settings that the app declares, as a base64-encoded JSON object. Resource Manager evaluates the parameters of a module again, so it would take a plain value in square brackets for an expression.')
 param encodedSettings string
 @description('Resource id of the subnet for virtual network integration. If empty, the app uses the public network.')

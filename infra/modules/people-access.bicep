@@ -1,6 +1,8 @@
-// Assigns data roles to the user who runs azd. Local authentication is disabled, so without these roles even a
-// subscription owner cannot read messages or documents. Pipelines do not get these roles.
+// Assigns data roles to the user who runs azd, or to the operators' group. Local authentication is disabled, so without
+// these roles even a subscription owner cannot read messages or documents. Pipelines do not get these roles.
 param principalId string
+@allowed(['User', 'Group'])
+param principalType string
 @description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object
 param storageName string
@@ -87,7 +89,7 @@ resource onStorage 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for g
   name: guid(storage.id, principalId, grant.role)
   properties: {
     principalId: principalId
-    principalType: 'User'
+    principalType: principalType
     roleDefinitionId: subscriptionResourceId('Microsoft.Authorization/roleDefinitions', roles[grant.role])
     description: grant.because
   }
@@ -98,7 +100,7 @@ resource onServiceBus 'Microsoft.Authorization/roleAssignments@2022-04-01' = [fo
   name: guid(serviceBus.id, principalId, grant.role)
   properties: {
     principalId: principalId
-    principalType: 'User'
+    principalType: principalType
     roleDefinitionId: subscriptionResourceId('Microsoft.Authorization/roleDefinitions', roles[grant.role])
     description: grant.because
   }
@@ -109,7 +111,7 @@ resource onEventHubs 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for
   name: guid(eventHubs.id, principalId, grant.role)
   properties: {
     principalId: principalId
-    principalType: 'User'
+    principalType: principalType
     roleDefinitionId: subscriptionResourceId('Microsoft.Authorization/roleDefinitions', roles[grant.role])
     description: grant.because
   }
@@ -120,7 +122,7 @@ resource onComponent 'Microsoft.Authorization/roleAssignments@2022-04-01' = [for
   name: guid(component.id, principalId, grant.role)
   properties: {
     principalId: principalId
-    principalType: 'User'
+    principalType: principalType
     roleDefinitionId: subscriptionResourceId('Microsoft.Authorization/roleDefinitions', roles[grant.role])
     description: grant.because
   }

@@ -1,13 +1,11 @@
 """Provides a temporary project folder with the deployment scripts, a fake azd and a fake Resource Manager."""
 
-import json
 import shutil
-import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from importlib import import_module
 
 import pytest
 
+from .resource_manager import serving
 from .tree import INFRA, ROOT
 
 AZD = """#!/bin/sh
@@ -24,7 +22,7 @@ esac
 def project(tmp_path, monkeypatch):
     """Create a project and make it the working directory. Its fake azd stores variables as files in `variables/`."""
     folder = tmp_path / "my project"
-    shutil.copytree(INFRA / "hooks", folder / "infra/hooks")
+    shutil.copytree(INFRA, folder / "infra")
     shutil.copy(ROOT / ".python-version", folder)
     (folder / "topology.json").write_text("{}")
     (folder / "variables").mkdir()
@@ -39,21 +37,7 @@ def project(tmp_path, monkeypatch):
 
 @pytest.fixture
 def resource_manager(project, monkeypatch):
-    """Run a fake Resource Manager, and yield a dict in which the test sets its responses.
-
-    Each key is a URL path, and each value is a status code or a resource's properties. Other paths return 404.
-    """
-    responses = {}
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self):
-            found = responses.get(self.path.partition("?")[0], 404)
-            self.send_response(found if isinstance(found, int) else 200)
-            self.end_headers()
-            self.wfile.write(json.dumps({"properties": found}).encode())
-
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        monkeypatch.setattr(import_module("azd"), "RESOURCE_MANAGER", f"http://127.0.0.1:{server.server_port}")
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+    """Run a fake Resource Manager, and yield a dict in which the test sets its responses. Other paths return 404."""
+    with serving() as responses:
+        monkeypatch.setattr(import_module("azd"), "RESOURCE_MANAGER", responses.url)
         yield responses
-        server.shutdown()

@@ -29,7 +29,12 @@ PEOPLE = {
     "cosmos": ["Cosmos DB Built-in Data Reader"],
 }
 PIPELINE = {"serviceBus": ["Azure Service Bus Data Sender"]}
-EXPECTED = [("app-access", APP), ("people-access", PEOPLE), ("pipeline-access", PIPELINE)]
+EXPECTED = [
+    ("app-access", APP),
+    ("people-access", PEOPLE),
+    ("pipeline-access", PIPELINE),
+    ("vault-access", {"secret": ["Key Vault Secrets User"]}),
+]
 
 
 @pytest.mark.parametrize(("name", "expected"), EXPECTED)
@@ -72,7 +77,7 @@ def test_only_the_access_modules_assign_roles():
 def test_the_app_gets_its_roles_before_it_starts():
     """Without its roles, the app cannot fetch its package and fails for its first few minutes."""
     (app,) = [module for module in FILES["main"].modules if module.symbol == "functionApp"]
-    assert "appAccess" in [text(one) for one in app.body["dependsOn"]]
+    assert {"appAccess", "vaultAccess"} <= {text(one) for one in app.body["dependsOn"]}
 
 
 def test_only_a_user_principal_gets_the_operator_roles():
@@ -80,14 +85,15 @@ def test_only_a_user_principal_gets_the_operator_roles():
     conditions = {module.symbol: module.condition for module in FILES["main"].modules}
     assert conditions["peopleAccess"] == "(!empty(principalId) && principalType == 'User')"
     assert conditions["pipelineAccess"].startswith("(!empty(principalId) && principalType == 'ServicePrincipal' && ")
-    kinds = {"app-access": "ServicePrincipal", "people-access": "User", "pipeline-access": "ServicePrincipal"}
+    kinds = {"app-access": "ServicePrincipal", "people-access": "principalType", "pipeline-access": "ServicePrincipal"}
     for name, kind in kinds.items():
         for one in FILES[name].made("Microsoft.Authorization/roleAssignments"):
-            assert at(one.body, "properties.principalType") == kind
+            assert text(at(one.body, "properties.principalType")) == kind
 
 
 def test_changes_to_the_cosmos_account_are_sequential():
     """Cosmos DB rejects concurrent changes to an account, such as role assignments and new private endpoints."""
     after = {module.symbol: [text(one) for one in module.body.get("dependsOn", [])] for module in FILES["main"].modules}
     assert after["peopleAccess"] == ["appAccess"]
-    assert after["privateNetwork"] == ["appAccess", "peopleAccess"]
+    assert after["groupAccess"] == ["appAccess", "peopleAccess"]
+    assert after["privateNetwork"] == ["appAccess", "peopleAccess", "groupAccess"]

@@ -307,6 +307,33 @@ def test_a_name_whose_setting_has_no_value_fails_the_deployment(deploy):
         deploy(named("%Stage%"))
 
 
+def test_the_outputs_have_the_settings_that_are_part_of_names_and_no_others(deploy):
+    topology = named("%Stage%")
+    topology["deployment"]["appSettings"]["Signing"] = {"variable": "SIGNING"}
+    outputs = deploy(topology, appVariables=encoded({"Stage": "prod", "Signing": "hunter2"})).outputs
+    record = base64.b64decode(outputs["PROVISIONED"]["value"]).decode()
+    assert json.loads(record)["names"] == {"Stage": "prod"}
+    assert "hunter2" not in record + json.dumps(outputs)
+
+
+def test_a_group_gets_the_roles_of_the_user_who_provisions(deploy):
+    def roles(kind, **parameters):
+        found = [one["properties"] for one in deploy(**parameters).resources if "oleAssignments" in one["type"]]
+        own = [one for one in found if one["principalId"] == "p"]
+        assert {one.get("principalType", kind) for one in own} == {kind}
+        return [one["roleDefinitionId"] for one in own]
+
+    assert roles("Group", operatorGroupId="p") == roles("User", principalId="p", principalType="User")
+
+
+def test_the_app_may_read_only_the_secrets_that_its_settings_refer_to(deploy):
+    secret = {"subscription": "s", "group": "rg-keys", "vault": "keys", "name": "mail"}
+    default = deploy().resources
+    (added,) = [one for one in deploy(vaultReferences=encoded([secret])).resources if one not in default]
+    assert added["scope"] == "Microsoft.KeyVault/vaults/keys/secrets/mail"
+    assert added["properties"]["principalId"] == "principal"
+
+
 def test_a_budget_uses_the_given_start_date(deploy):
     budgets = deploy(monthlyBudget=50, alertEmail="ops@example.org", budgetStart="2026-03-01").of("budgets")
     assert budgets["monthly"]["timePeriod"] == {"startDate": "2026-03-01"}

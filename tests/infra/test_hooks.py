@@ -43,7 +43,8 @@ def test_azd_runs_each_hook_on_both_platforms():
     for event, name in {
         "preprovision": "preprovision",
         "postprovision": "local-settings",
-        "prepackage": "package",
+        "predeploy": "predeploy",
+        "prepackage": "prepackage",
     }.items():
         for platform, suffix in {"posix": "sh", "windows": "ps1"}.items():
             assert hooks[event][platform]["run"] == f"infra/hooks/{name}.{suffix}"
@@ -75,14 +76,14 @@ def test_each_environment_gets_its_own_settings_file_and_local_settings_json_is_
         set_variables(AZURE_ENV_NAME=name, EventHubConnection__fullyQualifiedNamespace="", MAIL_URL="https://real")
         assert run_hook("local-settings").returncode == 0
     for name in ("prod", "dev"):
-        assert json.loads(Path(".azure", name, "settings.json").read_text())["Values"] == {
+        content = json.loads(Path(".azure", name, "settings.json").read_text())
+        assert (content["DeployedValues"], content["AppUrl"]) == (True, name)
+        assert content["Values"] == {
             "FUNCTIONS_WORKER_RUNTIME": "python",
             "AzureWebJobsStorage__accountName": name,
             "Bus__fullyQualifiedNamespace": name,
             "CosmosConnection__accountEndpoint": name,
             "APPLICATIONINSIGHTS_CONNECTION_STRING": name,
-            "MailUrl": "https://mail.invalid",
-            "AzureWebJobs.mail.Disabled": "true",
         }
     assert not Path("local.settings.json").exists()
 
@@ -160,14 +161,11 @@ def test_defaults_and_variables_that_take_effect_are_accepted(project):
     assert list(ignored()) == []
 
 
-def test_commands_and_the_smoke_test_get_the_deployed_names(project):
+def test_the_smoke_test_gets_the_deployed_names(project):
     settings = MAIL | {"Stage": {"variable": "STAGE", "default": "dev"}, "Bank__Db": {"default": "bank"}}
     topology = {"queues": {"in-%Stage%": {}}, "database": "%Bank:Db%", "deployment": {"appSettings": settings}}
     Path("topology.json").write_text(json.dumps(topology))
     set_variables(AZURE_ENV_NAME="p", AzureWebJobsStorage__accountName="s", STAGE="prod", MAIL_URL="https://real")
-    import_module("local_settings").main()
-    values = json.loads(Path(".azure/p/settings.json").read_text())["Values"]
-    assert [values[name] for name in settings] == ["https://mail.invalid", "prod", "bank"]
     assert import_module("azd").resolve("in-%Stage%") == "in-prod"
 
 
@@ -205,7 +203,7 @@ def test_package_hook_installs_constrained_wheels_for_the_hosting_plan_and_write
     Path("requirements.txt").write_text("--no-index\n--find-links .\ndemo\n")
     Path("constraints.txt").write_text("demo<3\n")
     Path("function_app.py").write_text("import demo\n")
-    result = run_hook("package")
+    result = run_hook("prepackage")
     assert result.returncode == 0, result.stderr
     assert Path(".python_packages/lib/site-packages/demo.py").read_text() == "version = 1"
     flags = {path.name.partition(".")[0]: path.read_bytes()[4] for path in project.rglob("*.pyc")}

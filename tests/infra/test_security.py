@@ -77,9 +77,14 @@ def test_basic_authentication_is_disabled_for_ftp_and_scm():
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_no_template_lists_keys_or_takes_a_secret(name):
+def test_no_template_lists_keys(name):
     source = FILES[name].path.read_text()
-    assert re.findall(r"\blist\w*\(|@secure|AccountKey|SharedAccessKey|primaryKey", source) == []
+    assert re.findall(r"\blist\w*\(|AccountKey|SharedAccessKey|primaryKey", source) == []
+
+
+def test_the_parameters_that_carry_app_settings_are_kept_out_of_the_deployment_history():
+    secure = {name for file in FILES.values() for name, text in file.decorators.items() if "@secure()" in text}
+    assert secure == {"appVariables", "paymentsUrl", "encodedSettings"}
 
 
 def test_no_output_is_secret():

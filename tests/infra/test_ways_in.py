@@ -54,9 +54,10 @@ def test_the_deploy_workflow_uses_oidc_and_passes_every_azd_variable():
     (job,) = workflow["jobs"].values()
     assert job["environment"] == "${{ inputs.stage || 'dev' }}"
     given = (INFRA / "main.parameters.json").read_text()
-    automatic = {"AZURE_PRINCIPAL_ID", "AZURE_PRINCIPAL_TYPE", "APP_VARIABLES"}  # azd or an azd hook sets these
+    automatic = {"AZURE_PRINCIPAL_ID", "AZURE_PRINCIPAL_TYPE", "APP_VARIABLES", "VAULT_REFERENCES"}
     chosen = set(re.findall(r"\$\{(\w+)", given)) - automatic
     assert chosen <= set(job["env"])
+    assert "||" not in str(job["env"]), "a fallback would count as a choice, and reset the provisioned value"
     project = yaml.safe_load((ROOT / "azure.yaml").read_text())
     assert set(project["pipeline"]["variables"]) == {name for name in chosen if not name.startswith("AZURE_")}
     commands = " ".join(step.get("run", "") for step in job["steps"])

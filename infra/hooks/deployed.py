@@ -1,0 +1,60 @@
+"""Reads an environment's configuration from Azure, because another machine may have provisioned it since this one."""
+
+import base64
+import json
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Any
+from urllib.error import HTTPError
+
+import azd
+
+ACCESS_ADVICE = "Run `azd auth login`. You need Reader on the subscription and Website Contributor on the function app."
+_WEB = "api-version=2024-04-01"
+
+
+@dataclass(frozen=True)
+class Provisioning:
+    """The last successful provisioning. Both dictionaries are empty if its deployment history does not have them."""
+
+    parameters: dict[str, Any]
+    """The values of the template's parameters, except the secure ones."""
+    record: dict[str, Any]
+    """The output PROVISIONED of main.bicep."""
+
+
+def function_app() -> str | None:
+    """Return the resource id of the environment's function app, or None if it has none. Raises `OSError`."""
+    if not (subscription := azd.value("AZURE_SUBSCRIPTION_ID")):
+        return None
+    group = azd.value("AZURE_RESOURCE_GROUP") or f"rg-{azd.value('AZURE_ENV_NAME')}"
+    try:
+        sites = azd.listing(
+            f"/subscriptions/{subscription}/resourceGroups/{group}/providers/Microsoft.Web/sites?{_WEB}"
+        )
+    except HTTPError as error:
+        if error.code == HTTPStatus.NOT_FOUND:
+            return None
+        raise
+    return next((site["id"] for site in sites if (site.get("tags") or {}).get("azd-service-name") == "api"), None)
+
+
+def app_settings(app: str) -> dict[str, str]:
+    """Return the app's settings. A Key Vault reference is returned as it is written. Raises `OSError`."""
+    return dict(azd.request(f"{app}/config/appsettings/list?{_WEB}", "POST")["properties"])
+
+
+def last_provisioning(app: str) -> Provisioning:
+    """Find the app's newest deployment in the subscription's history. Raises `OSError`."""
+    subscription, name = azd.value("AZURE_SUBSCRIPTION_ID"), app.rpartition("/")[2]
+    history = azd.listing(
+        f"/subscriptions/{subscription}/providers/Microsoft.Resources/deployments?api-version=2021-04-01"
+    )
+    for each in sorted((each["properties"] for each in history), key=lambda each: each["timestamp"], reverse=True):
+        # Resource Manager changes the case of output names.
+        outputs = {key.upper(): output.get("value") for key, output in (each.get("outputs") or {}).items()}
+        if each["provisioningState"] == "Succeeded" and outputs.get("SERVICE_API_NAME") == name:
+            parameters = {key: one["value"] for key, one in (each.get("parameters") or {}).items() if "value" in one}
+            record = outputs.get("PROVISIONED")
+            return Provisioning(parameters, json.loads(base64.b64decode(record)) if record else {})
+    return Provisioning({}, {})

@@ -1,0 +1,74 @@
+"""Compares the project and its azd variables with what is in Azure."""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import azd
+from deployed import Provisioning
+
+_SET_BY_TOOLS = ("AZURE_", "APP_VARIABLES", "VAULT_REFERENCES", "BUDGET_START")
+_CONNECTION_PARTS = ("accountName", "fullyQualifiedNamespace", "accountEndpoint", "credential", "clientId")
+_DEFAULT_CONNECTIONS = ("AzureWebJobsStorage", "ServiceBusConnection", "EventHubConnection", "CosmosConnection")
+
+
+def dropped_parameters(last: Provisioning) -> Iterator[tuple[str, str]]:
+    """Yield each azd variable that is unset here although it was provisioned with a value, and describe the loss."""
+    for parameter, entry in json.loads(Path("infra/main.parameters.json").read_bytes())["parameters"].items():
+        found = re.fullmatch(r"\$\{(\w+)(?:=(.*))?\}", str(entry.get("value")))
+        if found and parameter in last.parameters and not found[1].startswith(_SET_BY_TOOLS):
+            variable, value = found[1], last.parameters[parameter]
+            text = value if isinstance(value, str) else json.dumps(value)
+            if text != (found[2] or "") and not azd.value(variable):
+                yield variable, f"{variable} is not set here, but was provisioned as {json.dumps(text)}."
+
+
+def dropped_settings(last: Provisioning, current: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield each app setting that provisioning would delete or reset, by its azd variable if it has one.
+
+    The descriptions contain no values, because any of them may be a secret.
+    """
+    declared = azd.deployment().get("appSettings", {})
+    earlier = last.record.get("topology", {}).get("deployment", {}).get("appSettings", {})
+    for name, value in current.items():
+        if name in declared:
+            variable = declared[name].get("variable")
+            defaults = [each.get(name, {}).get("default", "") for each in (declared, earlier)]
+            if value and value not in defaults and not (variable and azd.value(variable)):
+                cause = f"{variable} is not set here" if variable else "topology.json gives it no variable"
+                yield variable or name, f"The app setting {name} has a value in Azure, but {cause}."
+        elif not _is_from_templates(name, [*declared.values(), *earlier.values()]):
+            yield name, f"The app setting {name} exists in Azure, but not under appSettings in topology.json."
+
+
+def _is_from_templates(name: str, settings: list[Any]) -> bool:
+    if disabled := azd.DISABLED.fullmatch(name):
+        return any(disabled[1] in each.get("requiredBy", []) for each in settings)
+    connections = [name for names in azd.deployment().get("connections", {}).values() for name in names]
+    connection, _, part = name.rpartition("__")
+    if connection in (*_DEFAULT_CONNECTIONS, *connections) and part in _CONNECTION_PARTS:
+        return True
+    key = re.compile(rf"(?m)^\s*'?{re.escape(name)}'?:")
+    return any(key.search(path.read_text("utf-8")) for path in Path("infra").rglob("*.bicep"))
+
+
+def not_provisioned(provisioned: Mapping[str, Any]) -> list[str]:
+    """List what topology.json needs and the provisioned topology lacks. It may have more, as after a rollback."""
+    wanted = azd.topology()
+    deployment = wanted.pop("deployment", {})
+    wanted["deployment"] = {key: deployment[key] for key in ("connections", "relays") if key in deployment}
+    wanted["deployment"]["appSettings"] = {name: {} for name in deployment.get("appSettings", {})}
+    return list(_differences(wanted, provisioned, ""))
+
+
+def _differences(wanted: Mapping[str, Any], actual: Mapping[str, Any], prefix: str) -> Iterator[str]:
+    for key, value in wanted.items():
+        found = actual.get(key)
+        if isinstance(value, dict) and (isinstance(found, dict) or not prefix or key == "appSettings"):
+            yield from _differences(value, found or {}, f"{prefix}{key}.")
+        elif isinstance(value, list):
+            yield from (f"{item} in {prefix}{key}" for item in value if item not in (found or []))
+        elif found != value:
+            yield prefix + key
