@@ -21,7 +21,6 @@ from .host_rules import host_problems
 from .old_topology import old_file_conflict
 from .once.bindings import connect
 from .once.runner import BackgroundRunner, Runner
-from .routing import routing_problems
 from .runtime import Runtime
 from .settings import Connections, Service
 from .topology import Topology
@@ -133,8 +132,6 @@ class _Registry(ConsumerApi):
         if conflict := old_file_conflict(declarations):
             _logger.warning("%s", conflict)
         report_topology(self.runtime)
-        for mistake in routing_problems(declarations, os.environ):
-            self.runtime.mistakes.report(mistake)
         own = self._function_builders.copy() if declarations.once else []
         connect(declarations.once.values(), own, self.runtime.mistakes)
         functions = functions_for(self.runtime, qualify_timers=qualify_timers)

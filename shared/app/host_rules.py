@@ -11,6 +11,7 @@ from .declarations import Declarations, Trigger
 from .discovery import GENERATED, declarations_of
 from .host_settings import read_host_settings
 from .route_templates import InvalidRoute, route_parameters
+from .routing import routing_problems
 from .schedules import InvalidSchedule, parse_schedule
 
 _RESERVED = ("admin", "runtime")
@@ -54,6 +55,7 @@ def host_problems(app: object, environment: Mapping[str, str], folder: Path | No
                 problems.append(HostProblem(name, f"The route {trigger['route']!r} {problem}"))
             else:
                 routes[name] = trigger
+    problems += [HostProblem(*each, is_error=False) for each in routing_problems(declarations, environment)]
     return [replace(each, is_error=True) for each in problems] if declarations.strict else problems
 
 

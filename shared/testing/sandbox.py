@@ -107,8 +107,8 @@ class Sandbox:
         )
         self._runtime = Runtime(declarations, settings or {}, adapters)
         self.mistakes = self._runtime.mistakes
-        for mistake in routing_problems(declarations, {}):
-            self.mistakes.report(mistake)
+        for function, mistake in routing_problems(declarations, {}):
+            self.mistakes.report(f"{function}: {mistake}")
         http_answers._logger.addFilter(_capture_http_error)
         self.reset()
 

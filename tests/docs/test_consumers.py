@@ -19,3 +19,11 @@ async def test_concurrent_deposits_and_their_copies_count_once():
     )
     entries = [each["text"] for each in await harness.documents("accounts") if "text" in each]
     assert sorted(entries) == ["0.1 EUR", "0.2 EUR", "7 EUR"]
+
+
+async def test_each_type_of_account_change_reaches_its_handler():
+    harness = Harness(load("consumers.md").app)
+    for subject, frozen in {"Opened": False, "Frozen": True, "audit.read": True, "Unfrozen": False}.items():
+        await harness.send("account-changes", {"account_id": "a"}, subject=subject)
+        assert (await harness.get("accounts", "a", "status"))["frozen"] is frozen
+    assert harness.rejected() == []

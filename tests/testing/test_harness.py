@@ -291,9 +291,9 @@ async def test_a_message_that_only_a_higher_tier_accepts_is_mentioned_once(recwa
         ("regex(^(a|b){{2}}$)", "aB", "abb"),
     ],
 )
-async def test_a_value_that_fails_a_route_constraint_goes_to_the_next_route(constraint, accepted, refused):
+async def test_a_value_that_fails_a_route_constraint_does_not_match(constraint, accepted, refused):
     app, required_options = bank()
-    app.on_http("items/{value}", **required_options, function_name="plain", status=200)(deposit)
     app.on_http(f"items/{{value:{constraint}}}", **required_options, function_name="constrained", status=201)(deposit)
-    responses = [await Harness(app).request("POST", f"items/{each}", body()) for each in (accepted, refused)]
-    assert [each.status_code for each in responses] == [201, 200]
+    assert (await Harness(app).request("POST", f"items/{accepted}", body())).status_code == 201
+    with pytest.raises(LookupError, match="no route"):
+        await Harness(app).request("POST", f"items/{refused}", body())
