@@ -32,4 +32,6 @@ def test_a_cloud_event_resubmitted_in_binary_mode_is_the_same_delivery() -> None
     [event] = deliveries_in(carrier, LIMIT)
     assert event.meaning
     [again] = deliveries_in(replace(in_binary(event), source="orders", message_id="resubmitted-1"), LIMIT)
-    assert replace(again, properties=event.properties) == event
+    # Both kinds of property belong to the message that carries the event.
+    assert replace(again, properties=event.properties, system_properties=event.system_properties) == event
+    assert again.attributes == event.attributes
