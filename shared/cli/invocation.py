@@ -1,6 +1,7 @@
 """Defines the options and exit codes that all commands share, and loads the user's app and its settings."""
 
 import os
+import re
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -22,6 +23,7 @@ from .output import Output
 
 _DEFAULT_MODULE = "function_app"
 _LOCAL_SETTINGS = "local.settings.json"
+_VARIABLE = re.compile(r"[\w.:-]+")
 
 
 class ExitCode(IntEnum):
@@ -116,7 +118,10 @@ class Invocation:
         with suppress(InvalidRequest, AttributeError):  # Importing the app reports a damaged file.
             if self.target.is_azd:
                 entries = read_object(self.folder / "topology.json").get("deployment", {}).get("appSettings", {})
-                return {name: str(entry.get("default", "")) for name, entry in entries.items()}
+                defaults = {name: str(entry.get("default", "")) for name, entry in entries.items()}
+                return {
+                    name: text for name, text in defaults.items() if _VARIABLE.fullmatch(name) and text.isprintable()
+                }
         return {}
 
     def _local_settings(self) -> Mapping[str, str]:

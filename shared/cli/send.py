@@ -86,6 +86,8 @@ def command(
     if invocation.target.is_dev:
         entities = DevEntities(invocation.folder / DEV_SETTINGS, invocation.target.settings)
         if found := entities.find(entity):
+            if why is not None:
+                invocation.output.note("Ignoring --why: a local message to a plain function is not audited.")
             return asyncio.run(_to_function(invocation, found, message, times, bypass_detection))
         if (other_names := entities.names) and not entities.consumed:
             raise unknown_entity(entity, other_names)
@@ -135,10 +137,17 @@ async def _to_consumers(
     services = operator.services
     destination = await destination_of(services, entity, message, other_names)
     operator.show_target()
-    parameters = {"times": times, "body_sha256": hashlib.sha256(message.body).hexdigest()}
+    parameters = {"times": times, "sha256": hashlib.sha256(message.body).hexdigest()}
     async with operator.recording("Sent", Subject(destination.name, message.message_id), parameters, why):
         sending = send_copies(
-            services, destination, message, times=times, dev=dev, wait=wait, bypass_detection=bypass_detection
+            services.runtime,
+            entity,
+            message,
+            times=times,
+            dev=dev,
+            wait=wait,
+            bypass_detection=bypass_detection,
+            advice=services.target.advice,
         )
         copies = await _show(operator.out, sending)
     operator.out.line(f"History: {invocation.command_line(['explain', message.message_id])}")

@@ -19,7 +19,7 @@ def unknown_settings(declarations: Declarations, target: Target) -> dict[str, st
     names = {*declarations.settings, *listed} - set(name_settings(declarations)) if target.is_deployed else set()
     for name in sorted(names):
         entry = listed.get(name, {})
-        disabled = [target.settings.get(f"AzureWebJobs.{each}.Disabled") for each in entry.get("requiredBy", ())]
+        disabled = [target.settings.get(f"AzureWebJobs.{each}.Disabled") for each in entry.get("requiredBy") or ()]
         if name not in target.settings or (name in declarations.settings and not target.settings[name].strip()):
             unknown[name] = "is missing"
         elif target.holds_defaults and (entry.get("variable") or not entry):

@@ -30,15 +30,8 @@ async def destination_of(
     services: Services, entity: str, message: Outgoing, other_names: Collection[str] = ()
 ) -> Destination:
     """Check the request without sending anything. The error for an unknown entity also suggests `other_names`."""
-    topology = services.topology
-    try:
-        destination = topology.destination(_declared_name(services.runtime, entity))
-    except LookupError as error:
-        known = {*topology.queues, *topology.topics, *topology.event_hubs, *other_names}
-        advice = "" if services.target.is_dev else " To send to a plain function, start `idempotent-consumers dev`."
-        raise InvalidRequest(f"{unknown_entity(entity, known)}{advice}") from error
-    if destination.requires_session and not message.session_id:
-        raise InvalidRequest(f"{entity} requires sessions. Pass --session ID.")
+    advice = "" if services.target.is_dev else " To send to a plain function, start `idempotent-consumers dev`."
+    destination = _destination(services.runtime, entity, message, other_names, advice)
     is_hub, clients = destination.kind is DestinationKind.EVENT_HUB, services.runtime.clients
     async with services.calling(Service.EVENT_HUBS if is_hub else Service.SERVICE_BUS):
         clients.settings(EventHubsSettings if is_hub else ServiceBusSettings)
@@ -47,28 +40,29 @@ async def destination_of(
 
 
 async def send_copies(
-    services: Services,
-    destination: Destination,
+    runtime: Runtime,
+    entity: str,
     message: Outgoing,
     *,
     times: int,
     dev: DevDeliveries | None,
     wait: float,
     bypass_detection: bool,
+    advice: str = "",
 ) -> AsyncIterator[list[Result]]:
     """Send the message `times` times, yielding the results of each copy before sending the next.
 
     If the app runs locally, `dev` reports how each consumer handled the copy. If `dev` is None, the result is just
-    "sent". Raises `InvalidRequest` or `ServiceUnavailable`.
+    "sent". Raises `InvalidRequest`, or `ServiceUnavailable` with `advice` appended.
     """
-    runtime = services.runtime
+    destination = _destination(runtime, entity, message)
     sender = runtime.clients.brokers.sender(destination)
     local = replace(destination, name=runtime.clients.resolve(destination.name)) if dev else destination
     try:
         for _ in range(times):
             copy = _copy_of(message, bypass_detection)
             before = await dev.counters(local) if dev else {}
-            await _send(sender, copy, services.target.advice)
+            await _send(sender, copy, advice)
             if dev is None:
                 yield [Result("sent")]
                 continue
@@ -109,6 +103,20 @@ async def send_to_function(
 def unknown_entity(entity: str, known: Collection[str]) -> InvalidRequest:
     names = ", ".join(sorted(known)) or "none"
     return InvalidRequest(f"{entity!r} is not one of the app's queues, topics or event hubs: {names}.")
+
+
+def _destination(
+    runtime: Runtime, entity: str, message: Outgoing, other_names: Collection[str] = (), advice: str = ""
+) -> Destination:
+    topology = runtime.topology
+    try:
+        destination = topology.destination(_declared_name(runtime, entity))
+    except LookupError as error:
+        known = {*topology.queues, *topology.topics, *topology.event_hubs, *other_names}
+        raise InvalidRequest(f"{unknown_entity(entity, known)}{advice}") from error
+    if destination.requires_session and not message.session_id:
+        raise InvalidRequest(f"{entity} requires sessions. Pass --session ID.")
+    return destination
 
 
 def _declared_name(runtime: Runtime, entity: str) -> str:
