@@ -111,9 +111,8 @@ class _Server:
         provided = with_replacements(own, await self._services.running(), provided)
         settings = isolated(own, provided)
         shared = {name: settings[name] for name in settings if name not in os.environ or name in plan.required_settings}
-        self._services.publish(
-            shared | provided, _for_send(plan, entities, options.app, settings), options.settings_file
-        )
+        extras = _for_send(plan, entities, options.app, settings)
+        self._services.publish(shared | provided, extras, options.settings_file)
         if missing := [name for name in plan.required_settings if name not in settings]:
             show(missing_settings_advice(missing, options.app / settings_file.NAME))
         for warning in plan.warnings:
@@ -122,10 +121,12 @@ class _Server:
         skipped: Mapping[str, str] = {}
         if options.host:
             skipped = await self._start_host(plan, settings)
+            extras["AppUrl"] = f"http://127.0.0.1:{self._host_port}"
+            self._services.publish(shared | provided, extras, options.settings_file)
         else:
             await self._prepare_core_tools(provided)
         show("Services   " + ", ".join(sorted(part.name for part in self._launcher.parts)))
-        for section in function_listing(plan, entities, skipped):
+        for section in function_listing(plan, entities, skipped, _route_prefix(options.app, settings)):
             show(section)
         address = f"Console    {(await console.announced())[0]}" if console else ""
         show(f"{address}Ready. Ctrl-C stops everything.")
@@ -192,6 +193,12 @@ def _for_send(plan: Plan, entities: Sequence[Entity], app: Path, settings: Mappi
         "Consumed": consumed,
         "QueuesUseBase64": has_queues and HostJson.read(app, settings).queues.base64,
     }
+
+
+def _route_prefix(app: Path, settings: Mapping[str, str]) -> str:
+    with suppress(HostError):  # With --no-host, Core Tools judges host.json.
+        return HostJson.read(app, settings).route_prefix
+    return "api"
 
 
 def missing_settings_advice(names: list[str], file: Path) -> str:

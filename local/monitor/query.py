@@ -1,4 +1,4 @@
-"""The two queries that are answered, and the form of question and answer.
+"""The queries that are answered, and the form of question and answer.
 
 The form is that of Application Insights ("Query - Execute" in its REST API reference).
 """
@@ -8,7 +8,7 @@ import re
 from datetime import datetime
 from typing import Any
 
-from . import deliveries, duplicates
+from . import deliveries, duplicates, failures
 from .items import Line, Sample
 
 
@@ -22,6 +22,7 @@ class Queries:
     def __init__(self) -> None:
         self._deliveries = deliveries.Deliveries()
         self._duplicates = duplicates.Duplicates()
+        self._failures = failures.Failures()
 
     def add(self, told: Sample | Line) -> None:
         """Keep it, if it can be asked for."""
@@ -30,6 +31,7 @@ class Queries:
                 self._deliveries.add(told)
             case Line():
                 self._duplicates.add(told)
+                self._failures.add(told)
 
     def answer(self, body: str, now: datetime) -> dict[str, Any]:
         """The table for a request's body. Raises NotAnswered for every other query."""
@@ -47,7 +49,10 @@ class Queries:
         given = duplicates.GIVEN.match(query)
         if given and query[given.end() :] == _bare(duplicates.ANSWERED):
             return _table(duplicates.COLUMNS, self._duplicates.rows(**given.groupdict()))
-        raise NotAnswered("This stand-in answers two queries only: see local/monitor/query.py.")
+        given = failures.GIVEN.match(asked["query"])
+        if given and _bare(asked["query"][given.end() :]) == _bare(failures.ANSWERED):
+            return _table(failures.COLUMNS, self._failures.rows(**given.groupdict()))
+        raise NotAnswered("This stand-in answers three queries only: see local/monitor/query.py.")
 
 
 def _bare(query: str) -> str:

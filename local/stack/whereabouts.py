@@ -28,6 +28,8 @@ def published(stack: Stack, file: Path = WHEREABOUTS) -> Iterator[None]:
     channels = (stack.service_bus, stack.event_hubs, stack.cosmos, stack.functions, stack.monitor, stack.payments)
     controls = {each.channel.part: each.channel.base for each in channels if each}
     content = {"IsEncrypted": False, "Values": stack.services.settings(), "Controls": controls}
+    if stack.functions:
+        content["AppUrl"] = stack.functions.url
     file.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
     try:
         yield

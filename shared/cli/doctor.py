@@ -14,7 +14,9 @@ async def command(operator: Operator) -> ExitCode:
     """Check configuration and connectivity. Exit code 1 if a check fails."""
     operator.show_target()
     findings = await run_checks(
-        operator.services, lambda finding: operator.out.line(str(finding)), operator.invocation.folder
+        operator.services,
+        lambda finding: operator.out.paragraph(str(finding)[:5], str(finding)[5:]),
+        operator.invocation.folder,
     )
     operator.finish({"checks": findings})
     return ExitCode.ATTENTION if any(each.verdict is Verdict.FAILED for each in findings) else ExitCode.OK

@@ -1,10 +1,12 @@
 """The `status` command shows everything that needs an operator's attention, and what to do about it."""
 
+from typing import Any
+
 import click
 
 from ..operations.causes import cause_of
 from ..operations.errors import Gaps
-from ..operations.status import status
+from ..operations.status import LIVE, Group, report
 from ..operations.text import age, public_fields
 from .invocation import ExitCode
 from .operating import Operator, operator_command
@@ -16,15 +18,29 @@ async def command(operator: Operator) -> ExitCode:
     """Show everything that needs attention, and what to do about it. Exit code 1 if anything is listed.
 
     Handle the items in the order shown. In a suggested command, words in capitals are placeholders to replace.
+    What could not be checked is listed as unknown, and does not change the exit code.
     """
     operator.show_target()
-    gaps, out, groups = Gaps(), operator.out, []
-    for group in await status(operator.services, gaps):
+    gaps, out = Gaps(), operator.out
+    found = await report(operator.services, gaps, operator.invocation.folder)
+    groups = [_show(operator, group) for group in found.groups]
+    if found.unknown:
         out.line()
-        out.line(f"{group.owner}: {group.count:,} × {group.reason} ({group.command}, oldest {age(group.since)})")
-        out.line(f"  {cause_of(group.description)}")
-        groups.append(public_fields(group) | {"next_step": operator.show_step(group.next_step)})
-    if not groups and not gaps.errors:
+        out.line("Not checked:" if groups or gaps.errors else "No problem was found, but these could not be checked:")
+        for text in found.unknown:
+            out.paragraph("  ? ", text)
+    elif not groups and not gaps.errors:
         out.line("Nothing needs attention.")
-    operator.finish({"groups": groups}, gaps)
+    operator.finish({"groups": groups, "unknown": found.unknown}, gaps)
     return ExitCode.ATTENTION if groups else ExitCode.OK
+
+
+def _show(operator: Operator, group: Group) -> dict[str, Any]:
+    """Print a group, and return it for --json."""
+    out, listed = operator.out, "" if group.command == LIVE else f"{group.command}, "
+    out.line()
+    out.paragraph("", f"{group.owner}: {group.count:,} × {group.reason} ({listed}oldest {age(group.since)})")
+    out.paragraph("  ", cause_of(group.description))
+    for each in group.related:
+        out.paragraph("  ", f"With {each.count:,} × {each.reason} ({each.command}): {cause_of(each.description)}")
+    return public_fields(group) | {"next_step": operator.show_step(group.next_step)}

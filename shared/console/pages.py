@@ -74,14 +74,14 @@ class Pages:
 
     async def _overview(self, request: web.Request) -> web.Response:
         services, gaps, now = self._services, Gaps(), datetime.now(UTC)
-        groups, consumers, unsent, shares = await asyncio.gather(
-            gaps.collect(status.status(services, gaps)),
+        found, consumers, unsent, shares = await asyncio.gather(
+            status.report(services, gaps),
             traffic.traffic(services, now, gaps),
             gaps.collect(asyncio.gather(outbox.oldest_unsent(services))),
             duplicates(services),
         )
         counts = Counter[str]()
-        for group in groups:
+        for group in chain(found.groups, *(each.related for each in found.groups)):
             counts[group.command] += group.count
         # Each consumer's data may begin at a different time. Chart only the period for which all of them have data.
         since = max((each.since for each in consumers if each.since), default=None)
@@ -89,7 +89,8 @@ class Pages:
         values = {
             "gaps": gaps,
             "complete": not gaps.errors,
-            "page": Page.of(groups, request),
+            "page": Page.of(found.groups, request),
+            "unknown": found.unknown,
             "counts": counts,
             "traffic": consumers,
             "chart": since and Chart.of(chain(*times.values()), since, now),

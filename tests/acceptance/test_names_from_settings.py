@@ -114,4 +114,4 @@ def test_the_app_and_the_commands_use_the_values(folder, console):
 
     assert "from %OrdersQueue%" in json.dumps(run(folder, "explain", "o1"))
     checks = eventually(lambda: "the last checkpoint is" in str(found := run(folder, "doctor")["checks"]) and found)
-    assert [each for each in checks if each["verdict"] in ("failed", "unknown")] == []
+    assert [each["check"] for each in checks if each["verdict"] in ("failed", "unknown")] == ["the app is healthy"]

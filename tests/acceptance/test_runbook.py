@@ -189,7 +189,8 @@ async def incident(tmp_path):
 async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident):
     cases = [(consumer, fault) for consumer, faults in FAULTS.items() for fault in faults]
     groups = await incident.status()
-    listed = {(group["owner"], group["reason"]) for group in groups if group["command"] in ("dead-letters", "parked")}
+    every = [each for group in groups for each in (group, *group["related"])]
+    listed = {(group["owner"], group["reason"]) for group in every if group["command"] in ("dead-letters", "parked")}
     assert listed == {(consumer, REASONS.get(fault, fault)) for consumer, fault in cases if consumer not in NO_MESSAGE}
     assert {group["owner"] for group in groups if group["command"] == "effects"} >= NO_MESSAGE
     # Simulate the manual steps that `status` asks for ("Remove the cause", "Fix the code"): the test app stops failing

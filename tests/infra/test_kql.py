@@ -8,7 +8,11 @@ from .tree import ROOT
 FILES = {
     str(path.relative_to(ROOT)): path for top in ("infra", "shared") for path in sorted((ROOT / top).rglob("*.kql"))
 }
-PARAMETERS = {"came-again": "let since = datetime(2026-01-01); let keys = dynamic(['a']); "}
+PARAMETERS = {
+    "came-again": "let since = datetime(2026-01-01); let keys = dynamic(['a']); ",
+    "failures": "let since = datetime(2026-01-01); let consumers = dynamic(['a']); "
+    "let outcomes = dynamic(['failed']); let ids = dynamic([]); ",
+}
 """Maps a query's name to sample `let` statements. They define the variables that its caller normally supplies."""
 MISTAKES = {
     "KS006": "traces | summarize latest = max(timestamp) | order by latest desc",

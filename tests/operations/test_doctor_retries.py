@@ -55,22 +55,22 @@ def doctor(tmp_path):
 @pytest.mark.parametrize("trigger", [("on_queue", "deposits"), ("on_subscription", "events", "mail")])
 async def test_the_retry_time_is_given_with_and_without_releases(doctor, trigger):
     assert await doctor(app_with(ROOMY, trigger)) == (
-        "ok   retries of deposit: 100 deliveries last about 5.8 hours, or 2.1 hours with releases, but a message is "
-        "rejected after 60 minutes unless the database or an external service is down."
+        "ok   retries of deposit: a failing message is dead-lettered after 60 minutes. While the database or an "
+        "external service is down, it is retried for about 5.8 hours (100 deliveries)."
     )
 
 
 async def test_the_retry_time_comes_from_the_deployed_entity_and_the_consumers_own_limit(doctor):
     app = app_with({"maxDeliveryCount": 20}, holding=Holding(longest=timedelta(days=1)))
     output = await doctor(app, {"maxDeliveryCount": 30, "lockDuration": "PT30S"})
-    assert output.endswith("30 deliveries last about 105 minutes, or 75 minutes with releases.")
+    assert output.endswith("dead-lettered after about 105 minutes (30 deliveries).")
 
 
 async def test_a_latest_state_consumer_is_reported_too(doctor):
     app = app_with(
         ROOMY, handler=lambda message: message, latest_state=True, function_name="f", parse=lambda delivery: delivery
     )
-    assert "with releases" in await doctor(app)
+    assert "(100 deliveries)" in await doctor(app)
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ async def test_a_latest_state_consumer_is_reported_too(doctor):
 )
 async def test_a_setting_that_prevents_release_is_a_warning(doctor, entity, settings, cause):
     output = await doctor(app_with(entity), settings=settings)
-    assert (output[:5], cause in output, "with releases" in output) == ("warn ", True, False)
+    assert (output[:5], cause in output) == ("warn ", True)
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,9 @@ async def test_a_setting_that_prevents_release_is_a_warning(doctor, entity, sett
 )
 async def test_a_consumer_that_never_releases_gets_no_warning(doctor, entity, options):
     output = await doctor(app_with(entity, **options), settings=PREFETCH)
-    assert output == "ok   retries of deposit: 10 deliveries last about 35 minutes."
+    assert (
+        output == "ok   retries of deposit: a failing message is dead-lettered after about 35 minutes (10 deliveries)."
+    )
 
 
 async def test_a_hand_wired_app_gets_no_warning(doctor):
@@ -109,9 +111,12 @@ async def test_a_hand_wired_app_gets_no_warning(doctor):
 
 async def test_fewer_deployed_deliveries_than_the_app_assumes_fail_the_check(doctor):
     output = await doctor(app_with(ROOMY), {"maxDeliveryCount": 10})
-    assert output.startswith("BAD  retries of deposit: 10 deliveries last about 35 minutes. The app counts on the 100")
+    assert output.startswith(
+        "BAD  retries of deposit: a failing message is dead-lettered after about 35 minutes (10 deliveries)."
+    )
+    assert "The app counts on the 100" in output
 
 
 async def test_without_the_role_the_topology_is_used(doctor):
     output = await doctor(app_with({}), client=Queues(ClientAuthenticationError("Manage claims required.")))
-    assert output.startswith("warn retries of deposit: According to topology.json, 10 deliveries")
+    assert output.startswith("warn retries of deposit: According to topology.json, a failing message")

@@ -116,7 +116,8 @@ async def stop(shop, name):
     """Crash the function and deliver its message again. Return the stopped key and the parked message."""
     assert await shop.deliver(name, id="a", crash=True) == "crashed"
     assert await shop.deliver(name, id="a", crash=True) is None
-    key, parked = (await shop.cli.json("status", code=1))["groups"]
+    [key] = (await shop.cli.json("status", code=1))["groups"]
+    [parked] = key["related"]
     assert (key["owner"], key["reason"], parked["reason"], len(shop.runs)) == (name, "in-doubt call", "Uncertain", 1)
     [item] = (await shop.cli.json("effects", "list", code=1))["items"]
     assert f"effects resolve {item['name']} {name} --done RESULT" in json.dumps(key["next_step"])

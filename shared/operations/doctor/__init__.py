@@ -6,7 +6,7 @@ from itertools import chain
 from pathlib import Path
 
 from ..services import Services
-from . import database, event_hubs, guarantees, retries, service_bus
+from . import app, database, event_hubs, guarantees, retries, service_bus
 from .checks import Finding, run_check
 
 
@@ -18,6 +18,7 @@ async def run_checks(
     `folder` contains the app's host.json.
     """
     checks = chain(
+        app.checks(services, folder),
         database.checks(services),
         service_bus.checks(services),
         retries.checks(services, folder),

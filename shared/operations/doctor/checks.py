@@ -26,12 +26,16 @@ class CheckWarning(Exception):
     """Raised when a check finds a setting that works but should be changed. It does not affect the exit code."""
 
 
+class NotChecked(Exception):
+    """Raised when a check cannot be made. The message says why. It does not affect the exit code."""
+
+
 class Verdict(StrEnum):
     OK = "ok"
     WARNING = "warning"
     FAILED = "failed"
     UNKNOWN = "unknown"
-    """The check could not run, because the operator lacks the Azure role that it needs."""
+    """The check could not run, for example because the operator lacks the Azure role that it needs."""
 
 
 _MARKS = {Verdict.OK: "ok", Verdict.WARNING: "warn", Verdict.FAILED: "BAD", Verdict.UNKNOWN: "?"}
@@ -52,7 +56,7 @@ class Check:
     run: Callable[[], Awaitable[str | None]]
     """Performs the check and may return text to display.
 
-    Raises `CheckFailed`, `CheckWarning`, `PermissionError` or an SDK error.
+    Raises `CheckFailed`, `CheckWarning`, `NotChecked`, `PermissionError` or an SDK error.
     """
 
 
@@ -72,6 +76,8 @@ async def run_check(services: Services, check: Check) -> Finding:
             return Finding(check.what, Verdict.OK, await check.run())
     except CheckWarning as warning:
         return Finding(check.what, Verdict.WARNING, str(warning))
+    except NotChecked as why:
+        return Finding(check.what, Verdict.UNKNOWN, f"not checked. {why}")
     except (CheckFailed, InvalidRequest, ServiceUnavailable) as error:
         if any(map(_is_forbidden, causes(error))):
             return Finding(check.what, Verdict.UNKNOWN, f"not checked, needs the role {check.role.name}")

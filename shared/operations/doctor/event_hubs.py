@@ -14,6 +14,8 @@ from ...app import Service
 from ...parking.reading import ParkedRows
 from ...transports.event_hubs import StreamConsumer
 from ..checkpoints import Reading, readings
+from ..live.backlog import STALLED_AFTER
+from ..live.hubs import OWNERSHIP_EXPIRY
 from ..services import Services
 from ..text import age
 from .checks import Check, CheckFailed, Role
@@ -22,13 +24,6 @@ from .retention import outlives
 _RECEIVER = Role(Service.EVENT_HUBS, "Azure Event Hubs Data Receiver")
 _BLOBS = Role(Service.EVENT_HUBS, "Storage Blob Data Reader")
 _TABLES = Role(Service.STORAGE, "Storage Table Data Contributor")
-_OWNERSHIP_EXPIRY = timedelta(minutes=2)
-"""How long a partition's ownership lasts without renewal (`partitionOwnershipExpirationInterval` in host.json)."""
-_STALLED_AFTER = timedelta(minutes=10)
-"""The time without a checkpoint after which a partition with unread events is reported as stalled.
-
-It is longer than the time needed to process a batch of events, so a slow batch is not reported.
-"""
 _CLOCK_TOLERANCE = timedelta(seconds=5)
 """Allows for the different clocks of the hub and the storage account, and for blob times in whole seconds."""
 
@@ -65,7 +60,7 @@ async def _check_progress(services: Services, hub: str, group: str) -> str:
         partitions = await asyncio.gather(*map(client.get_partition_properties, properties["partition_ids"]))
     _check_checkpoints(states, partitions, properties["created_at"])
     now = datetime.now(UTC)
-    owned = [id for id, state in states.items() if state.owned_at and state.owned_at > now - _OWNERSHIP_EXPIRY]
+    owned = [id for id, state in states.items() if state.owned_at and state.owned_at > now - OWNERSHIP_EXPIRY]
     faults = []
     for each in partitions:
         id, last, state = each["id"], each["last_enqueued_time_utc"], states.get(each["id"], Reading())
@@ -73,7 +68,7 @@ async def _check_progress(services: Services, hub: str, group: str) -> str:
         waiting = 0 if each["is_empty"] else each["last_enqueued_sequence_number"] - read
         if waiting > 0 and id not in owned:
             faults.append(f"partition {id} has no owner, and {waiting:,} events wait: check that the app is running")
-        elif waiting > 0 and max(last, state.read_at or last) < now - _STALLED_AFTER:
+        elif waiting > 0 and max(last, state.read_at or last) < now - STALLED_AFTER:
             faults.append(f"partition {id} is stalled, and {waiting:,} events wait: check the app's log")
     if faults:
         raise CheckFailed("; ".join(faults))

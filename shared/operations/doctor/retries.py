@@ -55,15 +55,14 @@ async def _check(
         source = "According to topology.json, "
     deliveries = entity.max_delivery_count
     total = deliveries * _WAITING_DELIVERY
-    text = f"{source}{deliveries} {'delivery lasts' if deliveries == 1 else 'deliveries last'} about {_duration(total)}"
     if limits and not limits.advice and deliveries >= limits.max_deliveries:
         released = limits.max_deliveries - RESERVED_DELIVERIES
-        with_releases = released * entity.lock_duration + (deliveries - released) * _WAITING_DELIVERY
-        text += f", or {_duration(with_releases)} with releases"
-        total = max(total, with_releases)
+        total = max(total, released * entity.lock_duration + (deliveries - released) * _WAITING_DELIVERY)
+    limit = f"about {_duration(total)} ({deliveries} {'delivery' if deliveries == 1 else 'deliveries'})"
+    text = f"{source}a failing message is dead-lettered after {limit}"
     if longest and longest < total:
-        text += f", but a message is rejected after {_duration(longest)}"
-        text += " unless the database or an external service is down"
+        text = f"{source}a failing message is dead-lettered after {_duration(longest)}. "
+        text += f"While the database or an external service is down, it is retried for {limit}"
     if limits and not limits.obstacle and deliveries < limits.max_deliveries:
         raise CheckFailed(
             f"{text}. The app counts on the {limits.max_deliveries} deliveries in topology.json when it releases a "

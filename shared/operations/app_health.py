@@ -1,0 +1,70 @@
+"""Asks the running app whether it is healthy, through its health route."""
+
+import json
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from enum import Enum, auto
+from http import HTTPStatus
+
+from aiohttp import ClientError, ClientSession, ClientTimeout
+
+from .services import Services
+from .settings_file import read_object
+
+TIMEOUT = 18.0
+"""Seconds for a cold start and the health check, which gives the stores ten."""
+_MAX_BYTES = 16 * 1024
+_NO_ADDRESS = (
+    'The address of the app is unknown. `azd provision` writes it to the settings file as "AppUrl", beside "Values".'
+)
+_REASONS = {
+    "SettingsError": "An app setting is missing or invalid, so no message is processed. The app's log names it."
+}
+
+
+class State(Enum):
+    OK = auto()
+    FAILED = auto()
+    UNKNOWN = auto()
+
+
+async def ask_app(services: Services, host: Mapping[str, str]) -> tuple[State, str]:
+    """Without a health route, find out only whether the host is running. `host` holds the settings of host.json."""
+    target, endpoint = services.target, services.runtime.declarations.endpoints.get("health")
+    base = read_object(target.path).get("appurl") if target.path else None
+    if not (isinstance(base, str) and re.fullmatch(r"https?://[^\s/@?#]+(/[^\s?#]*)?", base)):
+        return State.UNKNOWN, "`dev` is not running a host." if target.is_dev else _NO_ADDRESS
+    path = (host.get("extensions:http:routeprefix", "api"), endpoint.route) if endpoint else ()
+    url = "/".join([base.rstrip("/"), *filter(None, (each.strip("/") for each in path))])
+    try:
+        async with (
+            ClientSession(timeout=ClientTimeout(TIMEOUT)) as session,
+            session.get(url, allow_redirects=False) as response,
+        ):
+            status, body = response.status, b""
+            while len(body) < _MAX_BYTES and (more := await response.content.read(_MAX_BYTES)):
+                body += more
+    except (ClientError, TimeoutError, ValueError):
+        if not target.is_deployed:
+            return State.FAILED, f"The app is not running: {url} did not respond."
+        return State.UNKNOWN, f"{url} did not respond. The app is down, or this machine has no network access to it."
+    return _judged(url, status, body, has_route=endpoint is not None)
+
+
+def _judged(url: str, status: int, body: bytes, *, has_route: bool) -> tuple[State, str]:
+    answer, said = {}, f"{url} responded with {status}"
+    with suppress(ValueError, TypeError, RecursionError):
+        answer = dict(json.loads(body))
+    if answer.get("status") == "unavailable":
+        reason = str(answer.get("reason"))[:100]
+        return State.FAILED, f"{_REASONS.get(reason, f'The health check failed with {reason}.')} {said}."
+    if status == HTTPStatus.FORBIDDEN and b"app is stopped" in body:
+        return State.FAILED, f"The app is stopped. {said}."
+    if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        return State.FAILED, f"The host cannot run the app. {said}."
+    if status == HTTPStatus.NOT_FOUND and has_route:
+        return State.FAILED, f"The app did not load, or its health route is disabled or not deployed. {said}."
+    if answer.get("status") == "ok" or (not has_route and status in (HTTPStatus.OK, HTTPStatus.NOT_FOUND)):
+        return State.OK, f"{said}."
+    return State.UNKNOWN, f"{said}. It may need a key, a sign-in or another network."

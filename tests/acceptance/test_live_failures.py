@@ -1,0 +1,71 @@
+"""Under `dev`, `status`, `explain`, `doctor` and the console show an app that is not making progress."""
+
+import json
+import shutil
+import signal
+import subprocess
+import urllib.parse
+import urllib.request
+
+import pytest
+
+from tests.acceptance.test_names_from_settings import TIMEOUT_SECONDS, eventually, run, start
+from tests.distribution.terminal import Dev
+from tests.docs.pages import ROOT
+
+APP = """
+from shared.app import IdempotentApp
+from shared.idempotency import UnitOfWork
+
+app = IdempotentApp(database="demo")
+items = app.container("items", partition_key="/owner")
+app.setting("MailUrl")
+app.health()
+
+
+async def count(message: dict, work: UnitOfWork) -> None:
+    work.upsert({"id": "total", "cents": message["cents"]})
+
+
+app.on_event_hub("pings", name="pings", function_name="pings", container=items, partition="owner")(count)
+app.on_http("totals", function_name="totals", container=items, partition="owner")(count)
+"""
+
+
+@pytest.fixture
+def dev(tmp_path):
+    shutil.copy(ROOT / "host.json", tmp_path)
+    (tmp_path / "function_app.py").write_text(APP)
+    with (tmp_path / "dev.log").open("w") as log:
+        process = start(tmp_path, "dev", "--free-ports", stdout=log, stderr=subprocess.STDOUT)
+    try:
+        yield Dev(process, tmp_path / "dev.log")
+    finally:
+        process.send_signal(signal.SIGINT)
+        try:
+            process.wait(TIMEOUT_SECONDS)
+        finally:
+            process.kill()
+
+
+def test_a_missing_setting_and_a_failing_event_are_visible(dev, tmp_path):
+    assert "totals: http /api/totals" in dev.until("Ready")
+    [check] = [each for each in run(tmp_path, "doctor")["checks"] if each["verdict"] == "failed"]
+    [group] = run(tmp_path, "status")["groups"]
+    assert "setting is missing" in check["detail"] == group["description"]
+
+    (tmp_path / "local.settings.json").write_text(json.dumps({"Values": {"MailUrl": "mail"}}))
+    eventually(lambda: (tmp_path / "dev.log").read_text().count("Ready") == 2)
+    status = run(tmp_path, "status")
+    assert (status["groups"], status["unknown"]) == ([], [])
+
+    run(tmp_path, "send", "pings", "--id", "bad", "--wait", "0", body={"owner": "a"})
+    [group] = eventually(lambda: run(tmp_path, "status")["groups"])
+    assert (group["owner"], group["reason"], group["description"]) == ("pings", "failing", "KeyError. Message bad.")
+    [event] = run(tmp_path, *group["next_step"]["arguments"])["events"]
+    assert (event["what"], event["text"].partition(";")[0]) == ("failing", "KeyError")
+    address = (tmp_path / "dev.log").read_text().rpartition("Console ")[2].split()[0]
+    browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+    browser.open(address, timeout=TIMEOUT_SECONDS).close()
+    with browser.open(urllib.parse.urljoin(address, "/"), timeout=TIMEOUT_SECONDS) as response:
+        assert "KeyError. Message bad." in response.read().decode()
