@@ -19,6 +19,7 @@ from .errors import Gaps, InvalidRequest
 from .failed_messages import FailedMessage, OpenMessage
 from .identification import search_terms
 from .insights import NoTelemetry
+from .live.message_state import attempts_of
 from .marker_events import MarkerEvents
 from .markers import MarkerSearch, Processing, published_id
 from .parked import ParkedEvents
@@ -80,9 +81,10 @@ async def history(services: Services, id: str, source: str | None, gaps: Gaps) -
         found = await gaps.collect(search.find_messages(ids[:_MAX_RELATED]))
         records = await _records(services, {id, *ids[:_MAX_RELATED]}, found, gaps)
     markers = [each.marker for each in found]
-    blocked, duplicates = await asyncio.gather(
+    blocked, duplicates, attempts = await asyncio.gather(
         gaps.collect(_blocked(services, records.terms)) if has_database else asyncio.sleep(0, []),
         _duplicates(services, markers, gaps),
+        attempts_of(services, records.terms, gaps),
     )
     processed = [MarkerEvents.of(each, records.actions) for each in found]
     actions = [(each, _action(each)) for each in records.actions]
@@ -92,6 +94,10 @@ async def history(services: Services, id: str, source: str | None, gaps: Gaps) -
         *(event for _, event in (*failures, *actions)),
         *blocked,
         *duplicates,
+        *(
+            Event(each.at, each.consumer, each.what, each.text, each.message_id, failed=each.failed)
+            for each in attempts
+        ),
     ]
     return History(in_causal_order(events, _links(events, processed, failures, actions)), search.documents)
 
