@@ -4,6 +4,7 @@ Everything in the app uses a name as it is declared, including keys and stored d
 an Azure service resolves it.
 """
 
+import json
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -28,6 +29,17 @@ def name_settings(declarations: Declarations) -> list[str]:
     schedules = [each.source for each in declarations.consumers.values() if each.trigger is Trigger.TIMER]
     names = (*names_in(declarations.topology), *schedules)
     found = (setting for name in names for setting in SETTING_REFERENCE.findall(name))
+    return list(dict.fromkeys(setting.replace(":", "__") for setting in found))
+
+
+def binding_settings(app: object) -> list[str]:
+    """Return the settings that the bindings of the app's functions refer to, including its plain functions.
+
+    The host disables a function if one is missing. The other functions run, so the runtime does not require them.
+    """
+    functions = [each._function for each in list.copy(getattr(app, "_function_builders", []))]
+    values = [value for each in functions for text in each.get_raw_bindings() for value in json.loads(text).values()]
+    found = (setting for value in values if isinstance(value, str) for setting in SETTING_REFERENCE.findall(value))
     return list(dict.fromkeys(setting.replace(":", "__") for setting in found))
 
 

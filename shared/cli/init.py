@@ -8,9 +8,11 @@ import click
 from ..app import DeclarationError, declarations_of
 from ..operations import scaffold
 from ..operations.errors import InvalidRequest
+from ..operations.refresh import origin_file, refresh_templates, template_warnings
 from ..operations.scaffold import APP_FILE, write_missing
 from ..operations.text import shell_words
 from ..operations.topology_file import FILE_NAME, plan_update
+from ..operations.versions import CONSTRAINTS, changed_pins, constraints, library_problem, pin_warnings
 from .invocation import Invocation, common_options
 
 _USE_THE_LIBRARY = (
@@ -31,9 +33,16 @@ _USE_THE_LIBRARY = (
     default=None,
     help="Whether to add infra/ and azure.yaml, which create new Azure resources. Default: only to a new project.",
 )
+@click.option(
+    "--refresh",
+    is_flag=True,
+    help="After an upgrade, pin the installed versions and update infra/. A template that you edited is kept.",
+)
 @common_options
 @click.pass_obj
-def command(invocation: Invocation, folder: Path, source: str | None, infra: bool | None = None) -> None:
+def command(
+    invocation: Invocation, folder: Path, source: str | None, infra: bool | None = None, refresh: bool = False
+) -> None:
     """Create a deployable project in FOLDER, by default the current one.
 
     In an existing project it overwrites nothing, leaves host.json alone, and lists the edits that your files need.
@@ -41,8 +50,15 @@ def command(invocation: Invocation, folder: Path, source: str | None, infra: boo
     source, program = scaffold.package_source(source), invocation.program
     infra = scaffold.needs_infra(folder) if infra is None else infra
     files = scaffold.project_files(folder, source, infra=infra)
-    created = write_missing(folder, files if infra else {**files, **scaffold.vendored_files(source)})
-    steps = list(scaffold.manual_steps(folder, files))
+    vendored = {} if infra else scaffold.vendored_files(source)
+    if refresh:
+        _refresh(invocation, folder, files, vendored, infra=infra)
+        return
+    # An existing app that is deployed in some other way keeps choosing its own versions.
+    pins = {CONSTRAINTS: constraints()} if "host.json" in files else {}
+    created = write_missing(folder, {**files, **vendored, **pins})
+    created += write_missing(folder, origin_file(folder) if infra else {})
+    steps = [*scaffold.manual_steps(folder, files), *template_warnings(folder, f"{program} init --refresh")]
     if not infra and (advice := scaffold.unreachable_source(source, program)):
         steps.append(advice)
     topology, step = _topology(invocation, folder)
@@ -67,12 +83,44 @@ def command(invocation: Invocation, folder: Path, source: str | None, infra: boo
     if not infra and topology:
         commands.append(f"{program} doctor  # says where {FILE_NAME} differs from your resources in Azure")
     if not infra:
+        commands.append(
+            f"{program} topology --predeploy  # checks the keys, the app settings and the library's version"
+        )
         commands.append("func azure functionapp publish APP_NAME --python  # the app needs Python 3.12 or newer")
     if commands:
         output.text("\nNext:")
         if folder.resolve() != Path.cwd():
             output.line(f"  {shell_words(['cd', str(folder)])}")
         output.text("\n".join(f"  {each}" for each in commands))
+
+
+def _refresh(
+    invocation: Invocation, folder: Path, files: dict[str, str], vendored: dict[str, bytes], *, infra: bool
+) -> None:
+    if not (folder / "requirements.txt").is_file():
+        raise InvalidRequest(f"{folder.resolve()} has no requirements.txt. Pass the folder of an existing project.")
+    output, command = invocation.output, f"{invocation.program} init --refresh"
+    repinned, current = changed_pins(folder), scaffold.read_text(folder / CONSTRAINTS)
+    written = refresh_templates(folder) if infra else []
+    pins = {CONSTRAINTS: text.encode()} if (text := constraints(current)) != current else {}
+    for name, content in (pins | vendored).items():
+        if not (path := folder / name).exists() or path.read_bytes() != content:
+            path.parent.mkdir(exist_ok=True)
+            path.write_bytes(content)
+            written.append(name)
+    steps = [
+        *scaffold.manual_steps(folder, files, refresh=bool(library_problem(folder))),
+        *pin_warnings(folder, command, has_hooks=infra),
+        *template_warnings(folder, command),
+    ]
+    output.json({"folder": folder.resolve(), "written": written, "repinned": repinned, "manual_steps": steps})
+    output.line(f"Wrote {', '.join(written)}." if written else "No file had to be refreshed.")
+    if repinned:
+        output.line(f"These pins now have the installed version: {', '.join(repinned)}")
+    if steps:
+        output.text("\nLeft to do:")
+    for step in steps:
+        output.line(f"  {step}")
 
 
 def _topology(invocation: Invocation, folder: Path) -> tuple[str, str | None]:

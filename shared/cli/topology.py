@@ -8,6 +8,8 @@ import click
 from ..app import declarations_of
 from ..app.host_rules import host_problems
 from ..operations.errors import InvalidRequest
+from ..operations.readiness import deployment_errors, deployment_warnings
+from ..operations.settings_file import read_settings
 from ..operations.templates import has_templates
 from ..operations.topology_file import FILE_NAME, plan_update
 from .invocation import ExitCode, Invocation, common_options
@@ -18,21 +20,29 @@ from .invocation import ExitCode, Invocation, common_options
 @click.option(
     "--accept-keys", is_flag=True, help="Record the consumers' deduplication keys although they have changed."
 )
+@click.option(
+    "--predeploy",
+    is_flag=True,
+    help="Like --check, and also check the library's version, the pins, infra/ and the app settings in --settings.",
+)
 @common_options
 @click.pass_obj
-def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> ExitCode:
+def command(invocation: Invocation, check: bool, accept_keys: bool = False, predeploy: bool = False) -> ExitCode:
     """Add the app's Azure resources and Cosmos DB index paths to topology.json, which the Bicep templates read.
 
     Values that are already in the file are kept, and no resource is removed. The file also records what each
     consumer's deduplication key depends on. If the code has changed a key, the command says so and exits with 1.
     If a route or schedule cannot work under the Functions host, it writes nothing and exits with 1.
     """
-    if check and accept_keys:
-        raise InvalidRequest("--check writes nothing, so it cannot be combined with --accept-keys.")
+    if (check := check or predeploy) and accept_keys:
+        raise InvalidRequest(
+            f"--{'predeploy' if predeploy else 'check'} writes nothing, so it cannot be combined with --accept-keys."
+        )
     output, app, run = invocation.output, invocation.load_app(), invocation.command_line(["topology"])
     update = plan_update(app, invocation.folder, accept_keys=accept_keys)
-    # An app that has never recorded its keys still passes the check, unless it is strict.
-    changes = update.changes + (update.key_updates if not check or declarations_of(app).strict else [])
+    # Earlier releases recorded neither keys nor the settings of plain functions. Only a strict app fails for that.
+    newer = update.binding_updates + update.key_updates
+    changes = update.changes + (newer if not check or declarations_of(app).strict else [])
     key_changes = [] if accept_keys else update.keys.changes
     problems = host_problems(app, os.environ, invocation.folder)
     if cannot_run := any(each.is_error for each in problems):
@@ -44,7 +54,8 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> E
         update.write()
         step = "`azd provision` to apply these changes in Azure"
         step = step if has_templates(invocation.folder) else f"`{invocation.program} doctor` to compare it with Azure"
-        output.line(f"Updated {FILE_NAME}. Run {step}:" if update.changes else f"Updated {FILE_NAME}:")
+        needs_step = update.changes or update.binding_updates
+        output.line(f"Updated {FILE_NAME}. Run {step}:" if needs_step else f"Updated {FILE_NAME}:")
     elif not update.text:
         output.line(f"The app declares no Azure resources, so it needs no {FILE_NAME}.")
     elif not key_changes:
@@ -53,12 +64,16 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> E
         output.line(f"  {change}")
     if update.key_updates and not changes and not cannot_run:
         output.line(f"Run `{run}` to record the consumers' keys, so that a later change to one is noticed.")
+    if update.binding_updates and not changes and not cannot_run:
+        output.line(f"Warning: A function whose setting is missing is disabled. Run `{run}` to:")
+        output.line(f"  {', '.join(update.binding_updates)}")
     if update.undeclared:
         output.line(f"Not declared by the app, but provisioned until you remove them: {', '.join(update.undeclared)}")
     for line in update.keys.lines(invocation.program) if key_changes else ():
         output.line(line)
     for problem in problems:
         output.line(f"{'Error' if problem.is_error else 'Warning'}: {problem}")
+    errors, warnings = _check_deployment(invocation, app) if predeploy else ([], [])
     output.json(
         {
             "file": update.path,
@@ -67,6 +82,17 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False) -> E
             "undeclared": update.undeclared,
             "key_changes": [asdict(each) for each in key_changes],
             "problems": [asdict(each) for each in problems],
+            **({"errors": errors, "warnings": warnings} if predeploy else {}),
         }
     )
-    return ExitCode.ATTENTION if cannot_run or key_changes or (check and changes) else ExitCode.OK
+    return ExitCode.ATTENTION if cannot_run or errors or key_changes or (check and changes) else ExitCode.OK
+
+
+def _check_deployment(invocation: Invocation, app: object) -> tuple[list[str], list[str]]:
+    """Print and return the errors and the warnings."""
+    settings = read_settings(invocation.settings_option) if invocation.settings_option else None
+    errors = list(deployment_errors(app, invocation.folder, settings))
+    warnings = list(deployment_warnings(app, invocation.folder, settings, f"{invocation.program} init --refresh"))
+    for line in (*(f"Warning: {each}" for each in warnings), *(f"Error: {each}" for each in errors)):
+        invocation.output.line(line)
+    return errors, warnings

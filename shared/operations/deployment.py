@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import timedelta
 from typing import Annotated, Any
 
@@ -62,10 +62,18 @@ def deployment_section(declarations: Declarations, written: dict[str, Any] | Non
         errors = [f"deployment.{'.'.join(map(str, each['loc']))}: {each['msg']}." for each in error.errors()]
     if errors:
         raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(errors)}")
-    settings = own.get("appSettings", {})
-    if missing := [name for name in (*declarations.settings, *name_settings(declarations)) if name not in settings]:
-        own["appSettings"] = settings | {name: {"variable": _azd_variable_name(name)} for name in missing}
+    add_settings(own, [*declarations.settings, *name_settings(declarations)])
     return derived | own
+
+
+def add_settings(section: dict[str, Any], names: Iterable[str]) -> list[str]:
+    """Add the names that the `appSettings` of a `deployment` section lack, in any spelling, and return them."""
+    settings, added = dict(section.get("appSettings", {})), []
+    for name in names:
+        if name.casefold() not in map(str.casefold, settings):
+            section["appSettings"] = settings = settings | {name: {"variable": _azd_variable_name(name)}}
+            added.append(name)
+    return added
 
 
 def _azd_variable_name(setting: str) -> str:
@@ -121,7 +129,7 @@ def _name_errors(declarations: Declarations) -> Iterator[str]:
     if _has_older_templates(declarations):
         yield (
             "infra/main.bicep is from an earlier release, and would take %Setting% for a literal name. Update "
-            "infra/ from the folder that `init --infra` creates."
+            "infra/ with `init --refresh`."
         )
     if not missing_names(declarations, os.environ):
         try:

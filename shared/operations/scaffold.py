@@ -15,10 +15,10 @@ from .templates import has_templates
 from .text import shell_words
 
 APP_FILE = "function_app.py"
-_DISTRIBUTION = "idempotent-consumers"
+DISTRIBUTION = "idempotent-consumers"
 _STARTER = Path(__file__).with_name("starter")
-_PACKAGE = Path(__file__).resolve().parents[1]
-_DEPLOYMENT = _PACKAGE if (_PACKAGE / "infra").is_dir() else _PACKAGE.parent
+PACKAGE = Path(__file__).resolve().parents[1]
+_DEPLOYMENT = PACKAGE if (PACKAGE / "infra").is_dir() else PACKAGE.parent
 """The folder that contains infra/, azure.yaml and host.json.
 
 This is the package's folder if it was installed from a wheel, and the repository root in a git checkout.
@@ -47,16 +47,16 @@ def package_source(given: str | None = None) -> str:
         if not Path(given).exists():
             raise InvalidRequest(f"--source {given} is neither a URL nor an existing wheel or folder.")
         return Path(given).resolve().as_uri()
-    if _DEPLOYMENT != _PACKAGE:
+    if _DEPLOYMENT != PACKAGE:
         return _DEPLOYMENT.as_uri()
-    return source_from(metadata.distribution(_DISTRIBUTION).read_text("direct_url.json"))
+    return source_from(metadata.distribution(DISTRIBUTION).read_text("direct_url.json"))
 
 
 def source_from(direct_url: str | None) -> str:
     """Convert pip's direct_url.json (PEP 610) to an installable URL. A git URL is pinned to the installed commit."""
     # Do not fall back to the package name, because pip could then install an unrelated package from PyPI.
     if not direct_url:
-        raise InvalidRequest(f"pip did not record where {_DISTRIBUTION} came from. Pass --source WHEEL or a git+ URL.")
+        raise InvalidRequest(f"pip did not record where {DISTRIBUTION} came from. Pass --source WHEEL or a git+ URL.")
     record = json.loads(direct_url)
     url: str = record["url"]
     if vcs := record.get("vcs_info"):
@@ -81,20 +81,20 @@ def project_files(folder: Path, source: str, *, infra: bool = True) -> dict[str,
     files = {each: Template(_starter(each)).substitute(values) for each in names}
     if any((folder / each).exists() for each in _PYTEST_CONFIGURATION):
         del files["pytest.ini"]
-    if (own_app := _read(folder / APP_FILE)) != files[APP_FILE] and (own_app or not needs_infra(folder)):
+    if (own_app := read_text(folder / APP_FILE)) != files[APP_FILE] and (own_app or not needs_infra(folder)):
         if not infra:
             return {"requirements.txt": files["requirements.txt"]}
         files = {each: text for each, text in files.items() if each not in _EXAMPLE}
     files[".python-version"] = f"{sys.version_info.major}.{sys.version_info.minor}\n"
     files["host.json"] = (_DEPLOYMENT / "host.json").read_text("utf-8")
-    return files | _azd_files(name) if infra else files
+    return files | azd_files(name) if infra else files
 
 
 def _starter(name: str) -> str:
     return (_STARTER / f"{name.removeprefix('.')}.template").read_text("utf-8")
 
 
-def _azd_files(name: str) -> dict[str, str]:
+def azd_files(name: str) -> dict[str, str]:
     files = {}
     for path in (_DEPLOYMENT / "azure.yaml", *sorted((_DEPLOYMENT / "infra").rglob("*"))):
         if not path.is_dir() and path.parent.name != "__pycache__" and not path.name.startswith("."):
@@ -106,7 +106,7 @@ def _azd_files(name: str) -> dict[str, str]:
 def _requirement(extra: str, source: str, *, infra: bool) -> str:
     if not infra and (wheel := _local_wheel(source)):
         return f"./{_VENDOR}/{wheel.name}[{extra}]"
-    return f"{_DISTRIBUTION}[{extra}] @ {source}"
+    return f"{DISTRIBUTION}[{extra}] @ {source}"
 
 
 def vendored_files(source: str) -> dict[str, bytes]:
@@ -116,18 +116,18 @@ def vendored_files(source: str) -> dict[str, bytes]:
 
 
 def _local_wheel(source: str) -> Path | None:
-    path = _local_path(source)
+    path = local_path(source)
     return path if path and path.suffix == ".whl" and path.is_file() else None
 
 
-def _local_path(source: str) -> Path | None:
+def local_path(source: str) -> Path | None:
     url = urlsplit(source)
     return Path(url2pathname(url.path)) if url.scheme.endswith("file") else None
 
 
 def unreachable_source(source: str, program: str) -> str | None:
     """Return what to do if a build in Azure could not install this package from `source` or from a vendored wheel."""
-    if not (path := _local_path(source)) or _local_wheel(source):
+    if not (path := local_path(source)) or _local_wheel(source):
         return None
     build = shell_words(["pip", "wheel", "--no-deps", "--wheel-dir", _VENDOR, source])
     remedy = "" if path.suffix == ".whl" else f" `{build}` builds a wheel."
@@ -159,22 +159,22 @@ def write_missing(folder: Path, files: Mapping[str, str | bytes]) -> list[str]:
     return created
 
 
-def manual_steps(folder: Path, files: Mapping[str, str]) -> Iterator[str]:
+def manual_steps(folder: Path, files: Mapping[str, str], *, refresh: bool = False) -> Iterator[str]:
     """Yield the edits that the user must make by hand, because existing files are never overwritten.
 
     None of them is for host.json, whose settings apply to the app's other functions too.
     """
-    own = {name: found for name, text in files.items() if (found := _read(folder / name)) != text}
+    own = {name: found for name, text in files.items() if (found := read_text(folder / name)) != text}
     for name in sorted(own.keys() & {"requirements.txt", "requirements-dev.txt"}):
         line = files[name].splitlines()[-1]
-        listed = [each for each in own[name].splitlines() if _DISTRIBUTION in each.lower().replace("_", "-")]
+        listed = [each for each in own[name].splitlines() if DISTRIBUTION in each.lower().replace("_", "-")]
         if not (listed := [each for each in listed if not each.lstrip().startswith("#")]):
             yield f"Add to {name}: {line}"
-        elif line.startswith(f"./{_VENDOR}/") and any("file:" in each for each in listed):
-            yield f"In {name}, replace the line for {_DISTRIBUTION} with: {line}"
+        elif line not in listed and (refresh or (line.startswith(f"./{_VENDOR}/") and "file:" in "".join(listed))):
+            yield f"In {name}, replace the line for {DISTRIBUTION} with: {line}"
     uses_azd = "azure.yaml" in files
     for name in (".funcignore", ".gitignore") if uses_azd else (".funcignore",):
-        ignored = {line.strip("/*") for line in _read(folder / name).split()}
+        ignored = {line.strip("/*") for line in read_text(folder / name).split()}
         missing = [each for each in _PRIVATE_FOLDERS if each not in ignored and (uses_azd or each != ".azure")]
         if not (folder / name).exists():
             yield f"Create {name} with these lines: {', '.join(missing)}, local.settings.json, your virtual environment"
@@ -184,11 +184,9 @@ def manual_steps(folder: Path, files: Mapping[str, str]) -> Iterator[str]:
             yield "Remove .python_packages from .funcignore: the package hook installs the dependencies there."
     if "azure.yaml" in own and "infra/hooks/" not in own["azure.yaml"]:
         yield f"azure.yaml does not run infra/hooks. Compare it with {_DEPLOYMENT / 'azure.yaml'}."
-    if changed := [name for name in own if name.startswith("infra/")]:
-        yield f"These differ from the templates in {_DEPLOYMENT}: {', '.join(changed)}."
 
 
-def _read(path: Path) -> str:
+def read_text(path: Path) -> str:
     """Read a text file, or return "" if it is missing. Accepts UTF-16, which `>` writes in Windows PowerShell."""
     content = path.read_bytes() if path.is_file() else b""
     return content.decode(json.detect_encoding(content), "replace").replace("\r\n", "\n")

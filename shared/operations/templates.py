@@ -3,6 +3,7 @@
 Projects keep the templates that they started with, and older ones silently ignore settings that were added later.
 """
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,12 +15,18 @@ def has_templates(folder: Path) -> bool:
     return "topology.json" in _read(folder / "infra/main.bicep")
 
 
+def templates_set(folder: Path, setting: str) -> bool:
+    """Return whether the templates themselves give the function app this setting, perhaps after the user's edit."""
+    key = rf"(?im)^\s*'?{re.escape(setting)}'?:"
+    return bool(re.search(key, _read(folder / "infra/modules/function-app.bicep").partition("\nresource ")[0]))
+
+
 def template_problems(topology: Topology, folder: Path) -> list[str]:
     """Describe each setting that the project's templates would not deploy as it is written."""
     if not has_templates(folder):
         return []
     problems = [
-        f"The templates in infra/ ignore {what}. Update them from a new project, which `init FOLDER` creates."
+        f"The templates in infra/ ignore {what}. Update them with `init --refresh`."
         for what, module, expression in dict.fromkeys(_newer_settings(topology))
         if (text := _read(folder / f"infra/modules/{module}.bicep")) and expression not in text
     ]

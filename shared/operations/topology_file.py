@@ -11,14 +11,15 @@ from typing import Any
 from ..app import DeclarationError, declarations_of
 from ..app.declarations import Declarations
 from ..app.discovery import connect_once
+from ..app.names import binding_settings
 from ..app.old_topology import OLD_FILE, old_file_conflict
 from ..app.topology import Topology
 from ..app.topology_checks import deployment_problems
-from .deployment import deployment_section
+from .deployment import add_settings, deployment_section
 from .errors import InvalidRequest
 from .key_changes import KEYS, KeyComparison, compare_keys
 from .sample_deployment import SAMPLE_ENTRIES
-from .templates import has_templates, template_problems
+from .templates import has_templates, template_problems, templates_set
 
 FILE_NAME = "topology.json"
 _NEW_MAX_DELIVERIES = 100
@@ -43,6 +44,8 @@ class TopologyUpdate:
     keys: KeyComparison = field(default_factory=lambda: KeyComparison({}, {}, []))
     key_updates: list[str] = field(default_factory=list)
     """A description of each change to the key records. None of them needs provisioning."""
+    binding_updates: list[str] = field(default_factory=list)
+    """A description of each app setting that is added because a plain function's binding refers to it."""
 
     def write(self) -> None:
         """Replace the file atomically, so that an interruption loses none of the user's values."""
@@ -87,6 +90,8 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
         changes = _complete_content(content, wanted)
     content["deployment"] = deployment_section(declarations, kept)
     changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
+    bound = [name for name in binding_settings(app) if has_templates(folder) and not templates_set(folder, name)]
+    binding_updates = [f"add deployment.appSettings.{name}" for name in add_settings(content["deployment"], bound)]
     keys, key_updates = compare_keys(declarations, written), []
     if keys.current != keys.recorded and (accept_keys or not keys.changes):
         content["deployment"][KEYS] = keys.current
@@ -99,7 +104,7 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
     declared = set(_entities(replace(declarations, configured=None).topology))
     undeclared = [entity for entity in _entities(declarations.topology) if entity not in declared]
     text = _formatted_like(before.decode(encoding), content)
-    return TopologyUpdate(path, text, changes, undeclared, keys, key_updates)
+    return TopologyUpdate(path, text, changes, undeclared, keys, key_updates, binding_updates)
 
 
 def _with_more_deliveries(declarations: Declarations) -> Topology:

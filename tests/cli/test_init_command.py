@@ -36,6 +36,7 @@ def test_a_new_project_has_no_drift_and_passes_its_own_tests(cli):
 
 def test_the_templates_are_the_repositorys_own_and_name_nothing_of_the_sample(cli):
     cli("init")
+    Path("infra/origin.json").unlink()
     assert contents("infra") == contents(INFRA)
     assert {os.access(path, os.X_OK) for path in Path("infra/hooks").glob("*.sh")} == {True}
     sample = re.compile(rb"retail|payment|customer|stock|movement|price_|orders|_order|order-|shared/", re.IGNORECASE)
@@ -65,7 +66,7 @@ def test_local_state_is_neither_deployed_nor_committed(cli, tool):
     for name in ("env/pyvenv.cfg", ".env.prod"):
         Path(name).touch()
     packaged = kept(tool(Path(".funcignore").read_text().splitlines()), Path())
-    assert list(packaged) == ["function_app.py", "host.json", "requirements.txt", "topology.json"]
+    assert list(packaged) == ["constraints.txt", "function_app.py", "host.json", "requirements.txt", "topology.json"]
 
 
 @pytest.mark.parametrize(("folder", "name"), [('a/My "Shop" $1', "my-shop-1"), ("2027", "2027"), ("店", "app")])

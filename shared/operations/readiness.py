@@ -1,0 +1,43 @@
+"""The checks before a deployment that go beyond topology.json: app settings, the library, pins and templates."""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from ..app import SettingsError, declarations_of
+from ..app.names import binding_settings, name_settings, resolve
+from .refresh import template_warnings
+from .templates import has_templates
+from .versions import library_problem, pin_warnings
+
+
+def deployment_errors(app: object, folder: Path, settings: Mapping[str, str] | None) -> Iterator[str]:
+    """Yield each reason not to deploy. `settings` are those of the function app, or None if they are not known."""
+    if problem := library_problem(folder):
+        yield problem
+    if settings is None:
+        return
+    declared = declarations_of(app).settings
+    for name in _required(app):
+        try:
+            if name not in declared:
+                resolve(f"%{name}%", settings)
+            elif not settings.get(name, "").startswith("@Microsoft."):  # Only Azure can resolve a reference.
+                declared[name].read(settings)
+        except SettingsError as error:
+            remedy = "Set its azd variable and run `azd provision`" if has_templates(folder) else "Set it in Azure"
+            yield f"{error} {remedy} before you deploy."
+
+
+def deployment_warnings(app: object, folder: Path, settings: Mapping[str, str] | None, refresh: str) -> Iterator[str]:
+    if settings is None and (required := _required(app)):
+        yield (
+            f"These app settings must exist in Azure, and were not checked: {', '.join(required)}. "
+            "To check them, pass the function app's settings with --settings FILE."
+        )
+    yield from pin_warnings(folder, refresh, has_hooks=has_templates(folder))
+    yield from template_warnings(folder, refresh)
+
+
+def _required(app: object) -> list[str]:
+    declarations = declarations_of(app)
+    return list(dict.fromkeys([*declarations.settings, *name_settings(declarations), *binding_settings(app)]))

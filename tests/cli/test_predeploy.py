@@ -1,0 +1,135 @@
+"""Tests `topology --predeploy` and `init --refresh`, which keep a deployment equal to what was tested."""
+
+import json
+import zipfile
+from importlib import metadata
+from pathlib import Path
+
+import pytest
+
+from shared.operations import versions
+from shared.operations.scaffold import PACKAGE
+from tests.compat.recorded import files_of, write_files
+from tests.infra.tree import INFRA
+
+WHEEL = "idempotent_consumers-1.0-py3-none-any.whl"
+PYDANTIC = f"pydantic=={metadata.version('pydantic')}"
+PLAIN = """
+@app.queue_trigger("message", "%InvoiceQueue%", "AzureWebJobsStorage")
+@app.once("invoice", identity=lambda message: message.id)
+def invoice(message) -> None: ...
+
+@app.timer_trigger("timer", "%Jobs:Nightly%")
+def nightly(timer) -> None: ...
+"""
+
+
+def edit(name, old, new):
+    assert old in Path(name).read_text()
+    Path(name).write_text(Path(name).read_text().replace(old, new))
+
+
+def append(name, text):
+    Path(name).write_text(Path(name).read_text() + text)
+
+
+def write_wheel(extra=b""):
+    with zipfile.ZipFile(WHEEL, "w") as wheel:
+        for path in PACKAGE.rglob("*.py"):
+            wheel.writestr(f"idempotent_consumers/{path.relative_to(PACKAGE)}", path.read_bytes() + extra)
+
+
+def test_a_new_project_pins_the_installed_versions_and_is_ready(cli):
+    cli("init")
+    assert {PYDANTIC, f"grpcio=={metadata.version('grpcio')}"} <= set(Path("constraints.txt").read_text().split())
+    assert "-c constraints.txt\nazure-functions-runtime" in Path("requirements.txt").read_text()
+    code, result = cli("topology", "--predeploy")
+    assert (code, result["errors"], result["warnings"]) == (0, [], [])
+
+
+def test_old_pins_are_reported_and_a_refresh_keeps_the_users_own_lines(cli):
+    cli("init")
+    own = f"# ours\ngrpcio<9\nelsewhere==1\nclick==1; os_name == 'nt'\n{PYDANTIC}  # why\n"
+    Path("constraints.txt").write_text(own.replace(PYDANTIC, "pydantic==1.0"))
+    older, unpinned = cli("topology", "--predeploy")[1]["warnings"][:2]
+    assert ("pydantic 1.0 (installed: " in older, "no version for azure-functions-runtime" in unpinned) == (True, True)
+    assert cli("init", "--refresh")[1]["written"] == ["constraints.txt"]
+    assert Path("constraints.txt").read_text().startswith(own)
+    assert "grpcio==" not in Path("constraints.txt").read_text()
+    assert cli("topology", "--predeploy")[1]["warnings"] == []
+
+
+def test_a_project_without_templates_deploys_only_the_installed_build(cli):
+    write_wheel(b"# older\n")
+    cli("init", "--no-infra", "--source", WHEEL)
+    code, result = cli("topology", "--predeploy")
+    assert (code, "another build" in result["errors"][0]) == (1, True)
+    write_wheel()
+    assert cli("init", "--refresh", "--source", WHEEL)[1]["written"] == [f"vendor/{WHEEL}"]
+    assert cli("topology", "--predeploy")[0] == 0
+    edit("requirements.txt", "-c constraints.txt", "")
+    Path("vendor", WHEEL).write_text("no archive")
+    result = cli("topology", "--predeploy")[1]
+    assert ("ignores constraints.txt" in result["warnings"][0], "damaged" in result["errors"][0]) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("revision", "is_installed"), [("a" * 40, True), ("a" * 7, True), ("b" * 40, False), ("main", False)]
+)
+def test_a_git_requirement_must_name_the_installed_commit(tmp_path, monkeypatch, revision, is_installed):
+    record = {"url": "https://example.invalid/x", "vcs_info": {"vcs": "git", "commit_id": "a" * 40}}
+    write_files(tmp_path, {
+        "idempotent_consumers-1.dist-info/direct_url.json": json.dumps(record),
+        "requirements.txt": f"idempotent-consumers[app] @ git+https://example.invalid/x@{revision}\n",
+    })  # fmt: skip
+    monkeypatch.syspath_prepend(tmp_path)
+    assert (versions.library_problem(tmp_path) is None) == is_installed
+
+
+def test_a_released_project_is_refreshed_without_losing_an_edit(cli):
+    released = {name.removeprefix("init/"): text for name, text in files_of("cd1b625").items() if "init/" in name}
+    write_files(Path(), released | {"infra/main.bicep": "// ours, with topology.json\n"})
+    append("infra/hooks/azd.py", "# ours\n")
+    assert "newer templates" in str(cli("init")[1]["manual_steps"])
+    steps = cli("init", "--refresh")[1]["manual_steps"]
+    assert Path("infra/hooks/local_settings.py").read_text() == (INFRA / "hooks/local_settings.py").read_text()
+    assert Path("infra/hooks/azd.py").read_text().endswith("# ours\n")
+    for name in ("main.bicep", "hooks/azd.py"):
+        assert f"Merge infra/{name}.new" in str(steps)
+        assert Path(f"infra/{name}.new").read_text() == (INFRA / name).read_text()
+        Path(f"infra/{name}.new").unlink()
+    assert cli("init", "--refresh")[1]["written"] == []
+
+
+def test_an_edit_alone_is_no_reason_to_refresh(cli):
+    cli("init")
+    append("infra/main.bicep", "// ours\n")
+    edit("azure.yaml", "\nname: ", "\nname: ours # ")
+    assert cli("topology", "--predeploy")[1]["warnings"] == []
+    assert cli("init", "--refresh")[1]["written"] == []
+    Path("infra/origin.json").write_text("[]")
+    assert "origin.json is damaged" in cli("init", "--refresh")[1]["error"]
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_the_settings_of_plain_functions_are_provisioned(cli, strict):
+    cli("init")
+    edit("function_app.py", "strict=True", f"strict={strict}")
+    append("function_app.py", PLAIN)
+    assert cli("topology", "--check")[0] == int(strict)
+    cli("topology")
+    assert json.loads(Path("topology.json").read_text())["deployment"]["appSettings"] == {
+        "InvoiceQueue": {"variable": "INVOICE_QUEUE"},
+        "Jobs__Nightly": {"variable": "JOBS__NIGHTLY"},
+    }
+
+
+def test_required_settings_are_checked_against_those_of_the_function_app(cli):
+    cli("init")
+    append("function_app.py", f"app.setting('Fee', check=str.isdigit)\napp.setting('Key', check=str.isdigit)\n{PLAIN}")
+    cli("topology")
+    assert "not checked: Fee, Key, InvoiceQueue" in cli("topology", "--predeploy")[1]["warnings"][0]
+    values = {"Fee": "x", "Key": "@Microsoft.KeyVault(VaultName=v;SecretName=k)", "jobs:nightly": "0 0 0 * * *"}
+    Path("azure.json").write_text(json.dumps({"Values": values}))
+    code, result = cli("topology", "--predeploy", "--settings", "azure.json")
+    assert (code, [each.partition(":")[0] for each in result["errors"]]) == (1, ["Fee", "InvoiceQueue"])
