@@ -40,18 +40,18 @@ class TopologyMerge:
             _set(entity, "requiresSession", sessions, f"queue {name!r}")
         return entity
 
-    def subscription(self, topic: str, name: str, sessions: bool | None, subjects: Sequence[str]) -> None:
+    def subscription(self, topic: str, name: str, sessions: bool | None, subject: str | Sequence[str] | None) -> None:
         label = f"subscription {name!r} of topic {topic!r}"
         subscription = self._entry(self.entity(DestinationKind.TOPIC, topic), "subscriptions", name, label)
         _set(subscription, "requiresSession", sessions, label)
         is_new, rules = "rules" not in subscription, subscription.setdefault("rules", {})
         if any(rule != _rule(rule.get("correlationFilter", {}).get("label")) for rule in rules.values()):
             return  # These rules are the user's own. `routing_problems` judges them when all handlers are declared.
-        for subject in subjects:
-            if _rule(subject) not in rules.values():
+        for each in [subject] if isinstance(subject, str) else subject or ():
+            if _rule(each) not in rules.values():
                 if not is_new:
-                    self.added.append(f"the rule for {subject!r} of {label}" if rules else f"the rule of {label}")
-                rules[_rule_name(subject) if rules else "$Default"] = _rule(subject)
+                    self.added.append(f"the rule for {each!r} of {label}" if rules else f"the rule of {label}")
+                rules[_rule_name(each) if rules else "$Default"] = _rule(each)
 
     def consumer_group(self, hub: str, name: str) -> None:
         label = f"consumer group {name!r} of event hub {hub!r}"

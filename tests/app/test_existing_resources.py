@@ -123,6 +123,7 @@ def test_a_declared_subject_agrees_with_an_existing_rule_of_any_name():
         @app.on_subscription("t", "s", subject=subject, container=app.container("c", partition_key="/k"), partition="k")
         async def read(message: dict, work): ...
 
+        app.get_functions()  # the rules are judged once every handler is declared
         return app.declarations.topology.topic("t").subscriptions["s"].rules
 
     assert declare("Placed").keys() == {"placed"}

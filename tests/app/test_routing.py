@@ -335,6 +335,18 @@ async def test_a_replay_routes_its_messages_and_counts_the_ignored_ones(tmp_path
     assert len(replay.failures.listed) == (3 if dry_run else 1)
 
 
+async def test_a_replayed_file_may_omit_the_only_subject_of_a_subscription(tmp_path):
+    lines = [{"messageId": "1", "body": BODY}, {"messageId": "2", "subject": "Ordered", "body": BODY}]
+    (tmp_path / "a.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in lines))
+    consumer = running(declare(new_app(), deposited, "subscription", subject="Refunded"))[0].consumer
+    journal = Journal(None, "ledger", dry_run=False)
+    replay = Replay(consumer, lambda _: LineReader("events", 2**20), journal, past_retention=True)
+
+    report = await replay.run(list(files_at(tmp_path)), lambda *_: None)
+
+    assert (report.processed, report.ignored) == (1, 1)
+
+
 async def test_verify_covers_every_handler():
     messages = [Message("ledger", BODY, subject=each) for each in ("Deposited", "ping", "Withdrawn")]
     await verify(ledger(ignore=["ping"]), messages)

@@ -144,7 +144,8 @@ class Replay:
 
         # Do not retry after an unexpected exception. The consumer normally retries in process to avoid using up the
         # broker's maximum delivery count, but a message from a file has no delivery count.
-        observed = replace(consumer, hook=hook, holding=replace(consumer.holding, seconds=0))
+        routing = consumer.routing and consumer.routing.for_files()
+        observed = replace(consumer, hook=hook, holding=replace(consumer.holding, seconds=0), routing=routing)
 
         try:
             outcomes = await observed.consume_all(deliveries, patience=_RETRY_BUDGET)
