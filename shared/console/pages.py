@@ -129,7 +129,12 @@ class Pages:
             "step": None if message.state else await next_step(self._services, source, message),
             "details": {name: value for name, value in details.items() if name not in _SHOWN_ELSEWHERE},
             "places": where_to_look(self._services.target, message.reason, delivery),
-            "headers": [*delivery.properties.items(), *delivery.headers.items(), *delivery.system_properties.items()],
+            "headers": [
+                *delivery.properties.items(),
+                *delivery.headers.items(),
+                *delivery.system_properties.items(),
+                *delivery.attributes.items(),
+            ],
             "show_headers": bool(asked.get("headers")),
             "body": EditableBody.of(delivery.body) if "body" in asked else None,
             "consumers": sorted(self._services.consumers),
