@@ -1,0 +1,161 @@
+"""Takes a project from `init` through later deployments, with its real hooks and templates and a fake azd and Azure."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from tests.infra.arm import Deployment
+from tests.infra.compiler import compile_bicep
+from tests.infra.conftest import AZD
+from tests.infra.resource_manager import HISTORY, SETTINGS, VAULTS, ResourceManager, serving, vault
+from tests.infra.test_azd_parameters import substituted
+from tests.infra.tree import ROOT
+
+REFUNDS = """
+fee, signing = app.setting("FeePercent", check=str.isdigit), app.setting("Signing")
+
+
+@app.on_queue("refunds", container=customers, partition="customer_id")
+async def refund(order: Order, work: UnitOfWork) -> None: ...
+"""
+
+
+def install(folder, azure, version):
+    """Copy the library with one dependency of its own. Its hooks call the fake Resource Manager."""
+    for name in ("shared", "infra"):
+        shutil.copytree(ROOT / name, folder / name)
+    for name in ("idempotent_consumers.py", "azure.yaml", "host.json"):
+        shutil.copy(ROOT / name, folder)
+    (folder / "local").symlink_to(ROOT / "local")
+    edit(folder / "infra/hooks/azd.py", "https://management.azure.com", azure.url)
+    for name in ("shared/idempotency/pipeline.py", "infra/smoke.py", "infra/hooks/prepackage.py"):
+        append(folder / name, f"# version {version}\n")
+    (folder / "helper-0.dist-info").mkdir()
+    (folder / "helper-0.dist-info/METADATA").write_text(f"Name: helper\nVersion: {version}\n")
+    return folder
+
+
+def edit(path, old, new):
+    assert old in path.read_text()
+    path.write_text(path.read_text().replace(old, new))
+
+
+def append(path, text):
+    path.write_text(path.read_text() + text)
+
+
+@dataclass
+class Machine:
+    """One person's copy of the project. Its azd variables are the files in `variables/`."""
+
+    folder: Path
+    library: Path
+    azure: ResourceManager
+
+    def __post_init__(self):
+        for name in ("variables", "bin"):
+            (self.folder / name).mkdir(parents=True)
+        (self.folder / "bin/azd").write_text(AZD)
+        (self.folder / "bin/azd").chmod(0o755)
+        self.set(AZURE_ENV_NAME="dev", AZURE_SUBSCRIPTION_ID="s", AZURE_LOCATION="westeurope")
+
+    def set(self, **values):
+        for name, value in values.items():
+            (self.folder / "variables" / name).write_text(value)
+
+    def run(self, *command, code=0):
+        environment = {"PATH": f"{self.folder}/bin:{os.defpath}", "PYTHON": sys.executable, "PIP_NO_INDEX": "1"}
+        environment["PYTHONPATH"] = str(self.library)
+        ended = subprocess.run(command, cwd=self.folder, env=environment, capture_output=True, text=True)  # noqa: S603
+        assert ended.returncode == code, ended.stdout + ended.stderr
+        return " ".join((ended.stdout + ended.stderr).split())
+
+    def cli(self, *arguments):
+        return self.run(sys.executable, "-m", "shared.cli", *arguments)
+
+    def hook(self, event, code=0):
+        hooks = yaml.safe_load((self.folder / "azure.yaml").read_text())["hooks"]
+        return self.run("sh", hooks[event]["posix"]["run"], code=code)
+
+    def provision(self):
+        self.hook("preprovision")
+        template = compile_bicep(self.folder / "infra/main.bicep")
+        variables = {path.name: path.read_text() for path in (self.folder / "variables").iterdir()}
+        given, shown = {}, {}
+        for name, one in json.loads((self.folder / "infra/main.parameters.json").read_text())["parameters"].items():
+            kind, text = template["parameters"][name]["type"], substituted(one["value"], variables)
+            given[name] = json.loads(text) if kind in ("bool", "int") else text
+            shown[name] = None if kind == "securestring" else given[name]
+        deployment = Deployment(template, **given)
+        (site,) = deployment.of("Web/sites").values()
+        settings = {one["name"]: one["value"] for one in site["siteConfig"]["appSettings"]}
+        self.azure.provisioned(settings, shown, {name: one["value"] for name, one in deployment.outputs.items()})
+        self.refresh()
+        return deployment
+
+    def refresh(self):
+        """Do what `azd env refresh` and `azd hooks run postprovision` do."""
+        names = re.findall(r"(?m)^output (\w+)", (self.folder / "infra/main.bicep").read_text())
+        outputs = {name.lower(): one["value"] for name, one in self.azure[HISTORY][-1]["properties"]["outputs"].items()}
+        self.set(**{name: outputs[name.lower()] for name in names})
+        self.hook("postprovision")
+
+    @property
+    def settings(self):
+        return json.loads((self.folder / ".azure/dev/settings.json").read_text())
+
+
+def test_a_new_setting_and_queue_a_second_operator_and_a_newer_library(tmp_path):
+    with serving() as azure:
+        azure[VAULTS] = [vault("keys")]
+        owner = Machine(tmp_path / "shop", install(tmp_path / "v1", azure, 1), azure)
+        owner.cli("init")
+        assert "helper==1\n" in (owner.folder / "constraints.txt").read_text()
+        assert "has no function app" in owner.hook("predeploy", code=1)
+        owner.set(ALERT_EMAIL="ops@example.org", OPERATOR_GROUP_ID="operators")
+        roles = owner.provision().of("roleAssignments").values()
+        assert "operators" in {one["principalId"] for one in roles}
+        assert owner.hook("predeploy") == "topology.json is up to date."
+
+        # Neither azd nor Core Tools deploys a new setting and queue before they are provisioned.
+        append(owner.folder / "function_app.py", REFUNDS)
+        assert "add queues.refunds" in owner.hook("predeploy", code=1)
+        owner.cli("topology")
+        refusal = owner.run(sys.executable, "infra/hooks/package.py", code=1)
+        assert "not in Azure: queues.refunds, deployment.appSettings.FeePercent" in refusal
+        assert "Set FEE_PERCENT, SIGNING" in owner.hook("preprovision", code=1)
+        owner.set(FEE_PERCENT="31337", SIGNING="akvs://s/keys/signing")
+        assert "refunds" in owner.provision().of("/queues")
+        assert owner.hook("predeploy") == "topology.json is up to date."
+        assert azure[SETTINGS]["Signing"] == "@Microsoft.KeyVault(VaultName=keys;SecretName=signing)"
+        assert "31337" not in json.dumps(azure[HISTORY])
+        assert (owner.settings["Values"]["FeePercent"], owner.settings["Values"].get("Signing")) == ("31337", None)
+
+        # A second person can operate at once, but cannot reset the environment.
+        shutil.copytree(owner.folder, tmp_path / "clone", ignore=shutil.ignore_patterns(".azure", "variables", "bin"))
+        colleague = Machine(tmp_path / "clone", owner.library, azure)
+        assert "ALLOW_UNSET OPERATOR_GROUP_ID,ALERT_EMAIL,FEE_PERCENT,SIGNING" in colleague.hook("preprovision", code=1)
+        colleague.refresh()
+        assert colleague.settings == owner.settings
+        azure[SETTINGS]["FeePercent"] = "changed in the portal"
+        assert "Error: FeePercent: Expected" in colleague.hook("predeploy", code=1)
+        azure[SETTINGS]["FeePercent"] = "31337"
+
+        # A newer library is deployed only once the project asks for it.
+        append(owner.folder / "infra/smoke.py", "# ours\n")
+        owner.library = install(tmp_path / "v2", azure, 2)
+        report = owner.hook("predeploy", code=1)
+        assert all(part in report for part in ("helper 1 (installed: 2)", "newer templates", "another build"))
+        assert "In requirements.txt, replace the line" in owner.cli("init", "--refresh")
+        assert (owner.folder / "infra/hooks/prepackage.py").read_text().endswith("# version 2\n")
+        assert (owner.folder / "infra/smoke.py").read_text().endswith("# ours\n")
+        (owner.folder / "infra/smoke.py.new").unlink()
+        edit(owner.folder / "requirements.txt", "/v1", "/v2")
+        assert owner.hook("predeploy") == "topology.json is up to date."
