@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable
+from os.path import commonprefix
 
 from ..idempotency import Reason
 from .causes import cause_of
@@ -22,11 +23,14 @@ def pattern_of(cause: str, ids: Iterable[str | None] = ()) -> str:
     return name + colon + _VALUE.sub("#", text[: 10 * _LENGTH])[:_LENGTH]
 
 
-def exception_of(message: FailedMessage) -> str:
-    """Return the exception and its line, without the retry counts that follow. Other reasons give an empty text."""
-    return message.description.partition(";")[0][:_LENGTH] if message.reason == Reason.FAILED else ""
-
-
 def cause_key(message: FailedMessage) -> tuple[str, str]:
-    ids = (message.message_id, *message.aliases)
-    return message.reason, exception_of(message) or pattern_of(cause_of(message.description), ids)
+    """The description of a `Failed` message names the exception and its line, and then retry counts after a `;`."""
+    if message.reason == Reason.FAILED:
+        return message.reason, message.description.partition(";")[0][:_LENGTH]
+    return message.reason, pattern_of(cause_of(message.description), (message.message_id, *message.aliases))
+
+
+def shared_text(messages: Iterable[FailedMessage]) -> str:
+    """Return the text with which all of these causes begin. It ends at a `;`, so that line 1 does not select line 12."""
+    text, separator, _ = commonprefix([cause_of(each.description)[:_LENGTH] for each in messages]).partition(";")
+    return text + separator

@@ -14,7 +14,7 @@ from . import effects, outbox, sessions
 from .dead_letters import MAX_NAMED_SESSIONS, DeadLetters
 from .errors import Gaps, gather
 from .failed_messages import FailedMessage, FailedMessages, Selection, peek
-from .grouping import cause_key, exception_of, pattern_of
+from .grouping import cause_key, pattern_of, shared_text
 from .live.problems import Inspection, Problem
 from .parked import ParkedEvents
 from .pending import Pending, Step
@@ -52,8 +52,8 @@ class Group:
     message_id: str = ""
     related: Sequence["Group"] = ()
     """The failed messages that are part of the same problem, such as the parked message of a stopped key."""
-    exception: str = field(default="", repr=False)
-    """The text that selects this group among the messages with its reason, if there is one."""
+    selector: str = field(default="", repr=False)
+    """The text that selects this group among the messages with its reason, or empty if there are no others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +153,7 @@ async def _message_groups(services: Services, failed: _Failed) -> list[Group]:
 
     async def group_of(source: FailedMessages, members: Sequence[FailedMessage]) -> Group:
         first = members[0]
-        step, description, exception = await next_step(services, source, first), first.description, ""
+        step, description, selector = await next_step(services, source, first), first.description, ""
         if session := session_of(first):
             which = first.message_id or first.name
             description = f"Session {session} has a gap: it does not wait for {which}. {description}".rstrip()
@@ -161,10 +161,13 @@ async def _message_groups(services: Services, failed: _Failed) -> list[Group]:
             description = f"More sessions have gaps. Only the first {MAX_NAMED_SESSIONS} are named."
         elif is_rare(first):
             description = f"Other causes, such as: {description}"
-        else:
-            exception = exception_of(first)
+        elif len(common[first.consumer, first.reason]) > 1:
+            selector = shared_text(members)
+        if selector and first.reason == Reason.FAILED and "--reason" in step.arguments:
+            at = step.arguments.index("--reason")
+            step = replace(step, arguments=(*step.arguments[:at], "--cause", selector, *step.arguments[at:]))
         summary = first.consumer, first.reason, len(members), first.since, description
-        return Group(source.command, *summary, step, first.message_id or "", exception=exception)
+        return Group(source.command, *summary, step, first.message_id or "", selector=selector)
 
     groups = await gather(
         group_of(source, members) for source, messages in failed.items() for members in _grouped(messages, cause_of)

@@ -75,9 +75,9 @@ async def test_groups_open_their_own_messages_and_only_those_previewed_are_disca
     for id, description in (("a", "KeyError in f; 1"), ("b", "KeyError in f; 2"), ("c", "KeyError in g; 1")):
         await hotel.park(booking(f"room-{id}"), id, description=description)
     await hotel.park(booking("1"), "d", consumer="removed")
-    group = await console.follow(await console.get("/"), "3 . Refused")
-    cause = await console.follow(group, "2 . Refused")
-    assert [page.count('type="checkbox"') for page in (group, cause)] == [3, 2]
+    group = await console.follow(await console.get("/"), "2 . Refused")
+    cause = await console.follow(await console.get("/parked?consumer=portal"), "2 . Refused")
+    assert [page.count('type="checkbox"') for page in (group, cause)] == [2, 2]
     preview = await console.post("/parked/discard", listed="yes", text=value_of("text", cause))
     await hotel.park(booking("1"), "late", description="KeyError in f; 3")
     assert "2 discarded" in await console.confirm(preview)

@@ -176,7 +176,7 @@ async def test_an_outage_gives_advice_once(failure, target, advice):
 
 
 async def test_each_cause_has_one_group_whatever_the_ids_and_retry_counts(hotel):
-    causes = ("KeyError in f, line 1; failed in 3", "KeyError in f, line 1; failed in 4", "KeyError in f, line 2; x")
+    causes = ("KeyError in f, line 1; failed in 3", "KeyError in f, line 1; failed in 4", "KeyError in f, line 12; x")
     failed = [("Failed", each) for each in (*causes, "ValueError in f, line 1; x")]
     failed += [("Refused", each) for each in ("Room 1 is taken.", "Room 22 is taken.", "No breakfast.")]
     bus = hotel.services.service_bus()
@@ -184,4 +184,7 @@ async def test_each_cause_has_one_group_whatever_the_ids_and_retry_counts(hotel)
         for number, (reason, description) in enumerate(failed):
             await sender.send_messages(ServiceBusMessage(booking("1"), message_id=f"m{number}"))
             await receiver.dead_letter_message(*await receiver.receive_messages(1, 10), reason, description)
-    assert [each.count for each in await status(hotel.services, Gaps())] == [2, 1, 1, 2, 1]
+    groups = await status(hotel.services, Gaps())
+    assert [each.count for each in groups] == [2, 1, 1, 2, 1]
+    await hotel.cli.json(*("Fixed." if each == "REASON" else each for each in groups[0].next_step.arguments))
+    assert hotel.counts() == (2, 5)
