@@ -31,6 +31,7 @@ def cause_key(message: FailedMessage) -> tuple[str, str]:
 
 
 def shared_text(messages: Iterable[FailedMessage]) -> str:
-    """Return the text with which all of these causes begin. It ends at a `;`, so that line 1 does not select line 12."""
-    text, separator, _ = commonprefix([cause_of(each.description)[:_LENGTH] for each in messages]).partition(";")
+    """Return how all of these causes begin. The `;` is included, so that line 1 does not select line 12."""
+    causes = [cause_of(each.description)[:_LENGTH] for each in messages]
+    text, separator, _ = commonprefix(causes).partition(";")  # noqa: RUF071 - these are not paths
     return text + separator

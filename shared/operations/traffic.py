@@ -17,6 +17,7 @@ from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from .checkpoints import readings
 from .encoded_messages import keeping_content
 from .errors import Gaps, InvalidRequest, gather
+from .live.backlog import counted
 from .services import Services
 from .text import age
 
@@ -125,7 +126,7 @@ async def _unread_events(services: Services, hub: str) -> str:
     for group, states in by_group.items():
         read = {id: each.read for id, each in states.items() if each.read is not None}
         events = sum(last - max(before, read.get(id, before)) for id, (before, last) in spans.items())
-        text = f"{events:,} events" if events else _NOTHING
+        text = counted(events, "event") if events else _NOTHING
         if any(id in states and states[id].is_beyond(last) for id, (_, last) in spans.items()):
             text = "unknown: a checkpoint is beyond the end of the hub (run doctor)"
         texts.append(text + (f" in {group}" if len(groups) > 1 else ""))

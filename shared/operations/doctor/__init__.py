@@ -25,8 +25,10 @@ async def run_checks(
         event_hubs.checks(services),
         guarantees.checks(services),
     )
-    async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(run_check(services, check)) for check in checks]
+    tasks = [asyncio.create_task(run_check(services, check)) for check in checks]
+    try:
         for task in tasks:
             report(await task)
+    finally:  # A task group would wrap the error of a closed pipe, as in `doctor | head`, and print a traceback.
+        await asyncio.gather(*tasks, return_exceptions=True)
     return [task.result() for task in tasks]

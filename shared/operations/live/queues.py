@@ -103,7 +103,7 @@ async def _poisoned(services: Services, broker: Services, source: Source) -> Wai
         if source.entity in topology.queues or (topic and source.group in topic.subscriptions):
             return None
         head = await _service_bus(broker, replace(source, sessions=False), sub_queue=ServiceBusSubQueue.DEAD_LETTER)
-        messages, count, name = head.messages, len(head.messages), f"the dead-letter queue of {source.path}"
+        messages, count, name = list(head.messages), len(head.messages), f"the dead-letter queue of {source.path}"
         amount = f"{'At least ' * (not head.is_complete)}{counted(count, 'message')}"
     return Waiting(min(each.since for each in messages), count, f"{amount} in {name}.") if messages else None
 
