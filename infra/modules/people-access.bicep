@@ -2,7 +2,7 @@
 // these roles even a subscription owner cannot read messages or documents. Pipelines do not get these roles.
 param principalId string
 @allowed(['User', 'Group'])
-param principalType string
+param principalType string = 'User'
 @description('Which services the app uses, as the booleans serviceBus, eventHubs, cosmos and outbox (true if the app publishes messages).')
 param uses object
 param storageName string

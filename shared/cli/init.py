@@ -69,8 +69,7 @@ def command(
 
     output = invocation.output
     output.json({"folder": folder.resolve(), "source": source, "created": created, "manual_steps": steps})
-    shown = sorted({"".join(name.partition("/")[:2]) for name in created})
-    output.line(f"Created in {folder.resolve()}: {', '.join(shown)}" if created else "No file had to be created.")
+    output.line(f"Created in {folder.resolve()}: {_top_level(created)}" if created else "No file had to be created.")
     if infra and "requirements.txt" in created and source.startswith("file:"):
         output.line(f"The requirements point to {source}. Other machines need a URL that they can reach.")
     if steps:
@@ -114,13 +113,17 @@ def _refresh(
         *template_warnings(folder, command),
     ]
     output.json({"folder": folder.resolve(), "written": written, "repinned": repinned, "manual_steps": steps})
-    output.line(f"Wrote {', '.join(written)}." if written else "No file had to be refreshed.")
+    output.line(f"Refreshed {_top_level(written)}." if written else "No file had to be refreshed.")
     if repinned:
         output.line(f"These pins now have the installed version: {', '.join(repinned)}")
     if steps:
         output.text("\nLeft to do:")
     for step in steps:
         output.line(f"  {step}")
+
+
+def _top_level(names: list[str]) -> str:
+    return ", ".join(sorted({"".join(name.partition("/")[:2]) for name in names}))
 
 
 def _topology(invocation: Invocation, folder: Path) -> tuple[str, str | None]:

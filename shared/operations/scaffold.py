@@ -189,4 +189,4 @@ def manual_steps(folder: Path, files: Mapping[str, str], *, refresh: bool = Fals
 def read_text(path: Path) -> str:
     """Read a text file, or return "" if it is missing. Accepts UTF-16, which `>` writes in Windows PowerShell."""
     content = path.read_bytes() if path.is_file() else b""
-    return content.decode(json.detect_encoding(content), "replace").replace("\r\n", "\n")
+    return re.sub(r"\r\n?", "\n", content.decode(json.detect_encoding(content), "replace"))

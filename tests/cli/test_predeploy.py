@@ -47,10 +47,11 @@ def test_a_new_project_pins_the_installed_versions_and_is_ready(cli):
     assert (code, result["errors"], result["warnings"]) == (0, [], [])
 
 
-def test_old_pins_are_reported_and_a_refresh_keeps_the_users_own_lines(cli):
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\r"), ("utf-16", "\r\n")])
+def test_old_pins_are_reported_and_a_refresh_keeps_the_users_own_lines(cli, encoding, newline):
     cli("init")
     own = f"# ours\ngrpcio<9\nelsewhere==1\nclick==1; os_name == 'nt'\n{PYDANTIC}  # why\n"
-    Path("constraints.txt").write_text(own.replace(PYDANTIC, "pydantic==1.0"))
+    Path("constraints.txt").write_text(own.replace(PYDANTIC, "pydantic==1.0"), encoding, newline=newline)
     older, unpinned = cli("topology", "--predeploy")[1]["warnings"][:2]
     assert ("pydantic 1.0 (installed: " in older, "no version for azure-functions-runtime" in unpinned) == (True, True)
     assert cli("init", "--refresh")[1]["written"] == ["constraints.txt"]
