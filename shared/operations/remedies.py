@@ -84,7 +84,8 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
     if declared.consumer.name != message.consumer:
         options += ["--to", declared.consumer.name]
     alike = ["--consumer", message.consumer, "--reason", message.reason]
-    if message.reason == Reason.FAILED and (cause := message.description.partition(";")[0][:_MAX_CAUSE].strip()):
+    exception, end, _ = message.description.partition(";")  # Without the `;`, line 1 would also select line 12.
+    if message.reason == Reason.FAILED and (cause := (exception + end)[:_MAX_CAUSE].strip()):
         alike += ["--cause", cause]
     selected: Sequence[str] = alike if message.reason in _IN_BULK and not message.gap else [message.name]
     if message.gap:

@@ -163,9 +163,6 @@ async def _message_groups(services: Services, failed: _Failed) -> list[Group]:
             description = f"Other causes, such as: {description}"
         elif len(common[first.consumer, first.reason]) > 1:
             selector = shared_text(members)
-        if selector and first.reason == Reason.FAILED and "--reason" in step.arguments:
-            at = step.arguments.index("--reason")
-            step = replace(step, arguments=(*step.arguments[:at], "--cause", selector, *step.arguments[at:]))
         summary = first.consumer, first.reason, len(members), first.since, description
         return Group(source.command, *summary, step, first.message_id or "", selector=selector)
 

@@ -214,7 +214,7 @@ async def test_show_leads_with_the_cause_and_says_where_the_exception_is(hotel):
         "search for message id m",
         "IDEMPOTENCY_LOG_TRACEBACKS",
         TRACE_ID,
-        "--cause 'KeyError in f, line 3'",
+        "--cause 'KeyError in f, line 3;'",
     ):
         assert expected in out
 
