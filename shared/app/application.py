@@ -99,7 +99,7 @@ class _Registry(ConsumerApi):
 
     def _validate_type(self, func: Any) -> FunctionBuilder:
         """Refuse a consumer's handler. Every decorator of the SDK passes its function through this method."""
-        for consumer in self.declarations.consumers.values():
+        for consumer in self.declarations.handlers:
             if consumer.handler is func:
                 raise DeclarationError(f"{consumer.function_name}: {SDK_DECORATOR}")
         return DecoratorApi._validate_type(cast(DecoratorApi, self), func)

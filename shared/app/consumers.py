@@ -23,6 +23,7 @@ from ..idempotency import (
     LatestStateConsumer,
     Line,
     Malformed,
+    NoStableKey,
     Occurrence,
     RetentionWindow,
     Versions,
@@ -47,6 +48,7 @@ from .options import Selector
 from .parsing import body_parser, describe, json_body, key_parser
 from .producers import consumer_values, transport_values
 from .renaming import renaming
+from .routing import routed
 from .topology import Queue, Subscription, Topology
 
 type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
@@ -90,6 +92,9 @@ class ConsumerFactory:
 
     def consumer(self, declaration: ConsumerDeclaration) -> Consumer:
         """Build the consumer. Raises `ValueError` for options that cannot be combined."""
+        return routed(declaration, [self._for_handler(each) for each in declaration.handlers], self.topology)
+
+    def _for_handler(self, declaration: ConsumerDeclaration) -> Consumer:
         options = declaration.options
         for problem in declaration.likely_mistakes:
             self._report(declaration, problem)
@@ -136,6 +141,10 @@ class ConsumerFactory:
         """Wrap a consumer in the adapter for its trigger, such as `QueueConsumer` for a queue."""
         source, telemetry = declaration.source, self.telemetry
         session = self._session_entity(declaration)
+        of_handlers = [transport_values(each, self.scope) for each in declaration.handlers]
+        # An array of events has no type of its own, except for the subject by which a subscription selects it.
+        by_event_type = declaration.subjects and "subject_from" not in declaration.options
+        needs_events = by_event_type and declaration.trigger is not Trigger.SUBSCRIPTION
         values = {
             "consumer": consumer,
             "parking": self.parking,
@@ -143,7 +152,9 @@ class ConsumerFactory:
             "respond": functools.partial(Answer, declaration.options.get("status", 200)),
             "allowed_origins": (_EVENT_GRID,),
             **declaration.options,
-            **transport_values(declaration, self.scope),
+            **of_handlers[0],
+            "headers": list(dict.fromkeys(name for each in of_handlers for name in each["headers"])),
+            "split_event_grid": bool(needs_events) or any(each["split_event_grid"] for each in of_handlers),
         }
         match declaration.trigger:
             case Trigger.QUEUE:
@@ -297,8 +308,17 @@ def _levels(partition: Any) -> Sequence[Any]:
 
 
 def _partition(select: Callable[[Selector], _Select], given: Selector | tuple[Selector, ...]) -> _Select:
-    levels = [select(each) for each in _levels(given)]
+    levels = [_required(each, select(each)) if isinstance(each, str) else select(each) for each in _levels(given)]
     return levels[0] if len(levels) == 1 else lambda delivery: tuple(level(delivery) for level in levels)
+
+
+def _required(field: str, read: _Select) -> _Select:
+    def select(delivery: Delivery) -> object:
+        if (value := read(delivery)) is None:
+            raise NoStableKey(f"The message has no partition, because {field!r} is missing or null.")
+        return value
+
+    return select
 
 
 def _fields(cls: Any) -> set[str]:

@@ -15,13 +15,13 @@ from aiohttp import web
 
 from ..operations import originals, outbox, status, traffic
 from ..operations.audit import find_actions
+from ..operations.causes import where_to_look
 from ..operations.duplicates import duplicates
 from ..operations.errors import Gaps, InvalidRequest
-from ..operations.failed_messages import FailedMessage, open_by_name
+from ..operations.failed_messages import FailedMessage, displayed, open_by_name
 from ..operations.history import UNKNOWN, History, history
 from ..operations.remedies import next_step
 from ..operations.services import Services
-from ..operations.text import moment
 from .chart import Chart
 from .diagram import Diagram
 from .forms import EditableBody, filters_of, matching
@@ -74,14 +74,14 @@ class Pages:
 
     async def _overview(self, request: web.Request) -> web.Response:
         services, gaps, now = self._services, Gaps(), datetime.now(UTC)
-        groups, consumers, unsent, shares = await asyncio.gather(
-            gaps.collect(status.status(services, gaps)),
+        found, consumers, unsent, shares = await asyncio.gather(
+            status.report(services, gaps),
             traffic.traffic(services, now, gaps),
             gaps.collect(asyncio.gather(outbox.oldest_unsent(services))),
             duplicates(services),
         )
         counts = Counter[str]()
-        for group in groups:
+        for group in chain(found.groups, *(each.related for each in found.groups)):
             counts[group.command] += group.count
         # Each consumer's data may begin at a different time. Chart only the period for which all of them have data.
         since = max((each.since for each in consumers if each.since), default=None)
@@ -89,7 +89,8 @@ class Pages:
         values = {
             "gaps": gaps,
             "complete": not gaps.errors,
-            "page": Page.of(groups, request),
+            "page": Page.of(found.groups, request),
+            "unknown": found.unknown,
             "counts": counts,
             "traffic": consumers,
             "chart": since and Chart.of(chain(*times.values()), since, now),
@@ -122,12 +123,18 @@ class Pages:
         asked = {**draft, **request.query}
         opened = await open_by_name(source, str(asked.get("name", "")))
         message, delivery = opened.failed, opened.delivery
-        details = opened.details() | {"since": f"{moment(message.since)} UTC"}
+        details = displayed(message, opened.details())
         values = {
             "message": message,
             "step": None if message.state else await next_step(self._services, source, message),
             "details": {name: value for name, value in details.items() if name not in _SHOWN_ELSEWHERE},
-            "headers": [*delivery.properties.items(), *delivery.headers.items(), *delivery.system_properties.items()],
+            "places": where_to_look(self._services.target, message.reason, delivery),
+            "headers": [
+                *delivery.properties.items(),
+                *delivery.headers.items(),
+                *delivery.system_properties.items(),
+                *delivery.attributes.items(),
+            ],
             "show_headers": bool(asked.get("headers")),
             "body": EditableBody.of(delivery.body) if "body" in asked else None,
             "consumers": sorted(self._services.consumers),

@@ -61,7 +61,7 @@ from .identity.fields import Ignore, Include
 from .identity.fingerprint import Fingerprint, Form
 from .identity.keys import DeduplicationKey, KeyPart
 from .identity.occurrence import Occurrence
-from .identity.selectors import ApplicationProperty, BodyField, Header, SystemProperty
+from .identity.selectors import ApplicationProperty, BodyField, EventAttribute, Header, SystemProperty
 from .markers.cache import CompletedMarkers
 from .markers.claims import StepState
 from .markers.marker import Marker
@@ -75,7 +75,7 @@ from .ordering.versions import Versions
 from .outbox.messages import Destination, DestinationKind, OutboxMessage, WhenRefused
 from .outbox.origin import Origin, downstream_headers
 from .outbox.stored_messages import Outgoing, Unsent
-from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected, Stale
+from .outcome import Busy, Duplicate, Ignored, Json, Outcome, Processed, Rejected, Stale
 from .retries.policy import Holding
 from .store import (
     Body,
@@ -125,6 +125,7 @@ __all__ = [
     "EffectDone",
     "EntityAsMarker",
     "Event",
+    "EventAttribute",
     "Failed",
     "Fingerprint",
     "FingerprintMismatch",
@@ -138,6 +139,7 @@ __all__ = [
     "IdempotentConsumer",
     "IdentityMismatch",
     "Ignore",
+    "Ignored",
     "InboxMarker",
     "Include",
     "IndexedStore",

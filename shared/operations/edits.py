@@ -4,15 +4,17 @@ import difflib
 import hashlib
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ..app import Declared
 from ..idempotency import Delivery, IdempotentConsumer, Property
+from ..idempotency.markers.marker import Marker
 from ..transports.cloud_events import deliveries_in, in_binary
 from ..transports.resubmission import LEGACY
 from .errors import InvalidRequest
-from .identification import deliveries_of, reads_of, trusts_original_id
+from .identification import deliveries_of, key_of, marker_id_of, partition_of, reads_of, trusts_original_id
 
 _MAX_DIFF_LINES = 5_000
 """The maximum number of lines to compare from each message body, because computing a diff takes quadratic time."""
@@ -80,6 +82,21 @@ class Edit:
         return replace(message, message_id=self.new_id, position_enqueued_at=None)
 
 
+async def processed_before_edit(declared: Declared, original: Delivery) -> Marker | None:
+    """Return the marker that the message has under its unedited key, if any. Raises `TransientFailure`."""
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer):
+        return None
+    for delivery in deliveries_of(declared, original):
+        key, id = key_of(consumer, delivery), marker_id_of(consumer, delivery)
+        partition = partition_of(consumer, delivery)
+        document = await consumer.store.read(partition, id) if partition and id else None
+        with suppress(KeyError, TypeError, ValueError):
+            if document and key and (marker := Marker.from_json(document.whole["marker"])).key == key.digest:
+                return marker
+    return None
+
+
 def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:
     """Return the options of the `resubmit` command that would change this message's deduplication key."""
     consumer = declared.consumer
@@ -98,7 +115,7 @@ def options_for(declared: Declared, message: Delivery, function: Callable[[Deliv
     reads = reads_of(function, deliveries[0] if deliveries else message)
     in_envelope = [each.body for each in deliveries] != [message.body]
     options: list[str] = []
-    if "body" in reads.fields or (in_envelope and reads.fields & {"message_id", "meaning", "subject"}):
+    if "body" in reads.fields or (in_envelope and reads.fields & {"message_id", "meaning", "subject", "attributes"}):
         options += ["--body", "FILE"]
     if "message_id" in reads.fields and not in_envelope:
         options += ["--new-id", "ID"]

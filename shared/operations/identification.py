@@ -46,9 +46,9 @@ def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
     """
     if isinstance(declared, WebhookConsumer):
         return parked_deliveries(declared, message)
-    if entity_of(declared):
-        consumer = declared.consumer
-        deliveries = deliveries_in(as_broker_message(message), consumer.max_body_bytes)
+    if isinstance(declared, QueueConsumer | SubscriptionConsumer | StreamConsumer):
+        consumer, split = declared.consumer, declared.split_event_grid
+        deliveries = deliveries_in(as_broker_message(message), consumer.max_body_bytes, split_event_grid=split)
         return tuple(identified(each, consumer.name, trusts_original_id(declared)) for each in deliveries)
     return (message,)
 
@@ -75,7 +75,7 @@ def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str |
     """
     with suppress(Exception):
         if key := key_of(consumer, delivery):
-            return consumer.placement.marker_id(delivery, key)
+            return consumer.for_delivery(delivery).placement.marker_id(delivery, key)
     return None
 
 
@@ -93,7 +93,7 @@ def aliases_of(declared: Declared | None, message: Delivery) -> frozenset[str]:
 
 def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
     """Return the ids, keys and partition key values by which the `explain` command finds a failed message."""
-    terms = {message.message_id, message.session_id, message.partition_key}
+    terms = {message.message_id, message.session_id, message.partition_key, message.correlation_id}
     for delivery in deliveries_of(declared, message) if declared else ():
         consumer, partition = declared and declared.consumer, None
         if isinstance(consumer, IdempotentConsumer):

@@ -12,14 +12,26 @@ from azure.core.exceptions import ResourceModifiedError, ResourceNotFoundError
 from azure.data.tables import TableEntity, UpdateMode
 
 from ..idempotency import Delivery, Property
+from ..idempotency.identity.delivery import Attributes
 from ..transports.parking import Kept, Position
 from .storage_account import Clients
 
 _SUMMARY_COLUMNS = (
     *("PartitionKey", "RowKey", "Consumer", "Reason", "Description", "Hub", "Partition", "SequenceNumber", "Part"),
-    *("MessageId", "BodyBytes", "State", "Timestamp"),
+    *("MessageId", "BodyBytes", "State", "ParkedAt", "Timestamp"),
 )
 """The columns to read when listing events. The body is left out; `ParkedRows.opened` fetches it."""
+BUSY_RETRIES: Mapping[str, Any] = {
+    "retry_total": 5,
+    "retry_status": 5,
+    "retry_connect": 1,
+    "retry_read": 1,
+    "retry_backoff_factor": 0.2,
+}
+"""The SDK options that repeat an operator's read of a throttled or busy table five times, over about six seconds.
+
+A scan repeats only the page that failed.
+"""
 
 
 class ParkedRows:
@@ -34,14 +46,14 @@ class ParkedRows:
     async def all(self) -> AsyncIterator[Kept]:
         """Yield all rows, ordered by consumer and stream position. Yields nothing if the table does not exist yet."""
         try:
-            async for entity in self._clients.table.list_entities(select=list(_SUMMARY_COLUMNS)):
+            async for entity in self._clients.table.list_entities(select=list(_SUMMARY_COLUMNS), **BUSY_RETRIES):
                 yield _kept(entity)
         except ResourceNotFoundError:
             return
 
     async def opened(self, kept: Kept) -> Delivery:
         """Load the body and properties of a saved event, and return them as the `Delivery` that was rejected."""
-        entity = await self._clients.table.get_entity(*kept.place)
+        entity = await self._clients.table.get_entity(*kept.place, **BUSY_RETRIES)
         message = entity["Message"] if "Message" in entity else await self._blob(entity["MessageBlob"])
         body = entity["Body"] if "Body" in entity else await self._blob(entity["BodyBlob"])
         fields, position = json.loads(message), kept.position
@@ -53,9 +65,11 @@ class ParkedRows:
     async def mark(self, kept: Kept, state: str) -> bool:
         """Set the row's `State`. Return False, without writing, if the row has changed since it was read."""
         partition_key, row_key = kept.place
+        # Until now the row's timestamp was the time of parking, and this write replaces it.
+        parked_at = {"ParkedAt": kept.parked_at.isoformat()} if kept.parked_at else {}
         try:
             await self._clients.table.update_entity(
-                {"PartitionKey": partition_key, "RowKey": row_key, "State": state},
+                {"PartitionKey": partition_key, "RowKey": row_key, "State": state, **parked_at},
                 UpdateMode.MERGE,
                 etag=kept.version,
                 match_condition=MatchConditions.IfNotModified,
@@ -71,6 +85,7 @@ class ParkedRows:
 
 def _kept(entity: TableEntity) -> Kept:
     changed_at: datetime = entity.metadata["timestamp"]  # type: ignore[assignment]  # always set by a read
+    parked_at = None if entity.get("State") else changed_at
     return Kept(
         place=(entity["PartitionKey"], entity["RowKey"]),
         version=entity.metadata["etag"] or "",
@@ -87,6 +102,7 @@ def _kept(entity: TableEntity) -> Kept:
         body_bytes=entity["BodyBytes"],
         changed_at=changed_at,
         state=entity.get("State"),
+        parked_at=datetime.fromisoformat(entity["ParkedAt"]) if entity.get("ParkedAt") else parked_at,
     )
 
 
@@ -106,6 +122,7 @@ def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
         system_properties=_properties(message.get("systemProperties", {})),
         headers=message.get("headers", {}),
         query={name: tuple(values) for name, values in message.get("query", {}).items()},
+        attributes=Attributes(message.get("attributes", {})),
         content_type=message["contentType"],
         meaning=tuple(message.get("meaning", ())),
         subject=message["subject"],

@@ -26,7 +26,7 @@ from shared.operations.remedies import REMEDIES
 from shared.operations.services import Services
 from shared.operations.target import Target
 from tests.hotel import app, booking
-from tests.terminal import Terminal, side_by_side
+from tests.terminal import Terminal, side_by_side, with_reason
 
 CONSUMERS = declarations_of(app).consumers
 EXPIRED, EXHAUSTED = "TTLExpiredException", "MaxDeliveryCountExceeded"
@@ -142,7 +142,7 @@ class Incident:
         (file := self.folder / room).write_bytes(booking(room))
         values = {"FILE": str(file), "ID": f"{room}-new", "KEY": room, "RESULT": '{"chargeId": "ch-1"}'}
         _, *words = shlex.split(group["next_step"]["command"])
-        return tuple(values.get(word, word) for word in words)
+        return tuple(values.get(word, word).replace("=VALUE", f"={room}") for word in with_reason(words))
 
     async def follow(self, groups):
         """Run the commands that `status` suggests. Consumers are handled in parallel, each one's commands in order.
@@ -189,7 +189,8 @@ async def incident(tmp_path):
 async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident):
     cases = [(consumer, fault) for consumer, faults in FAULTS.items() for fault in faults]
     groups = await incident.status()
-    listed = {(group["owner"], group["reason"]) for group in groups if group["command"] in ("dead-letters", "parked")}
+    every = [each for group in groups for each in (group, *group["related"])]
+    listed = {(group["owner"], group["reason"]) for group in every if group["command"] in ("dead-letters", "parked")}
     assert listed == {(consumer, REASONS.get(fault, fault)) for consumer, fault in cases if consumer not in NO_MESSAGE}
     assert {group["owner"] for group in groups if group["command"] == "effects"} >= NO_MESSAGE
     # Simulate the manual steps that `status` asks for ("Remove the cause", "Fix the code"): the test app stops failing

@@ -6,7 +6,7 @@ from itertools import chain
 from pathlib import Path
 
 from ..services import Services
-from . import database, event_hubs, guarantees, retries, service_bus
+from . import app, database, event_hubs, guarantees, retries, service_bus
 from .checks import Finding, run_check
 
 
@@ -18,14 +18,17 @@ async def run_checks(
     `folder` contains the app's host.json.
     """
     checks = chain(
+        app.checks(services, folder),
         database.checks(services),
         service_bus.checks(services),
         retries.checks(services, folder),
         event_hubs.checks(services),
         guarantees.checks(services),
     )
-    async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(run_check(services, check)) for check in checks]
+    tasks = [asyncio.create_task(run_check(services, check)) for check in checks]
+    try:
         for task in tasks:
             report(await task)
+    finally:  # A task group would wrap the error of a closed pipe, as in `doctor | head`, and print a traceback.
+        await asyncio.gather(*tasks, return_exceptions=True)
     return [task.result() for task in tasks]

@@ -18,6 +18,7 @@ from ...idempotency import (
     Delivery,
     DeliveryEnded,
     IdempotentConsumer,
+    Ignored,
     LatestStateConsumer,
     Outcome,
     Reason,
@@ -143,7 +144,8 @@ class Replay:
 
         # Do not retry after an unexpected exception. The consumer normally retries in process to avoid using up the
         # broker's maximum delivery count, but a message from a file has no delivery count.
-        observed = replace(consumer, hook=hook, holding=replace(consumer.holding, seconds=0))
+        routing = consumer.routing and consumer.routing.for_files()
+        observed = replace(consumer, hook=hook, holding=replace(consumer.holding, seconds=0), routing=routing)
 
         try:
             outcomes = await observed.consume_all(deliveries, patience=_RETRY_BUDGET)
@@ -175,7 +177,7 @@ class Replay:
                 return str(reason), cause
             case Busy(description=cause):
                 return "Busy", cause
-            case Stale() if self.dry_run:
+            case Stale() if self.dry_run and not isinstance(end, Ignored):
                 return "Missing", "Not previously processed."
             case Exception():
                 return ("Unfinished", str(end)) if isinstance(end, TransientFailure) else ("Failed", raised(end))
@@ -208,5 +210,5 @@ def _take(records: Iterator[Record], count: int) -> tuple[list[Record], Damaged 
 
 
 def _size(delivery: Delivery) -> int:
-    properties = chain(*delivery.properties.items(), *delivery.system_properties.items())
+    properties = chain(*delivery.properties.items(), *delivery.system_properties.items(), *delivery.attributes.items())
     return len(delivery.body) + sum(map(sys.getsizeof, properties))
