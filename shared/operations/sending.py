@@ -120,14 +120,15 @@ def _destination(
 
 
 def _declared_name(runtime: Runtime, entity: str) -> str:
-    """Accept the value of a name such as `%OrdersQueue%` in place of that name."""
+    """Accept the value of a name such as `%OrdersQueue%`, or the name of a function that reads the entity."""
     topology = runtime.topology
     names = (*topology.queues, *topology.topics, *topology.event_hubs)
     for name in () if entity in names else names:
         with suppress(TransientFailure):
             if runtime.clients.resolve(name) == entity:
                 return name
-    return entity
+    readers = {each.function_name: each.source for each in runtime.declarations.consumers.values()}
+    return readers[entity] if entity not in names and readers.get(entity) in names else entity
 
 
 def _copy_of(message: Outgoing, bypass_detection: bool) -> Outgoing:

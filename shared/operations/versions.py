@@ -18,6 +18,7 @@ _PIN = re.compile(r"(?m)^([A-Za-z0-9][\w.-]*)==([\w.!+]+)(?=[ \t]*(?:#|$))")
 _REQUIREMENT = re.compile(
     r"(?im)^[ \t]*(?:idempotent[-_.]consumers\s*(?:\[.*?\])?\s*@\s*(\S+)|([^#\n]*idempotent_consumers-\S+\.whl))"
 )
+_PROVIDED = re.compile(r"(?im)^[ \t]*(?:-r|--requirement|-e|[^#\n]*idempotent[-_.]consumers|[./])")
 
 
 def installed_versions() -> dict[str, str]:
@@ -70,8 +71,12 @@ def library_problem(folder: Path) -> str | None:
 
     Builds can share a version number, so a local wheel or folder is compared by its code, and a URL by pip's record.
     """
-    if not (found := _REQUIREMENT.search(read_text(folder / "requirements.txt"))):
-        return None  # A fork of the sample contains the library, and Azure builds nothing else from a name.
+    requirements = read_text(folder / "requirements.txt")
+    if not (found := _REQUIREMENT.search(requirements)):
+        # A fork of the sample contains the library. A private index or an included file may also provide it.
+        if (folder / "shared/idempotency").is_dir() or _PROVIDED.search(requirements):
+            return None
+        return f"requirements.txt does not list {DISTRIBUTION}. Add the line that `idempotent-consumers init` prints."
     source = found[1] or (folder / found[2].strip()).resolve().as_uri()
     path = local_path(source) if source.startswith("file:") else None
     try:

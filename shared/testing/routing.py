@@ -14,6 +14,8 @@ from ..transports.timer import Every, due_in
 from .messages import Input, Message, Request, Tick, encode
 from .route_constraints import satisfies
 
+_USE_CALL = "For a function with @app.once, use Harness.call(function, ...)."
+
 
 @dataclass(frozen=True, slots=True)
 class Target:
@@ -67,6 +69,7 @@ class Router:
     def __init__(self, declarations: Declarations) -> None:
         self._targets = list(_targets(declarations))
         self._receivers = [each for each in self._targets if each.trigger in SOURCE_KINDS]
+        self._has_once = bool(declarations.once)
         self._numbers = itertools.count(1)
 
     def address(self, sent: Input, now: datetime) -> Sequence[Envelope]:
@@ -99,6 +102,9 @@ class Router:
             if name in each.old_names:
                 raise LookupError(f"{name!r} was renamed, and nothing reads it any more. Send to {each.source!r}.")
         if not targets:
+            if self._has_once:
+                sources = sorted({each.source for each in self._receivers})
+                raise LookupError(f"No consumer reads {name!r}; consumers read {sources}. {_USE_CALL}")
             known("consumer of the queue, topic or event hub", name, {each.source for each in self._receivers})
         body, content_type = encode(message.body)
         id = f"generated-{number}" if message.message_id is None else message.message_id
@@ -131,7 +137,8 @@ class Router:
                 full = url._replace(scheme="http", netloc="localhost", path=f"/api/{path}").geturl()
                 return Envelope(target, Request(method, full, body, headers=headers), now, route_params=params)
         declared = [f"{method} {each.source}" for each in self._targets for method in each.methods]
-        raise LookupError(f"The app has no route for {method} {url.path}. It declares: {declared}.")
+        advice = f" {_USE_CALL}" if self._has_once else ""
+        raise LookupError(f"The app has no route for {method} {url.path}. It declares: {declared}.{advice}")
 
 
 def known(kind: str, name: str, names: Collection[str]) -> str:

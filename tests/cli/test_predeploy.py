@@ -72,6 +72,8 @@ def test_a_project_without_templates_deploys_only_the_installed_build(cli):
     Path("vendor", WHEEL).write_text("no archive")
     result = cli("topology", "--predeploy")[1]
     assert ("ignores constraints.txt" in result["warnings"][0], "damaged" in result["errors"][0]) == (True, True)
+    Path("requirements.txt").write_text("azure-functions\n# idempotent-consumers\n")
+    assert "does not list idempotent-consumers" in cli("topology", "--predeploy")[1]["errors"][0]
 
 
 @pytest.mark.parametrize(

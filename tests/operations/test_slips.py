@@ -69,3 +69,9 @@ async def test_an_id_that_starts_with_a_hyphen_can_be_explained(hotel, tmp_path)
     explained = await run(*shlex.split(sent.out.splitlines()[-1])[2:])
     assert (explained.code, "processed" in explained.out) == (0, True)
     assert "after `--`" in (await hotel.cli("explain", "-x7")).err
+
+
+async def test_send_takes_the_name_of_a_consumers_function(hotel, tmp_path):
+    (file := tmp_path / "booking.json").write_text("{}")
+    assert (await hotel.cli("send", "billing", file)).code == 0
+    assert hotel.bus.statistics()["topics"]["news"]["subscriptions"]["billing"]["active"] == 1
