@@ -27,6 +27,10 @@ _BROKER_TRIGGERS = ("queueTrigger", "serviceBusTrigger", "eventHubTrigger")
 _logger = logging.getLogger("idempotency.once")
 
 
+class ServerError(Exception):
+    """Stands for a 5xx response in telemetry. It is never raised."""
+
+
 class Protected:
     """A `once` function. `wrapper` takes the function's place, with the same signature and kind."""
 
@@ -107,7 +111,8 @@ class _Call:
         values = {name: each.get() for name, each in self._outputs.items()}
         for response in (result, *values.values()) if self._is_http else ():
             if isinstance(response, func.HttpResponse) and response.status_code >= HTTPStatus.BAD_REQUEST:
-                return self.run.free(Refused(f"The function responded with status {response.status_code}."))
+                kind = ServerError if response.status_code >= HTTPStatus.INTERNAL_SERVER_ERROR else Refused
+                return self.run.free(kind(f"The function responded with status {response.status_code}."))
         if self._declaration.outputs == "skip":
             values = {name: value for name, value in values.items() if isinstance(value, func.HttpResponse)}
             if "$return" in self._protected.bindings and not self._is_http:

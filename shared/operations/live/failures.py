@@ -132,7 +132,7 @@ def _is_open(failure: Failure, source: Source, cleared_until: datetime, now: dat
             return False
     if source.kind is Kind.TIMER:
         return True
-    if source.kind is Kind.HTTP and latest.error == "Refused":  # A `once` function has responded with an error status.
+    if source.kind is Kind.HTTP and latest.error == "Refused":  # A `once` function has responded with a 4xx status.
         return False
     return latest.last >= max(cleared_until, now - RECENT)
 

@@ -262,6 +262,16 @@ async def test_an_http_client_gets_the_first_successful_response_or_an_error():
     assert harness.rejected() == []
 
 
+@pytest.mark.parametrize(("status", "error"), [(404, "Refused"), (500, "ServerError")])
+async def test_telemetry_tells_a_server_error_from_a_refusal(status, error):
+    app, events = IdempotentApp(), []
+    work = app.once("work", identity=lambda _: "k")(lambda req: func.HttpResponse(status_code=status))
+    harness = Harness(app)
+    harness._sandbox.once.runtime._hook = events.append
+    await harness.call(work, func.HttpRequest("POST", "/", body=b""))
+    assert type(events[-1].error).__name__ == error
+
+
 async def test_a_request_for_another_resource_is_not_a_copy():
     app = IdempotentApp()
     work = app.once("work", identity=lambda _: "k", fingerprint=lambda it: it.get_body())(
