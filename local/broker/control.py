@@ -15,7 +15,7 @@ ENDPOINTS = {
     "GET /ready": "answers once the broker does, with its port",
     "GET /statistics": "what happened so far, by kind and name of the entities",
     "POST /clock": '{"advance": seconds}: locks, windows and times to live run ahead; time never goes back',
-    "POST /topology": "a topology document: its new entities are added, existing ones keep their settings",
+    "POST /topology": "a topology document: new entities are added and rules are applied; other settings stay",
     "POST /connections/drop": "no body: every connection is cut",
     "POST /connections/refuse": '{"refuse": true}: every connection is cut, and new ones too, until false is sent',
 }
@@ -40,7 +40,7 @@ class Controlled(Protocol):
         """What happened so far, by kind and name of the entities."""
 
     def extend(self, topology: Mapping[str, Any]) -> list[str]:
-        """Add the topology's new entities. Returns the existing ones whose settings differ; they are not changed."""
+        """Add new entities and apply changed rules. Returns the entities whose other settings differ, which stay."""
 
     def drop_connections(self) -> int:
         """Cut every AMQP connection. Returns how many there were."""

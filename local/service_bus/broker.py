@@ -34,12 +34,12 @@ class Broker:
 
     @property
     def topology(self) -> Topology:
-        """The entities and the settings that they were created with."""
+        """The entities and the settings that they were created with, and the rules that were last applied."""
         queues = {name: queue.settings for name, queue in self._queues.items()}
         return Topology(queues, {name: topic.settings for name, topic in self._topics.items()})
 
     def extend(self, topology: Mapping[str, Any]) -> list[str]:
-        """Add the topology's new entities. Returns the existing ones whose settings differ; they are not changed."""
+        """Add new entities and apply changed rules. Returns the entities whose other settings differ, which stay."""
         wanted = parse_topology(topology)
         self._create(wanted)
         existing = {**self.topology.queues, **self.topology.topics}
@@ -75,6 +75,7 @@ class Broker:
                 self._nodes[name.lower()] = Node(scheduling_operations(self._topics[name]))
             if name in self._topics:
                 self._topics[name].subscribe(topic.subscriptions)
+                self._topics[name].apply_rules(topic.subscriptions)
                 for subscription in self._topics[name].subscriptions.values():
                     if subscription.queue.settings.name.lower() not in self._nodes:
                         self._add(subscription.queue, subscription.rules)

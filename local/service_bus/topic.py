@@ -10,7 +10,7 @@ from typing import Any
 
 from ..broker import Clock
 from .entrance import Entrance
-from .filters import MessageProperties, Rules
+from .filters import MessageProperties, Rule, Rules
 from .queue import Queue
 from .statistics import Counts
 from .stored import StoredMessage, Submission
@@ -43,6 +43,22 @@ class Topic:
         for name, each in subscriptions.items():
             if name not in self.subscriptions:
                 self.subscriptions[name] = Subscription(each, self._clock, self.catch_up)
+
+    def apply_rules(self, subscriptions: Mapping[str, SubscriptionSettings]) -> None:
+        """Give existing subscriptions these rules. Their messages stay, and so do other rules that clients added."""
+        self.catch_up()  # A scheduled message that is already due meets the old rules.
+        for name, wanted in subscriptions.items():
+            before, rules = self.settings.subscriptions[name], self.subscriptions[name].rules
+            if before.filters == wanted.filters:
+                continue
+            declared = {each.lower() for each in (*before.filters, *wanted.filters)}
+            for rule in rules.all():
+                if rule.name.lower() in declared:
+                    rules.remove(rule.name)
+            for rule_name, each in wanted.filters.items():
+                rules.add(Rule(rule_name, each))
+            changed = {name: replace(before, filters=wanted.filters)}
+            self.settings = replace(self.settings, subscriptions={**self.settings.subscriptions, **changed})
 
     def send(self, submissions: Sequence[Submission]) -> list[int]:
         """Take messages in, all of them. Returns their sequence numbers; a duplicate gets one, and is dropped."""

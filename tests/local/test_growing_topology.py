@@ -1,6 +1,6 @@
 """Entities are added to running stand-ins without losing what the existing ones hold."""
 
-from azure.servicebus import ServiceBusMessage
+from azure.servicebus import ServiceBusMessage, ServiceBusSubQueue
 from azure.servicebus.aio import ServiceBusClient
 
 from local.event_hubs import EventHubs
@@ -29,3 +29,29 @@ async def test_hubs_and_consumer_groups_are_added_and_a_changed_partition_count_
         assert broker.extend({"eventHubs": {"readings": hub | {"consumerGroups": ["audit"]}, "alarms": hub}}) == []
         assert list(broker.statistics()["hubs"]) == ["readings", "alarms"]
         assert broker.extend({"eventHubs": {"alarms": hub | {"partitionCount": 4}}}) == ["alarms"]
+
+
+async def test_changed_rules_apply_and_dead_letters_stay():
+    def diary(rules, **settings):
+        return {"topics": {"events": {"subscriptions": {"diary": {"rules": rules, **settings}}}}}
+
+    def labels(**by_name):
+        return {name: {"correlationFilter": {"label": each}} for name, each in by_name.items()}
+
+    changed = labels(KEPT="a", edited="c") | {"added": {"sqlExpression": "sys.Label = 'e'"}}
+    async with (
+        ServiceBus.serving(diary(labels(kept="a", edited="b", removed="d"))) as broker,
+        ServiceBusClient.from_connection_string(broker.connection_string) as client,
+        client.get_topic_sender("events") as sender,
+        client.get_subscription_receiver("events", "diary") as receiver,
+        client.get_subscription_receiver("events", "diary", sub_queue=ServiceBusSubQueue.DEAD_LETTER) as dead,
+    ):
+        await sender.send_messages(ServiceBusMessage("failed", subject="a"))
+        await receiver.dead_letter_message(*await receiver.receive_messages(max_wait_time=30))
+
+        assert broker.extend(diary(changed)) == []
+
+        await sender.send_messages([ServiceBusMessage(each, subject=each) for each in "abcde"])
+        assert [str(each) for each in await receiver.peek_messages(9, sequence_number=1)] == ["a", "c", "e"]
+        assert [str(each) for each in await dead.peek_messages(9)] == ["failed"]
+        assert broker.extend(diary(changed, maxDeliveryCount=3)) == ["events"]

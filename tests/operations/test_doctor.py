@@ -142,6 +142,31 @@ async def test_a_differing_subscription_rule_is_reported(rule) -> None:
     assert (line[:3], ", not all messages. " in line) == ("BAD", True)
 
 
+@pytest.mark.parametrize(
+    ("deployed", "start"),
+    [
+        ("a", "Add the declared rule for 'b' by provisioning"),
+        ("c", "Add the declared rule for 'a', 'b' by provisioning"),
+        ("abc", "They select"),
+        ("", "They select all messages"),
+    ],
+)
+async def test_a_subject_without_a_deployed_rule_leads_to_provisioning(deployed, start) -> None:
+    def topology(subjects):
+        rules = {each: {"correlationFilter": {"label": each}} for each in subjects}
+        return {"topics": {"news": {"subscriptions": {"billing": {"rules": rules}}}}}
+
+    async with ServiceBus.serving(topology(deployed)) as bus:
+        services = Services.of(app_on(topology("ab")), Target("none", {}))
+        namespace = SimpleNamespace(administration=lambda: administration(KeyedNamespace(bus.connection_string)))
+        services.runtime.clients.brokers.service_bus = lambda: namespace
+        [line] = await lines(service_bus, services, "rules")
+        assert line.startswith(f"BAD  rules of subscription news/billing match the topology: {start}")
+
+        assert bus.extend(topology("ab")) == []
+        assert [each[:2] for each in await lines(service_bus, services, "rules")] == ["ok"]
+
+
 JUST_NOW, LONG_AGO = timedelta(), timedelta(hours=2)
 
 

@@ -128,7 +128,19 @@ async def _check_rules(services: Services, topic: str, subscription: str, rules:
     wanted = TypeAdapter(list[Rule]).dump_python(list(rules.values()), by_alias=True, exclude_none=True)
     if (had := _selection(list(found.values()))) != (described := _selection(wanted or [_EVERY_MESSAGE])):
         entry = {"rules": found or {"$Default": _NO_MESSAGE}}
-        raise CheckFailed(f"They select {had}, not {described}{_how_to_describe(entry)}")
+        advice = _how_to_add(wanted, list(found.values()))
+        raise CheckFailed(f"{advice}They select {had}, not {described}{_how_to_describe(entry)}")
+
+
+def _how_to_add(wanted: list[Any], found: list[Any]) -> str:
+    """Name the subjects whose rules are not deployed, because their messages are lost in the meantime."""
+    labels = [rule.get("correlationFilter", {}).get("label") for rule in wanted if rule not in found]
+    if _EVERY_MESSAGE in found or not (subjects := [each for each in dict.fromkeys(labels) if each]):
+        return ""
+    return (
+        f"Add the declared rule for {', '.join(map(repr, subjects))} by provisioning the infrastructure. "
+        "Until the rules select a message, the subscription never receives it. "
+    )
 
 
 def _described_rule(rule: RuleProperties) -> dict[str, Any]:
