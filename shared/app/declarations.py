@@ -75,6 +75,8 @@ class ConsumerDeclaration:
     """The problems to report when the consumer is built. Only then is it known whether the app is strict."""
     parts: Sequence["ConsumerDeclaration"] = ()
     """If several handlers share the source, their own declarations. `handler` and its types are then the first's."""
+    mentions_identity: bool = False
+    """Whether `identity=` was passed, even as None, which `options` leaves out."""
 
     @property
     def handlers(self) -> Sequence["ConsumerDeclaration"]:

@@ -278,12 +278,11 @@ class ConsumerApi(ABC):
     def _consumer(self, trigger: Trigger, source: str | Entity, group: str, options: Mapping[str, Any]) -> Decorator:
         if not isinstance(source, str | Entity):
             raise DeclarationError(f'Call the decorator with its source: @app.on_{trigger}("...", container=...).')
-        given = {name: value for name, value in options.items() if value is not None}
 
         def register[H: Callable[..., Any]](handler: H, /) -> H:
             try:
                 require(not hasattr(handler, ATTRIBUTE), _TWICE)
-                consumer = declare(trigger, source, group, handler, given)
+                consumer = declare(trigger, source, group, handler, options)
             except DeclarationError as error:
                 raise DeclarationError(f"{getattr(handler, '__name__', 'handler')}: {error}") from error.__cause__
             entities = [*consumer.publishes, *([source] if isinstance(source, Entity) else [])]

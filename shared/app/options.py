@@ -36,9 +36,10 @@ class ConsumerOptions(TypedDict, total=False):
     parse: Callable[[Delivery], Any]
     """A function that turns the `Delivery` into the handler's first argument. By default, the body is parsed into the
     type that this argument is annotated with."""
-    identity: Selector | Sequence[Selector]
+    identity: Selector | Sequence[Selector] | None
     """Where to find the id that the producer repeats on every copy. Pass the name of a message field, a `BodyField`,
-    `ApplicationProperty`, `SystemProperty` or `Header`, or a tuple of them. Defaults to the message id."""
+    `ApplicationProperty`, `SystemProperty` or `Header`, or a tuple of them. Defaults to the message id. Pass None to
+    confirm that default if another handler of the source has its own `identity`."""
     fingerprint: Callable[[Delivery], bytes]
     """A message with the id of an earlier one but a different body is rejected instead of skipped as a duplicate. Pass
     `Ignore("field")` or `Include("field")` to choose which fields are compared. Defaults to the whole body."""
@@ -99,7 +100,7 @@ class RoutingOptions(TypedDict, total=False):
     subject_from: Callable[[Delivery], object]
     """Where the type is instead: a selector such as `BodyField("type")`, or a function of the `Delivery`. Pass it to
     any one handler of the source."""
-    ignore: Sequence[str]
+    ignore: str | Sequence[str]
     """The types to acknowledge and count without parsing them, such as `["ping", "customer.*"]`. `"*"` means every type
     that no handler takes. Any other type is rejected. Pass it to any one handler of the source."""
 

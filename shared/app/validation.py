@@ -56,6 +56,10 @@ def declare(
 ) -> ConsumerDeclaration:
     """Validate a decorator's arguments and return the consumer's declaration. Raises `DeclarationError`."""
     require(not isinstance(handler, FunctionBuilder), SDK_DECORATOR)
+    mentions_identity = "identity" in options
+    options = {name: value for name, value in options.items() if value is not None}
+    if isinstance(options.get("ignore"), str):
+        options = {**options, "ignore": [options["ignore"]]}
     _check_options(trigger, options)
     if isinstance(source, Destination):
         require(source.kind is SOURCE_KINDS.get(trigger), f"Use the decorator for the {source.kind} {source.name!r}.")
@@ -72,6 +76,7 @@ def declare(
         message_type=message_type,
         result_type=result_type,
         options=options,
+        mentions_identity=mentions_identity,
     )
     require(
         _FUNCTION_NAME.fullmatch(declaration.function_name),

@@ -1,11 +1,14 @@
 """Compares the consumers' keys with those recorded in topology.json, and says how to keep the recorded ones."""
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from ..app.declarations import SETTING_REFERENCE, Declarations, default_name
+from ..app.shared_sources import OWN_OPTIONS
+from ..idempotency.routing import is_ignored
 from .errors import InvalidRequest
-from .key_records import FOR_TYPE, KeyRecord, key_records
+from .key_records import FOR_TYPE, IGNORED_TYPES, TYPES, TYPES_FROM, KeyRecord, key_records
 
 KEYS = "keys"
 """The records are inside `deployment`, which the app ignores, so an earlier release can still load the file."""
@@ -76,7 +79,18 @@ def compare_keys(declarations: Declarations, deployment: Mapping[str, object]) -
 
 
 def _is_record(value: object) -> bool:
-    return isinstance(value, dict) and all(isinstance(each, str) for each in value.values())
+    if not isinstance(value, dict) or not all(isinstance(each, str) for each in value.values()):
+        return False
+    try:
+        lists = [_listed(value, part) for part in (TYPES, IGNORED_TYPES)]
+    except ValueError:
+        return False
+    return all(isinstance(types, list) and all(isinstance(each, str) for each in types) for types in lists)
+
+
+def _listed(record: KeyRecord, part: str) -> list[str]:
+    types: list[str] = json.loads(record.get(part, "[]"))
+    return types
 
 
 def _likely_predecessor(record: KeyRecord, removed: Mapping[str, KeyRecord]) -> str | None:
@@ -91,9 +105,19 @@ def _pairs(old: KeyRecord, new: KeyRecord, subjects: Sequence[str]) -> Iterator[
     by_type = {each.partition(FOR_TYPE)[0] for each in (*old, *new) if FOR_TYPE in each}
     recorded = list(dict.fromkeys(each.partition(FOR_TYPE)[2] for each in old if FOR_TYPE in each))
     kept = [each for each in recorded if each in subjects or not subjects] if recorded else subjects
+    are_all_new = False
+    if old.get(TYPES_FROM) == new.get(TYPES_FROM):  # Otherwise an earlier message may now have another type.
+        kept = [each for each in kept if _was_taken(each, old)]
+        are_all_new = bool(subjects) and not any(_was_taken(each, old) for each in subjects)
     for part in dict.fromkeys(each.partition(FOR_TYPE)[0] for each in (*old, *new)):
+        if part in (TYPES, IGNORED_TYPES, TYPES_FROM) or (are_all_new and part.split()[0] in OWN_OPTIONS):
+            continue
         for name in [f"{part}{FOR_TYPE}{each}" for each in kept] if part in by_type else [part]:
             yield name, old.get(name, old.get(part)) or None, new.get(name, new.get(part)) or None
+
+
+def _was_taken(kind: str, record: KeyRecord) -> bool:
+    return kind in _listed(record, TYPES) if TYPES in record else not is_ignored(kind, _listed(record, IGNORED_TYPES))
 
 
 def _changes(

@@ -25,13 +25,15 @@ from .code_digest import code_digest, source_parts
 type KeyRecord = dict[str, str]
 
 FOR_TYPE = " for "
+TYPES, IGNORED_TYPES, TYPES_FROM = "types", "ignored types", "types from"
+"""These entries say which messages the handlers took. No key depends on them."""
 _OPTIONS = ("identity", "partition", "entity_id", "caller", "fingerprint", "meaning")
 _CONVERSIONS = ("strip_whitespace", "to_lower", "to_upper")
 """The string constraints of pydantic that change a value. A model's configuration has them with the prefix `str_`."""
 
 
 def key_records(declarations: Declarations) -> dict[str, KeyRecord]:
-    consumers = {name: _joined_record(each) for name, each in declarations.consumers.items()}
+    consumers = {name: _joined_record(each) | _types_record(each) for name, each in declarations.consumers.items()}
     return consumers | {name: _once_record(each.declaration) for name, each in declarations.once.items()}
 
 
@@ -48,6 +50,14 @@ def _joined_record(consumer: ConsumerDeclaration) -> KeyRecord:
         else:
             joined |= {f"{part}{FOR_TYPE}{subject}": value for subject, value in values.items()}
     return joined
+
+
+def _types_record(consumer: ConsumerDeclaration) -> KeyRecord:
+    """A consumer that takes every type has none of these entries."""
+    part, types = (TYPES, consumer.subjects) if consumer.subjects else (IGNORED_TYPES, consumer.options.get("ignore"))
+    record = {part: json.dumps(sorted(types))} if types else {}
+    selector = consumer.options.get("subject_from")
+    return record | ({TYPES_FROM: _selector(consumer, selector)} if record and selector else {})
 
 
 def _once_record(once: OnceDeclaration) -> KeyRecord:

@@ -28,6 +28,7 @@ from shared.idempotency import (
     SystemProperty,
     UnitOfWork,
 )
+from shared.operations.errors import InvalidRequest
 from shared.operations.identification import deliveries_of, key_of, partition_of
 from shared.operations.key_changes import compare_keys
 from shared.operations.key_records import key_records
@@ -292,13 +293,74 @@ async def test_splitting_a_handler_reprocesses_nothing_and_changes_no_key():
     await before.consumer.consume(message)
 
     assert isinstance(await running(split, store)[0].consumer.consume(message), Duplicate)
-    assert key_records(split.declarations) == key_records(single.declarations)
+    assert changes(single, split) == []
+
+
+def changes(old, new):
+    return [each.part for each in compare_keys(new.declarations, {"keys": key_records(old.declarations)}).changes]
+
+
+@pytest.mark.parametrize(
+    ("before", "expected"),
+    [
+        ({"subject": "Deposited"}, []),
+        ({"subject": "Other"}, []),
+        ({"subject": ["Deposited", "Fee"]}, ["identity for Fee"]),
+        ({}, ["identity for Withdrawn", "identity for Fee"]),
+        ({"ignore": "With*"}, ["identity for Fee"]),
+        ({"subject": "Deposited", "subject_from": BodyField("type")}, ["identity for Withdrawn", "identity for Fee"]),
+    ],
+)
+def test_only_a_type_that_a_handler_took_can_change_its_key(before, expected):
+    assert changes(declare(new_app(), deposited, **before), ledger(identity="cents")) == expected
+
+
+def test_replacing_every_type_changes_no_key_but_the_source_is_still_compared():
+    old = declare(new_app(), deposited, subject="A")
+
+    assert changes(old, declare(new_app(), deposited, subject="B", identity="cents")) == []
+    assert changes(old, declare(new_app(), deposited, subject=["A", "B"], identity="cents")) == ["identity"]
+    assert changes(old, declare(new_app(), deposited, subject="B", name="ledger", renamed_from="x")) == ["source"]
+
+
+@pytest.mark.parametrize("types", ["A", "7", "[7]"])
+def test_a_damaged_list_of_types_is_refused(types):
+    with pytest.raises(InvalidRequest, match="damaged"):
+        compare_keys(ledger().declarations, {"keys": {"ledger": {"types": types}}})
+
+
+@pytest.mark.parametrize("on", ["queue", "webhook"])
+def test_an_identity_on_only_some_handlers_is_reported(on):
+    problem = "withdrawn declares identity=, but deposited.* identity=None"
+    with pytest.raises(ValueError, match=problem):
+        ledger(on, identity="cents").get_functions()
+
+    lenient = ledger(on, new_app(strict=False), identity="cents")
+    lenient.get_functions()
+    assert ["identity=None" in each for each in lenient.runtime.mistakes.reported] == [True]
+
+
+@pytest.mark.parametrize("on", ["queue", "webhook"])
+async def test_identity_none_confirms_the_message_id_and_keeps_the_keys(on):
+    confirmed = declare(new_app(), deposited, on, subject="Deposited", identity=None)
+    declare(confirmed, withdrawn, on, subject=["Withdrawn", "Fee"], identity="cents")
+    confirmed.get_functions()
+    ledger(on, identity=None).get_functions()
+    before, store = running(ledger(on, identity="cents"))
+    assert await before.consumer.consume(delivery("1", "Deposited")) == Processed(500)
+
+    assert isinstance(await running(confirmed, store)[0].consumer.consume(delivery("1", "Deposited")), Duplicate)
+    assert changes(ledger(on, identity="cents"), confirmed) == []
+
+
+async def test_ignore_accepts_one_pattern_as_a_string():
+    harness = Harness(declare(ledger(ignore="Debug*"), closed, subject="D", partition="number", ignore=["Debug*"]))
+
+    assert isinstance(await harness.send("ledger", BODY, subject="DebugInfo"), Ignored)
+    assert (await harness.send("ledger", BODY, subject="g")).reason is Reason.MALFORMED
 
 
 def test_key_changes_are_found_for_each_type():
-    def changes(old, new):
-        return [each.part for each in compare_keys(new.declarations, {"keys": key_records(old.declarations)}).changes]
-
     own = ledger(identity="cents")
 
     assert changes(ledger(), own) == ["identity for Withdrawn", "identity for Fee"]
@@ -428,7 +490,8 @@ async def test_handlers_on_blueprints_join_only_under_a_common_parent():
         ({}, {"subject": []}, "Pass subject="),
         ({}, {"name": "other"}, "the same name="),
         ({}, {"ignore": ["A"]}, "both subject= and ignore="),
-        ({}, {"ignore": "ping"}, "Pass a list"),
+        ({}, {"ignore": 7}, "Pass a list"),
+        ({}, {"ignore": "A"}, "both subject= and ignore="),
         ({}, {"subject_from": "type"}, "as a selector"),
         ({}, {"subject_from": Header("X-Type")}, "no header"),
         ({}, {"entity_id": "account"}, "to both, or to neither"),
