@@ -122,3 +122,10 @@ async def test_both_event_grid_validation_handshakes_succeed(harness):
     body, headers = [{"data": {"validationCode": "c"}}], {"aeg-event-type": "SubscriptionValidation"}
     response = await harness.request("POST", "events/blobs", body, headers=headers)
     assert (response.status_code, response.json()) == (200, {"validationResponse": "c"})
+
+
+async def test_a_custom_handshake_answers_only_the_challenge(harness):
+    response = await harness.request("POST", "events/weather", headers={"X-Challenge": "c"})
+    assert (response.status_code, response.body, await totals(harness)) == (200, b"c", [])
+    response = await harness.request("POST", "events/weather", {"station": "a"}, headers={"X-Id": "1"})
+    assert (response.status_code, await totals(harness), harness.rejected()) == (204, [1], [])
