@@ -68,7 +68,8 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False, pred
         output.line(f"Warning: A function whose setting is missing is disabled. Run `{run}` to:")
         output.line(f"  {', '.join(update.binding_updates)}")
     if update.undeclared:
-        output.line(f"Not declared by the app, but provisioned until you remove them: {', '.join(update.undeclared)}")
+        output.line(f"Not declared by the app: {', '.join(update.undeclared)}")
+        output.line(f"  Delete these entries from {FILE_NAME} unless other code uses them. They stay in Azure.")
     for line in update.keys.lines(invocation.program) if key_changes else ():
         output.line(line)
     for problem in problems:

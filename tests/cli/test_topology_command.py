@@ -1,10 +1,12 @@
 """Tests for the `idempotent-consumers topology` command."""
 
 import json
+import sys
 from pathlib import Path
 
 import pytest
 
+from shared.cli.main import main
 from tests.infra.arm import Deployment
 from tests.infra.compiler import compile_bicep
 
@@ -41,6 +43,17 @@ def test_check_fails_until_the_file_is_updated(cli):
     assert "add queues.deposits" in result["changes"]
     assert cli("topology")[0] == cli("topology", "--check")[0] == 0
     assert json.loads(FILE.read_text())["deployment"]["appSettings"] == {"MailUrl": {"variable": "MAIL_URL"}}
+
+
+def test_undeclared_entries_are_to_be_deleted_from_the_file(monkeypatch, capsys):
+    FILE.write_text('{"queues": {"legacy": {}}}')
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    monkeypatch.delitem(sys.modules, "function_app", raising=False)
+    try:
+        assert main(["topology"]) == 0
+    finally:
+        sys.modules.pop("function_app", None)
+    assert "queues.legacy\n  Delete these entries from topology.json" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
