@@ -142,6 +142,7 @@ async def _show(operator: Operator, name: str, body: bool, properties: bool, sav
 @click.option("--body", type=click.File("rb"), metavar="FILE", help="Replace the body of one message.")
 @click.option("--new-id", metavar="ID", help="Give one message another id.")
 @click.option("--partition-key", metavar="KEY", help="Set the partition key, and the session id if there is one.")
+@click.option("--subject", help="Set the subject, or the type of a parked event.")
 @click.option("--property", "properties", type=_property, multiple=True, metavar="NAME=VALUE", help="Set a property.")
 @click.option("--remove-property", "remove_properties", multiple=True, metavar="NAME", help="Remove a property.")
 @click.option("--to", metavar="CONSUMER", help="The successor of a consumer that no longer exists.")
@@ -156,6 +157,7 @@ async def _resubmit(
     body: BinaryIO | None,
     new_id: str | None,
     partition_key: str | None,
+    subject: str | None,
     properties: Sequence[tuple[str, str]],
     remove_properties: tuple[str, ...],
     to: str | None,
@@ -171,6 +173,7 @@ async def _resubmit(
         body=content,
         new_id=new_id,
         partition_key=partition_key,
+        subject=subject,
         properties=dict(properties),
         remove_properties=remove_properties,
     )

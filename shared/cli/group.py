@@ -35,6 +35,7 @@ _PLACEHOLDERS = {
     "ID": ("--id", "--new-id", "--message-id", "--session"),
     "FILE": ("--body", "--save-body", "--settings"),
     "KEY": ("--partition-key",),
+    "SUBJECT": ("--subject",),
     "RESULT": ("--done",),
     "CONSUMER": ("--to", "--consumer"),
     "NAME": ("--remove-property",),

@@ -14,7 +14,7 @@ from ..idempotency import Outgoing
 from ..operations.audit import Subject
 from ..operations.dev_deliveries import DevDeliveries, Result
 from ..operations.dev_entities import STORAGE_QUEUE, DevEntities, DevEntity
-from ..operations.sending import destination_of, send_copies, send_to_function, unknown_entity
+from ..operations.sending import destination_of, ids_to_explain, send_copies, send_to_function, unknown_entity
 from ..operations.target import DEV_SETTINGS
 from .invocation import ExitCode, Invocation, common_options
 from .operating import Operator, operator_command, why_option
@@ -104,7 +104,7 @@ async def _to_function(
     if not has_id and (ignored := _given_message_options()):
         out.note(f"Ignoring {', '.join(ignored)}: a Storage queue message has only a body.")
     copies = await _show(
-        out, send_to_function(entity, message, times=times, dev=dev, bypass_detection=bypass_detection)
+        out, message, send_to_function(entity, message, times=times, dev=dev, bypass_detection=bypass_detection)
     )
     message_id = message.message_id if has_id else None
     out.json({"target": str(invocation.target), "message_id": message_id, "copies": copies, "notes": []})
@@ -149,18 +149,20 @@ async def _to_consumers(
             bypass_detection=bypass_detection,
             advice=services.target.advice,
         )
-        copies = await _show(operator.out, sending)
-    operator.out.line(f"History: {invocation.command_line(['explain', message.message_id])}")
+        copies = await _show(operator.out, message, sending)
+    for id in ids_to_explain(services, destination, message):
+        operator.out.line(f"History: {invocation.command_line(['explain', id])}")
     operator.finish({"message_id": message.message_id, "copies": copies})
     unfinished = any(result.outcome in ("rejected", "pending") for results in copies for result in results)
     return ExitCode.ATTENTION if unfinished else ExitCode.OK
 
 
-async def _show(out: Output, sending: AsyncIterator[list[Result]]) -> list[list[Result]]:
+async def _show(out: Output, message: Outgoing, sending: AsyncIterator[list[Result]]) -> list[list[Result]]:
     copies = []
     async for results in sending:
         copies.append(results)
         for each in results:
-            consumer = f" (consumer {each.consumer})" if each.consumer else ""
+            event = f", event {each.message_id}" if each.message_id not in (None, message.message_id) else ""
+            consumer = f" (consumer {each.consumer}{event})" if each.consumer else ""
             out.line(f"Copy {len(copies)}: {each.outcome}{consumer}. {each.detail}".rstrip())
     return copies

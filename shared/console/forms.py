@@ -43,6 +43,7 @@ def edit_of(form: Mapping[str, object]) -> Edit:
         body=_edited_body(form),
         new_id=str(form.get("new_id", "")).strip() or None,
         partition_key=str(form.get("partition_key", "")).strip() or None,
+        subject=str(form.get("subject", "")).strip() or None,
         properties=properties,
         remove_properties=tuple(entries("remove_properties")),
     )

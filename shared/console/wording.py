@@ -21,6 +21,7 @@ IN_CONSOLE = {
     "--new-id has no effect": "A new message id has no effect",
     "Use --body FILE": "Edit its body",
     "Use --partition-key KEY": "Set its partition key",
+    "Use --subject SUBJECT": "Set its subject",
     "Use --property ": "Set the property ",
     "pass --source": "enter the CloudEvent source",
     "`dead-letters list` shows": "The Dead-lettered page shows",

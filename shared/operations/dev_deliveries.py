@@ -24,6 +24,8 @@ class Result:
     outcome: str
     consumer: str | None = None
     detail: str = ""
+    message_id: str | None = None
+    """The id of what the consumer received. For an event, this is the event's own id."""
 
 
 class DevDeliveries:
@@ -71,7 +73,7 @@ class DevDeliveries:
                     continue
                 if fields.get("event") == "DeliveryEnded" and fields["outcome"] not in ("failed", "busy"):
                     detail = ": ".join(fields[each] for each in ("reason", "description") if each in fields)
-                    results.append(Result(fields["outcome"], name, detail))
+                    results.append(Result(fields["outcome"], name, detail, fields.get("messageId")))
                     waiting.pop(name, None)
                 elif name in waiting and "error" in fields:
                     waiting[name] = f"Retrying after {fields['error'].rstrip('.')}. "

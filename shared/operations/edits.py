@@ -12,6 +12,7 @@ from ..app import Declared
 from ..idempotency import Delivery, IdempotentConsumer, Property
 from ..idempotency.markers.marker import Marker
 from ..transports.cloud_events import deliveries_in, in_binary
+from ..transports.event_format import PREFIXES
 from ..transports.resubmission import LEGACY
 from .errors import InvalidRequest
 from .identification import deliveries_of, key_of, marker_id_of, partition_of, reads_of, trusts_original_id
@@ -32,6 +33,8 @@ class Edit:
     properties: Mapping[str, Property] = field(default_factory=dict, repr=False)
     """Application properties to add or overwrite. The message's other properties are kept."""
     remove_properties: tuple[str, ...] = ()
+    subject: str | None = None
+    """A new subject. For a parked event, which has no envelope to edit, this is the event's type."""
 
     def __bool__(self) -> bool:
         return self != Edit()
@@ -46,6 +49,7 @@ class Edit:
             "body_sha256": self.body is not None and hashlib.sha256(self.body).hexdigest(),
             "new_id": self.new_id,
             "partition_key": self.partition_key,
+            "subject": self.subject,
             "set_properties": sorted(self.properties),
             "remove_properties": self.remove_properties,
         }
@@ -59,6 +63,9 @@ class Edit:
         message = replace(message, properties={**kept, **self.properties}, legacy=())
         if self.body is not None:
             message = replace(message, body=self.body, rejection=None)
+        if (subject := self.subject) is not None:
+            meaning = message.meaning and (subject, *message.meaning[1:])
+            message = replace(message, subject=subject or None, meaning=meaning)
         if (key := self.partition_key) is not None:
             message = replace(message, partition_key=key or None, session_id=message.session_id and key)
         return message
@@ -106,9 +113,9 @@ def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:
 
 
 def options_for(declared: Declared, message: Delivery, function: Callable[[Delivery], object]) -> tuple[str, ...]:
-    """Return the `resubmit` command options that an operator needs to change the message's identity or partition.
+    """Return the `resubmit` command options that an operator needs to change a message's identity, partition or type.
 
-    `function` is the consumer's `identity` or `partition` function. For example, if it reads the message body, the
+    `function` is the consumer's function that reads that value. For example, if it reads the message body, the
     result contains `--body FILE`. `FILE` is a placeholder for the operator to replace.
     """
     deliveries = deliveries_of(declared, message)
@@ -119,6 +126,12 @@ def options_for(declared: Declared, message: Delivery, function: Callable[[Deliv
         options += ["--body", "FILE"]
     if "message_id" in reads.fields and not in_envelope:
         options += ["--new-id", "ID"]
+    if "subject" in reads.fields and not in_envelope:
+        if deliveries[0].meaning and not message.meaning:  # An event in binary mode has its type in a property.
+            names = {f"{prefix}type".casefold() for prefix in PREFIXES}
+            reads.properties.update(name for name in message.properties if name.casefold() in names)
+        else:
+            options += ["--subject", "SUBJECT"]
     if reads.fields & {"partition_key", "session_id"}:
         options += ["--partition-key", "KEY"]
     for name in sorted(reads.properties):
@@ -127,7 +140,7 @@ def options_for(declared: Declared, message: Delivery, function: Callable[[Deliv
 
 
 def diff(original: Delivery, edited: Delivery) -> list[str]:
-    """Return a unified diff of two messages' ids, keys, properties and bodies.
+    """Return a unified diff of two messages' ids, keys, subjects, properties and bodies.
 
     The diff contains raw message content, so the caller must escape it before displaying it.
     """
@@ -136,6 +149,7 @@ def diff(original: Delivery, edited: Delivery) -> list[str]:
 
 def _lines(message: Delivery) -> list[str]:
     head = {"message id": message.message_id, "partition key": message.partition_key, "session id": message.session_id}
+    head["subject"] = message.subject
     body = message.body.decode(errors="backslashreplace").splitlines()
     if len(body) == 1:  # split compact JSON into one field per line, without parsing and reformatting it
         body = re.split(r'(?<=,)\s*(?=["{])', body[0])

@@ -196,7 +196,7 @@ def _action(action: Action) -> Event:
     if "done" in given:
         change = f"{given.get('effect')} as {'done' if given['done'] else 'not done'}"
     else:
-        edited = {"body_sha256", "partition_key", "set_properties", "remove_properties"} & given.keys()
+        edited = {"body_sha256", "partition_key", "subject", "set_properties", "remove_properties"} & given.keys()
         change = action.subject + (f" as {given['new_id']}" if "new_id" in given else "") + ", edited" * bool(edited)
     outcome = "" if action.outcome == "succeeded" else f" ({action.outcome})"
     return Event(

@@ -7,7 +7,8 @@ from dataclasses import dataclass, fields
 from typing import Any
 
 from ..app import Declared
-from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Property
+from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Outgoing, Property
+from ..idempotency.errors import Unwanted
 from ..idempotency.identity.named import named_partition
 from ..idempotency.identity.resend import identified
 from ..idempotency.partition_key import PartitionKey
@@ -51,6 +52,31 @@ def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
         deliveries = deliveries_in(as_broker_message(message), consumer.max_body_bytes, split_event_grid=split)
         return tuple(identified(each, consumer.name, trusts_original_id(declared)) for each in deliveries)
     return (message,)
+
+
+def deliveries_when_sent(declared: Declared, message: Outgoing) -> Sequence[Delivery]:
+    """Return the `Delivery` objects that a message to the consumer's entity becomes, except those that it ignores."""
+    carrier = Delivery(
+        source=entity_of(declared) or "",
+        message_id=message.message_id,
+        body=message.body,
+        subject=message.subject,
+        content_type=message.content_type,
+        properties=message.properties,
+        session_id=message.session_id,
+        partition_key=message.partition_key,
+        correlation_id=message.correlation_id,
+    )
+    return [each for each in deliveries_of(declared, carrier) if not _is_ignored(declared, each)]
+
+
+def _is_ignored(declared: Declared, delivery: Delivery) -> bool:
+    try:
+        if (routing := getattr(declared.consumer, "routing", None)) and not delivery.rejection:
+            routing.route(delivery)
+    except Exception as error:  # noqa: BLE001 - the app's selector may raise anything
+        return isinstance(error, Unwanted)
+    return False
 
 
 def key_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> DeduplicationKey | None:

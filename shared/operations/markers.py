@@ -4,18 +4,20 @@ If the handler of a message published further messages, the search also finds th
 """
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, product
 
-from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Marker, once
+from ..app import Declared
+from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, InboxMarker, Marker, once
+from ..idempotency.consumer import message_id
 from ..idempotency.documents.ids import is_reserved
 from ..idempotency.markers.marker import MARKER_PREFIX
-from ..idempotency.outbox.stored_messages import field_of, message_id_of
+from ..idempotency.outbox.stored_messages import UNSENT, Unsent, field_of, message_id_of
 from .cosmos_queries import MESSAGE_ID_PATH, Stored
 from .errors import Gaps, gather
-from .identification import entity_of, marker_id_of
+from .identification import deliveries_when_sent, entity_of, key_of, marker_id_of
 from .services import Services
 
 _MAX_DOCUMENTS = 100
@@ -84,13 +86,52 @@ class MarkerSearch:
         for _ in range(_MAX_DEPTH):
             new = await self._with_published([each for each in found if _place(each) not in known])
             known |= {_place(each.stored): each for each in new}
-            caused = self._limited([published_id(stored) for each in new for stored in each.published])
+            caused = self._limited([stored for each in new for stored in each.published])
             if not caused:
                 break
-            found = await self._by_ids(caused, None)
+            found = [*await self._by_ids(set(map(published_id, caused)), None), *await self._by_own_keys(caused)]
         else:
             self._gaps.note(f"Published messages were followed for {_MAX_DEPTH - 1} steps.")
+        self._note_unchecked(known.values())
         return list(known.values())
+
+    def _readers(self, published: Stored) -> list[Declared]:
+        destination = field_of(published.body, "destination")
+        return [each for each in self._services.consumers.values() if entity_of(each) == destination]
+
+    async def _by_own_keys(self, published: Sequence[Stored]) -> list[Stored]:
+        """Find the markers of the published messages that still have their content, by each consumer's own key."""
+        ids, digests = defaultdict[str, set[str]](set), set[str]()
+        for stored in published:
+            unsent = Unsent.read({**stored.body, UNSENT: 0}, partition="", etag="")
+            for declared in self._readers(stored):
+                if not (unsent and unsent.message and isinstance(consumer := declared.consumer, IdempotentConsumer)):
+                    continue
+                for delivery in self._limited(deliveries_when_sent(declared, unsent.message)):
+                    if (key := key_of(consumer, delivery)) and (id := marker_id_of(consumer, delivery)):
+                        ids[self._services.runtime.container_of(declared)].add(id)
+                        digests.add(key.digest)
+        reads = await gather(self._queries.by_id(name, self._limited(sorted(each))) for name, each in ids.items())
+        markers = (each for stored in chain(*reads) for each in stored.by_marker())
+        return [each for each in markers if (marker := each.marker) and marker.key in digests]
+
+    def _note_unchecked(self, known: Collection[Processing]) -> None:
+        """Name the consumers whose markers cannot be found once a message is sent, so that it does not look lost."""
+        seen = {(each.marker.consumer, each.marker.message_id) for each in known}
+        unchecked = Counter(
+            declared.consumer.name
+            for each in known
+            for stored in each.published
+            if "message" not in stored.body
+            for declared in self._readers(stored)
+            if not _is_found_by_message_id(declared) and (declared.consumer.name, published_id(stored)) not in seen
+        )
+        for name, count in unchecked.items():
+            self._gaps.note(
+                f"Not checked: whether {name} processed {count:,} of the published messages. It does not record them "
+                "by message id, and the outbox keeps no body after sending. Search for its own id or a partition key "
+                "value."
+            )
 
     async def _by_ids(self, ids: Collection[str], source: str | None) -> list[Stored]:
         reads = (self._queries.by_id(name, set(self._marker_ids(name, ids, source))) for name in self._containers)
@@ -172,6 +213,12 @@ class MarkerSearch:
         if len(items) > _MAX_DOCUMENTS:
             self._gaps.note(f"Only {_MAX_DOCUMENTS} related messages were followed.")
         return items[:_MAX_DOCUMENTS]
+
+
+def _is_found_by_message_id(declared: Declared) -> bool:
+    if not isinstance(consumer := declared.consumer, IdempotentConsumer):
+        return False
+    return consumer.identity is message_id and isinstance(consumer.placement, InboxMarker)
 
 
 def _place(stored: Stored) -> tuple[str, ...]:

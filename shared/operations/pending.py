@@ -23,7 +23,7 @@ class Step:
     advice: str
     """What to do or check before running the command."""
     arguments: tuple[str, ...]
-    """The command's arguments, without shell quoting. FILE, ID, KEY, VALUE, RESULT and REASON are placeholders."""
+    """The command's arguments, without shell quoting. Words such as FILE, ID and REASON are placeholders."""
     otherwise: "Step | None" = None
     """The step to take instead, if only the operator can tell which of the two applies."""
 

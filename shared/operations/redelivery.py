@@ -214,7 +214,7 @@ def _outgoing(copy: Copy, entity: str, consumer: str) -> Outgoing:
     """
     failed, message = copy.original.failed, as_broker_message(copy.delivery)
     identity = [failed.name, failed.since.isoformat(), message.source, message.message_id, consumer]
-    edited = [message.partition_key, sorted(message.properties.items())]
+    edited = [message.partition_key, message.subject, sorted(message.properties.items())]
     digest = hashlib.sha256(json.dumps([*identity, *edited], default=repr).encode() + message.body).hexdigest()
     properties = {name: _sendable(value) for name, value in message.properties.items()}
     return Outgoing(

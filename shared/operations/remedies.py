@@ -7,10 +7,21 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from operator import attrgetter
 
 from ..app import Declared, Service
 from ..app.declarations import default_name
-from ..idempotency import Delivery, IdempotentConsumer, IdentityMismatch, Marker, Reason, TransientFailure
+from ..idempotency import (
+    Delivery,
+    IdempotentConsumer,
+    IdentityMismatch,
+    LatestStateConsumer,
+    Malformed,
+    Marker,
+    Reason,
+    TransientFailure,
+)
+from ..idempotency.errors import Unwanted
 from ..idempotency.markers.placement import marker_in
 from . import once_keys, once_resubmission
 from .edits import identity_options, options_for
@@ -41,6 +52,12 @@ REMEDIES: Mapping[str, Step] = {
 }
 """For each failure reason, the default advice and the subcommand of `dead-letters` or `parked` to suggest."""
 _OTHER = Step("Remove the cause that the description names.", ("resubmit",))
+_IGNORED = Step("This code ignores its type. Resubmitting it only removes it from the list.", ("resubmit",))
+_ACCEPTED = Step(
+    "This code has a handler for its type, and can parse it. Resubmit it once the code is deployed.",
+    ("resubmit",),
+    Step("If the handler itself rejected it, fix the producer, and correct the body.", ("resubmit", *_BODY)),
+)
 _IN_BULK = frozenset({"Failed", "Blocked", "MaxDeliveryCountExceeded", "TTLExpiredException"})
 """Messages with one of these reasons usually have a common cause, so one command resubmits them all."""
 _MAX_CAUSE = 200
@@ -79,6 +96,18 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
         options = list(_key_options(declared, opened.delivery, message.reason))
         if not options:
             return Step("Its id cannot be edited. Ask the producer to send it again.", discard)
+    remedy = Step(advice, (action, *options))
+    if message.reason == Reason.MALFORMED and options:
+        remedy = await _routing_remedy(source, declared, message) or remedy
+    step = _completed(remedy, source, declared, message)
+    return _with_first_message(step, found[1] if found else None, source, message) if is_mismatch else step
+
+
+def _completed(remedy: Step, source: FailedMessages, declared: Declared, message: FailedMessage) -> Step:
+    """Turn a remedy, in the form of those in `REMEDIES`, into a whole command for this message."""
+    advice, (action, *options) = remedy.advice, remedy.arguments
+    if action == "discard":
+        return Step(advice, (source.command, action, message.name, *WHY))
     if "--body" in options:
         advice += f" To get a file to edit, run `{source.command} show NAME --save-body FILE`."
     if declared.consumer.name != message.consumer:
@@ -93,8 +122,47 @@ async def next_step(services: Services, source: FailedMessages, message: FailedM
     if (retention := retention_of(declared.consumer)) and message.since + retention <= datetime.now(UTC):
         advice += " Its marker may have expired: check that it was not processed."
         selected = [message.name, "--beyond-retention"]
-    step = Step(advice, (source.command, action, *selected, *options, *WHY))
-    return _with_first_message(step, found[1] if found else None, source, message) if is_mismatch else step
+    otherwise = remedy.otherwise and _completed(remedy.otherwise, source, declared, message)
+    return Step(advice, (source.command, action, *selected, *options, *WHY), otherwise)
+
+
+async def _routing_remedy(source: FailedMessages, declared: Declared, message: FailedMessage) -> Step | None:
+    """Advise from how the consumer routes a `Malformed` message now. Returns None if its content is at fault."""
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer | LatestStateConsumer) or not (routing := consumer.routing):
+        return None
+    if not (opened := await peek(source, message)):
+        return None
+    remedy: Step | None = _IGNORED
+    for delivery in deliveries_of(declared, opened.delivery):
+        if delivery.rejection:
+            return None
+        try:
+            kind = routing.type_of(delivery)
+            try:
+                chosen = consumer.for_delivery(delivery)
+            except Malformed:
+                options = options_for(declared, opened.delivery, routing.subject_from or attrgetter("subject"))
+                return _type_remedy(kind, options)
+            chosen.parse(delivery)
+            remedy = _ACCEPTED
+        except Unwanted:
+            continue
+        except Exception:  # noqa: BLE001 - the app's parser or selector may raise anything
+            return None
+    return remedy
+
+
+def _type_remedy(kind: str | None, options: Sequence[str]) -> Step:
+    """`options` are those of `resubmit` that change the type. There are none if it is in an HTTP header."""
+    problem = "If the type is wrong," if kind else "It has no type, so"
+    if options:
+        repair = Step(f"{problem} fix the producer, and set the type.", ("resubmit", *options))
+    else:
+        repair = Step(f"{problem} ask the producer to send it again. Its type cannot be edited.", ("discard",))
+    if not kind:
+        return repair
+    return Step("Add a handler for its type, or add the type to ignore=, and deploy.", ("resubmit",), repair)
 
 
 async def _once_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:

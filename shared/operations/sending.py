@@ -11,7 +11,7 @@ from uuid import uuid4
 from ..app import Runtime, Service
 from ..app.declarations import SOURCE_KINDS
 from ..app.settings import EventHubsSettings, ServiceBusSettings
-from ..idempotency import Destination, DestinationKind, Outgoing, TransientFailure
+from ..idempotency import Destination, DestinationKind, IdempotentConsumer, Outgoing, TransientFailure
 from ..relay.brokers import Brokers
 from ..relay.namespace import KeyedNamespace
 from ..relay.sender import Sender, SendingRefused
@@ -19,6 +19,7 @@ from ..transports.resubmission import MESSAGE_ID
 from .dev_deliveries import DevDeliveries, Result
 from .dev_entities import STORAGE_QUEUE, DevEntity
 from .errors import InvalidRequest, ServiceUnavailable
+from .identification import deliveries_when_sent, entity_of, key_of
 from .services import Services
 from .storage_queue_sender import StorageQueueSender
 
@@ -98,6 +99,17 @@ async def send_to_function(
             before = await dropped()
             await _send(sender, _copy_of(message, bypass_detection))
             yield [Result("sent") if await dropped() == before else Result("dropped", detail=_DROPPED)]
+
+
+def ids_to_explain(services: Services, destination: Destination, message: Outgoing) -> list[str]:
+    """Return the ids under which the consumers record a sent message. For a batch, that of its first wanted event."""
+    readers = [each for each in services.consumers.values() if entity_of(each) == destination.name]
+    ids = []
+    for declared in readers:
+        for delivery in deliveries_when_sent(declared, message)[:1]:
+            key = key_of(declared.consumer, delivery) if isinstance(declared.consumer, IdempotentConsumer) else None
+            ids.append(key.text if key else delivery.message_id or message.message_id)
+    return list(dict.fromkeys(ids)) if readers else [message.message_id]
 
 
 def unknown_entity(entity: str, known: Collection[str]) -> InvalidRequest:
