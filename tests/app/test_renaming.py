@@ -137,7 +137,13 @@ async def test_a_dead_letter_of_the_earlier_queue_is_resubmitted_to_the_renamed_
 
     runtime = Runtime(app, {})
     message = SimpleNamespace(
-        name="/old:2", consumer="/old", source="old", reason="Refused", gap=None, since=datetime.now(UTC)
+        name="/old:2",
+        consumer="/old",
+        source="old",
+        reason="Refused",
+        description="No.",
+        gap=None,
+        since=datetime.now(UTC),
     )
     services, source = (
         SimpleNamespace(runtime=runtime, consumers=runtime.consumers),

@@ -11,6 +11,6 @@ ID = re.compile(r"(?<![A-Za-z0-9-])([A-Z]{1,3}\d+)(?![A-Za-z0-9])")
 def test_no_two_files_on_the_shared_stack_use_the_same_id():
     """A reused id would fail only intermittently, because which test files share a database varies between runs."""
     shared = {path.name: text for path in FILES if "Stack.running(" not in (text := path.read_text())}
-    named = [(id, name) for name, text in shared.items() for id in set(ID.findall(text))]
+    named = [(id, name) for name, text in shared.items() for id in set(ID.findall(re.sub(r"# noqa:.*", "", text)))]
     assert len(shared) > 1
     assert sorted(id for id, _ in named) == sorted({id for id, _ in named}), sorted(named)
