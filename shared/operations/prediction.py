@@ -53,6 +53,7 @@ class Advice(StrEnum):
 class Prediction:
     advice: Advice
     why: str
+    is_ignored: bool = False
 
 
 async def predict(
@@ -116,7 +117,7 @@ async def _from_marker(
         case Duplicate(processed_at=at):
             return Prediction(Advice.DONE, f"Processed at {at:%Y-%m-%d %H:%M:%S} with the same content.")
         case Ignored(description=description):
-            return Prediction(Advice.DONE, description)
+            return Prediction(Advice.DONE, description, is_ignored=True)
         case Rejected(reason=reason, description=description):
             return Prediction(Advice.SKIP, f"{reason}: {description}")
         case Busy(description=description):
@@ -139,7 +140,7 @@ def _from_content(consumer: LatestStateConsumer[Any], delivery: Delivery) -> Pre
         chosen = consumer.for_delivery(delivery)
         chosen.state(chosen.parse(delivery))
     except Unwanted as unwanted:
-        return Prediction(Advice.DONE, str(unwanted))
+        return Prediction(Advice.DONE, str(unwanted), is_ignored=True)
     except Rejection as rejection:
         return Prediction(Advice.SKIP, f"{rejection.reason}: {rejection.description}")
     except Exception as error:  # noqa: BLE001 - one message must not stop the others

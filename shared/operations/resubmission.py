@@ -179,6 +179,8 @@ class Resubmission:
         if lost := [section for section in copy.original.lost if section != BODY or self.edit.body is None]:
             remedy = "Replace it with --body, or discard the message" if lost == [BODY] else "Discard the message"
             return Prediction(Advice.SKIP, f"Its {' and '.join(lost)} cannot be decoded. {remedy}.")
+        if prediction.is_ignored and self.edit:
+            return Prediction(Advice.SKIP, f"{prediction.why} Check the edit, or discard the message.")
         if prediction.advice is Advice.SEND:
             try:
                 await redelivery.check(copy)

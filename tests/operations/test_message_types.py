@@ -178,6 +178,12 @@ async def test_the_subject_option_sets_the_type_of_a_parked_event(hotel):
     assert type(await hotel.deliver(BODY.encode(), "e1", "portal", **copy)).__name__ == "Duplicate"
 
 
+async def test_an_edit_to_an_ignored_type_leaves_the_message_in_place(hotel):
+    await hotel.dead_letter(ServiceBusMessage(BODY, message_id="m"), queue="jobs")
+    ran = await hotel.cli("dead-letters", "resubmit", "jobs:1", "--subject", "Debugged", *WHY)
+    assert ("Check the edit" in ran.out, hotel.counts("jobs")) == (True, (0, 1))
+
+
 def test_the_console_can_set_the_subject():
     assert edit_of({"subject": " Planted "}).subject == "Planted"
 
