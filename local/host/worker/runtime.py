@@ -2,6 +2,7 @@
 
 import logging
 import os
+import sys
 from contextlib import chdir
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
@@ -27,13 +28,15 @@ async def index(app_dir: str) -> wire.Indexed | wire.IndexingFailed:
     # A new instance in Azure is a placeholder that imports the app first, and changes to the app's folder afterwards.
     with TemporaryDirectory(prefix="working-directory-during-import-") as placeholder, chdir(placeholder):
         loaded = await library.function_environment_reload_request(request)
-    if loaded.result.status != protos.StatusResult.Success:
+    script = os.environ.get("PYTHON_SCRIPT_FILE_NAME", "function_app.py").removesuffix(".py")
+    if loaded.result.status != protos.StatusResult.Success and script not in sys.modules:
         # Core Tools and some plans import the app in its own folder, so an app that needs that still runs.
         with chdir(app_dir):
             loaded = await library.function_environment_reload_request(request)
-        if loaded.result.status != protos.StatusResult.Success:
-            return _failure(loaded.result)
-        logging.getLogger("worker").warning(_RELATIVE_PATHS)
+        if loaded.result.status == protos.StatusResult.Success:
+            logging.getLogger("worker").warning(_RELATIVE_PATHS)
+    if loaded.result.status != protos.StatusResult.Success:
+        return _failure(loaded.result)
     described = await library.functions_metadata_request(_request(SimpleNamespace()))
     functions = described.function_metadata_results
     if not functions:
