@@ -157,15 +157,20 @@ async def test_two_workers_with_the_same_orders_charge_once(desk, provider, capl
     caplog.set_level(logging.INFO, "local.host")
     # Use up all concurrent calls of the first host, so that the copies go to the second host.
     ids = [f"T7-{n}" for n in range(MAX_CONCURRENT_CALLS)]
-    await provider.fault(call="charge", hold=True, times=None)
-    await place(desk, *ids)
-    await until_called(desk, *ids)
+    # The second host loads first and listens later, because a slow start would outlast the held calls' deadline.
+    idle = {
+        f"AzureWebJobs.{name}.Disabled": "true" for name in ("place_order", "relay_orders_outbox", "charge_payment")
+    }
 
     async def all_are_waiting() -> bool:
         waiting = [each for each in caplog.messages if "is claimed by another worker" in each]
         return len({each.split('"')[1] for each in waiting}) == len(ids)
 
-    async with FunctionsHost.running(ROOT, desk.stack.services.settings()) as second:
+    async with FunctionsHost.running(ROOT, desk.stack.services.settings() | idle) as second:
+        await provider.fault(call="charge", hold=True, times=None)
+        await place(desk, *ids)
+        await until_called(desk, *ids)
+        await second._selection.listeners["charge_payment"].start()
         await desk.expire_locks()
         await desk.until(all_are_waiting)
         await provider.clear_faults()
