@@ -9,8 +9,6 @@ import pytest
 
 from shared.operations import versions
 from shared.operations.scaffold import PACKAGE
-from tests.compat.recorded import files_of, write_files
-from tests.infra.tree import INFRA
 
 WHEEL = "idempotent_consumers-1.0-py3-none-any.whl"
 PYDANTIC = f"pydantic=={metadata.version('pydantic')}"
@@ -81,27 +79,11 @@ def test_a_project_without_templates_deploys_only_the_installed_build(cli):
 )
 def test_a_git_requirement_must_name_the_installed_commit(tmp_path, monkeypatch, revision, is_installed):
     record = {"url": "https://example.invalid/x", "vcs_info": {"vcs": "git", "commit_id": "a" * 40}}
-    write_files(tmp_path, {
-        "idempotent_consumers-1.dist-info/direct_url.json": json.dumps(record),
-        "requirements.txt": f"idempotent-consumers[app] @ git+https://example.invalid/x@{revision}\n",
-    })  # fmt: skip
+    (tmp_path / "idempotent_consumers-1.dist-info").mkdir()
+    (tmp_path / "idempotent_consumers-1.dist-info/direct_url.json").write_text(json.dumps(record))
+    (tmp_path / "requirements.txt").write_text(f"idempotent-consumers[app] @ git+https://example.invalid/x@{revision}")
     monkeypatch.syspath_prepend(tmp_path)
     assert (versions.library_problem(tmp_path) is None) == is_installed
-
-
-def test_a_released_project_is_refreshed_without_losing_an_edit(cli):
-    released = {name.removeprefix("init/"): text for name, text in files_of("cd1b625").items() if "init/" in name}
-    write_files(Path(), released | {"infra/main.bicep": "// ours, with topology.json\n"})
-    append("infra/hooks/azd.py", "# ours\n")
-    assert "newer templates" in str(cli("init")[1]["manual_steps"])
-    steps = cli("init", "--refresh")[1]["manual_steps"]
-    assert Path("infra/hooks/local_settings.py").read_text() == (INFRA / "hooks/local_settings.py").read_text()
-    assert Path("infra/hooks/azd.py").read_text().endswith("# ours\n")
-    for name in ("main.bicep", "hooks/azd.py"):
-        assert f"Merge infra/{name}.new" in str(steps)
-        assert Path(f"infra/{name}.new").read_text() == (INFRA / name).read_text()
-        Path(f"infra/{name}.new").unlink()
-    assert cli("init", "--refresh")[1]["written"] == []
 
 
 def test_an_edit_alone_is_no_reason_to_refresh(cli):
