@@ -1,6 +1,7 @@
 """Decides on which event loop the store requests of `once` functions run."""
 
 import asyncio
+import atexit
 import threading
 from collections.abc import Coroutine
 from contextvars import ContextVar
@@ -38,6 +39,7 @@ class BackgroundRunner:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="idempotency-once", daemon=True)
         self._thread.start()
+        atexit.register(self.close)
 
     async def run[R](self, call: Coroutine[Any, Any, R]) -> R:
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, self._loop))
@@ -46,7 +48,9 @@ class BackgroundRunner:
         return asyncio.run_coroutine_threadsafe(call, self._loop).result()
 
     def close(self) -> None:
-        """Close the clients and end the thread. A worker keeps both until it exits."""
+        """Close the clients and end the thread, unless that has been done or this is a forked process."""
+        if not self._thread.is_alive():
+            return
         self.block(self._close())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
