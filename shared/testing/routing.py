@@ -12,6 +12,7 @@ from azure.functions.timer import TimerRequest
 from ..app.declarations import ROUTE_PARAMETER, SOURCE_KINDS, Declarations, Trigger, default_name
 from ..transports.timer import Every, due_in
 from .messages import Input, Message, Request, Tick, encode
+from .report import mention
 from .route_constraints import satisfies
 
 _USE_CALL = "For a function with @app.once, use Harness.call(function, ...)."
@@ -69,6 +70,7 @@ class Router:
     def __init__(self, declarations: Declarations) -> None:
         self._targets = list(_targets(declarations))
         self._receivers = [each for each in self._targets if each.trigger in SOURCE_KINDS]
+        self._is_strict = declarations.strict
         self._has_once = bool(declarations.once)
         self._numbers = itertools.count(1)
 
@@ -125,14 +127,18 @@ class Router:
         headers["content-length"] = str(len(body))
         headers |= {name.lower(): value for name, value in request.headers.items()}
         routes = [each for each in self._targets if method in each.methods]
+        routes.sort(key=lambda each: [("{*" in part, "{" in part, ":" not in part) for part in each.source.split("/")])
         given = url.path.strip("/")
         for path in (given.removeprefix("api/"), given):
             matches = [(each, params) for each in routes if (params := _parameters(each.source, path)) is not None]
             if len(matches) > 1:
-                raise LookupError(
+                problem = (
                     f"{method} {url.path} matches the routes {[each.source for each, _ in matches]}. The Functions "
                     "host takes the first match, not the most specific one. Change a route, or add a constraint."
                 )
+                if self._is_strict:
+                    raise LookupError(problem)
+                mention(problem)
             for target, params in matches:
                 full = url._replace(scheme="http", netloc="localhost", path=f"/api/{path}").geturl()
                 return Envelope(target, Request(method, full, body, headers=headers), now, route_params=params)

@@ -39,7 +39,7 @@ from shared.operations.replay.lines import LineReader
 from shared.operations.replay.replay import Replay
 from shared.stores.memory import MemoryStore
 from shared.telemetry.ends import End, end_in
-from shared.testing import Harness, Message, verify
+from shared.testing import Harness, LikelyMistakeWarning, Message, verify
 
 
 class Deposited(BaseModel):
@@ -567,3 +567,18 @@ async def test_the_harness_refuses_a_request_that_matches_two_routes():
     assert (await harness.request("POST", "accounts/a", BODY)).status_code == 200
     with pytest.raises(LookupError, match="first match"):
         await harness.request("POST", "accounts/fees", BODY)
+
+
+async def test_an_app_that_is_not_strict_gets_a_warning_and_the_more_specific_route():
+    app = IdempotentApp(database="bank")
+    accounts = app.container("accounts", partition_key="/account")
+
+    for name, route in {"any": "accounts/{id}", "fees": "accounts/fees"}.items():
+
+        @app.on_http(route, container=accounts, partition="account", function_name=name)
+        async def handler(message: dict, work, name=name):
+            return name
+
+    with pytest.warns(LikelyMistakeWarning, match="first match"):
+        response = await Harness(app).request("POST", "accounts/fees", BODY)
+    assert response.body == b'"fees"'
