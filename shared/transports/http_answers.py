@@ -110,7 +110,7 @@ def created(location: str) -> Respond:
     `location` is a template for the `Location` header, relative to the request URL. Names in braces, as in
     `orders/{orderId}`, are replaced with percent-encoded fields of the result. If the template starts with a field
     whose value contains a slash, as `{url}` might, that value is used as a URL. A value that is already exactly what
-    `urllib.parse.quote` writes is not encoded again.
+    `urllib.parse.quote` writes, such as the path `2026/a%20b.pdf`, is not encoded again.
     """
 
     def respond(result: Json) -> Answer:
@@ -127,11 +127,16 @@ def _url(template: str, members: Mapping[str, Json]) -> str:
         if name is not None:
             value = f"{{{name}!{conversion}:{specification}}}" if conversion else f"{{{name}:{specification}}}"
             value = value.format_map(members)
-            if quote(unquote(value), "", errors="surrogatepass") == value:  # The handler may have encoded it already.
-                value = unquote(value)
+            if all(map(_is_encoded_segment, value.split("/"))):
+                url += value
+                continue
             # A colon in the first segment would turn the text before it into a scheme.
             url += _encoded(value, "@:" if "/" in url else punctuation if not url and "/" in value else "@")
     return url
+
+
+def _is_encoded_segment(text: str) -> bool:
+    return text not in ("", ".", "..") and _encoded(unquote(text), "") == text
 
 
 def header_value(text: str) -> str:
