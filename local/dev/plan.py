@@ -46,6 +46,10 @@ class Options:
     free_ports: bool = False
     data: Path | None = None
     """Keeps the database and storage across restarts."""
+    debug: bool = False
+    """Lets a debugger attach to the worker."""
+    log_level: str = "info"
+    """The lowest level of the app's log lines that is shown: debug, info, warning or error."""
 
     @property
     def state(self) -> Path:

@@ -30,6 +30,7 @@ from ..stack.part import Command, Part, first_failure
 from ..stack.signals import SIGNAL_EXIT_BASE
 from .azurite import azurite_program
 from .connections import before_import, with_replacements, without_database
+from .debug_port import USUAL_PORT, debug_port
 from .entities import STORAGE_QUEUE, Entity, entities_of
 from .listing import function_listing
 from .locks import exclusive
@@ -71,6 +72,7 @@ class _Server:
         self._launcher = launcher
         self._services = services
         self._host_port = host_port
+        self._debug_port = debug_port(0 if options.free_ports else USUAL_PORT) if options.debug else None
         self._saved = asyncio.Event()
         self._version = AsyncExitStack()  # host and console, which run one version of the app
         self._core_tools = AsyncExitStack()  # outlives a reload, because `func start` is running in its folder
@@ -143,11 +145,15 @@ class _Server:
         """Returns the reason why each skipped function does not run."""
         unconnected = without_database(plan, AppSettings(settings))
         settings = settings | {f"AzureWebJobs.{name}.Disabled": "true" for name in unconnected}
-        flags = ("--interactive", *(f"--trace={name}" for name in plan.functions))
+        flags = ["--interactive", f"--log-level={self._options.log_level}"]
+        flags += [f"--trace={name}" for name in plan.functions]
+        flags += [f"--debug-port={self._debug_port}"] if self._debug_port else []
         self._version.push_async_callback(self._launcher.stop, "host")
         host = await start_host(self._launcher, self._host_port, self._options.app, settings, *flags)
         self._host_port = urlsplit(host.url).port or 0
         show(f"HTTP       {host.url}")
+        if self._debug_port:
+            show(f"Debugger   127.0.0.1:{self._debug_port} (debugpy; in VS Code, press F5 to attach)")
         return {**(await host.status()).skipped, **unconnected}
 
     async def _prepare_core_tools(self, settings: dict[str, str]) -> None:

@@ -27,6 +27,7 @@ def main() -> int:
     parser.add_argument("--no-settings-file", action="store_true", help="ignore local.settings.json")
     parser.add_argument("--interactive", action="store_true", help="print the app's output only, and stop quickly")
     parser.add_argument("--trace", action="append", default=[], metavar="FUNCTION", help="log each of its successes")
+    parser.add_argument("--debug-port", type=int, help="let a debugger attach to the worker on this port")
     arguments = parser.parse_args()
     gc.freeze()  # the SDKs stay loaded: later collections, and those at exit, skip them
     try:
@@ -45,7 +46,8 @@ async def _run(arguments: argparse.Namespace) -> int:
         arguments.app, settings_file=not arguments.no_settings_file, stop_grace=grace, traced=arguments.trace
     )
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(message)s", stream=sys.stderr)
-    logging.getLogger(__package__).setLevel(log_level(arguments.log_level) if arguments.log_level else host.log_level)
+    level = "Information" if arguments.log_level == "info" else arguments.log_level
+    logging.getLogger(__package__).setLevel(log_level(level) if level else host.log_level)
     if arguments.interactive:
         interactive.configure_logging()
     starting = asyncio.create_task(host.start(arguments.port))

@@ -23,9 +23,19 @@ _SETTINGS = {"IDEMPOTENCY_LOG_TRACEBACKS": "true", "IDEMPOTENCY_LOG_EVERY_EVENT"
     type=click.Path(file_okay=False, resolve_path=True, path_type=Path),
     help="Keep the database and storage in this folder across restarts.",
 )
+@click.option("--debug", is_flag=True, help="Let a debugger attach on 127.0.0.1:9091, and stop at breakpoint().")
+@click.option(
+    "--log-level",
+    type=click.Choice(("debug", "info", "warning", "error"), case_sensitive=False),
+    default="info",
+    show_default=True,
+    help="Show the app's log lines of this level and above.",
+)
 @common_options
 @click.pass_obj
-def command(invocation: Invocation, no_host: bool, free_ports: bool, data: Path | None) -> int:
+def command(
+    invocation: Invocation, *, no_host: bool, free_ports: bool, data: Path | None, debug: bool, log_level: str
+) -> int:
     """Run the app and the services it needs on this machine, until Ctrl-C.
 
     Prints one line for each message received, and reloads the app when a file is saved.
@@ -47,6 +57,8 @@ def command(invocation: Invocation, no_host: bool, free_ports: bool, data: Path 
             host=not no_host,
             free_ports=free_ports,
             data=data,
+            debug=debug,
+            log_level=log_level,
         )
     )
 
