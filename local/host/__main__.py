@@ -49,7 +49,7 @@ async def _run(arguments: argparse.Namespace) -> int:
     level = "Information" if arguments.log_level == "info" else arguments.log_level
     logging.getLogger(__package__).setLevel(log_level(level) if level else host.log_level)
     if arguments.interactive:
-        interactive.configure_logging()
+        interactive.configure_logging(log_level(level) if level else logging.INFO)
     starting = asyncio.create_task(host.start(arguments.port))
     stop_asked = asyncio.create_task(stopping.wait())
     try:

@@ -3,26 +3,49 @@
 import logging
 from datetime import timedelta
 
+from .faults import Faults
+
 STOP_GRACE = timedelta(seconds=1)
 """A reload does not wait for an invocation that is retrying the code being replaced. Its message is delivered again."""
+_AUTH_LEVEL_WARNING = "Auth level is not applied to non http function app."
+"""The SDK logs this for every `FunctionApp` without an HTTP function, even if the app has set no level."""
 
 
 class _Formatter(logging.Formatter):
+    def __init__(self) -> None:
+        super().__init__()
+        self._faults = Faults()
+
     def format(self, record: logging.LogRecord) -> str:
-        text = record.app_log.message if hasattr(record, "app_log") else super().format(record).replace("\\n", "\n")
-        return f"{self.formatTime(record, '%H:%M:%S')} {text}".replace("\n", "\n    ")
+        level = "" if record.levelno == logging.INFO else f"{record.levelname} "
+        return f"{self.formatTime(record, '%H:%M:%S')} {level}{self._text(record)}".replace("\n", "\n    ")
+
+    def _text(self, record: logging.LogRecord) -> str:
+        """A traceback that the app itself logs is left as it is."""
+        if log := getattr(record, "app_log", None):
+            is_from_library = log.logger.partition(".")[0] == "idempotency"
+            return self._faults.shortened(log.message) if is_from_library else str(log.message)
+        if failed := getattr(record, "failed_invocation", None):
+            name, result = failed
+            if "Traceback (most recent call last):" not in result.stack_trace:
+                return f"{name} failed: {result.error}"
+            return self._faults.shortened(f"{name} failed\n{result.stack_trace}")
+        return super().format(record)
 
 
-def configure_logging() -> None:
-    """Apply the short format to the root logger's handlers."""
-    logging.getLogger(__package__).setLevel(logging.WARNING)
-    logging.getLogger(f"{__package__}.functions").setLevel(logging.INFO)
+def configure_logging(level: int = logging.INFO) -> None:
+    """Apply the short format to the root logger's handlers. `level` is the lowest one shown of the app's lines."""
+    logging.getLogger(__package__).setLevel(max(level, logging.WARNING))
+    logging.getLogger(f"{__package__}.functions").setLevel(level)
     for handler in logging.getLogger().handlers:
         handler.setFormatter(_Formatter())
         handler.addFilter(_is_shown)
 
 
 def _is_shown(record: logging.LogRecord) -> bool:
-    """The telemetry exporter logs each of its requests until the app has been imported."""
-    from_sdk = hasattr(record, "app_log") and record.app_log.logger.startswith("azure.")
-    return record.levelno >= logging.WARNING or not from_sdk
+    if not (log := getattr(record, "app_log", None)):
+        return True
+    if log.message.startswith(_AUTH_LEVEL_WARNING):
+        return False
+    # The telemetry exporter logs each of its requests until the app has been imported.
+    return record.levelno >= logging.WARNING or not log.logger.startswith("azure.")

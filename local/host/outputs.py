@@ -33,7 +33,7 @@ class OutputWriter:
     """An `Invoker` that sends outputs to queues, topics and event hubs, and logs the values of all other outputs."""
 
     def __init__(self, worker: Invoker, settings: AppSettings, queues: QueuesOptions, traced: Collection[str]) -> None:
-        """Each successful invocation of a function in `traced` is logged."""
+        """Each failed invocation is logged, and each successful one of a function in `traced`."""
         self._worker = worker
         self._settings = settings
         self._queues = queues
@@ -55,6 +55,9 @@ class OutputWriter:
     ) -> wire.Result:
         result = await self._worker.invoke(function, parameter, value, metadata, retry)
         if result.error is not None:
+            text = f"{result.error} {result.stack_trace.rstrip()}".replace("\n", "\\n")
+            failed = {"failed_invocation": (function.name, result)}
+            _log.error("%s %s failed: %s", function.name, result.invocation_id, text, extra=failed)
             return result
         values = {**result.outputs, "$return": result.returned}
         for binding in self.functions[function.name].outputs:

@@ -191,11 +191,7 @@ class CosmosListener:
 
     async def _invoke(self, value: TypedData, retry: RetryContext) -> Result:
         function = self._function
-        result = await self._invoker.invoke(function.function, function.parameter, value, {}, retry)
-        if result.error is not None:
-            text = f"{result.error} {result.stack_trace.rstrip()}".replace("\n", "\\n")
-            _log.error("%s %s failed: %s", self.name, result.invocation_id, text)
-        return result
+        return await self._invoker.invoke(function.function, function.parameter, value, {}, retry)
 
     async def _pause(self, retry: RetryContext, delay: timedelta) -> bool:
         """Waits before a retry; False when the host stops meanwhile. A lost lease does not end the retries."""

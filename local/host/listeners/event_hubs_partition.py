@@ -154,14 +154,10 @@ class Partition:
             value = body_value(batch, many=many, data_type=function.text("dataType"))
             metadata = trigger_metadata(batch, self._description(is_due), many=many)
         except (UnsupportedBody, UnsupportedProperty) as error:
-            result = Result("-", str(error))
-        else:
-            invoker = self._subscription.surroundings.invoker
-            result = await invoker.invoke(function.function, function.parameter, value, metadata, retry)
-        if result.error is not None:
-            text = f"{result.error} {result.stack_trace.rstrip()}".replace("\n", "\\n")
-            _log.error("%s %s failed: %s", self._name, result.invocation_id, text)
-        return result
+            _log.error("%s failed: %s", self._name, error)
+            return Result("-", str(error))
+        invoker = self._subscription.surroundings.invoker
+        return await invoker.invoke(function.function, function.parameter, value, metadata, retry)
 
     async def _pause(self, retry: RetryContext, delay: timedelta) -> bool:
         """Waits before a retry; False when the partition is given up meanwhile."""

@@ -74,9 +74,6 @@ class Messages:
             return False
         function = self._function
         result = await self.invoker.invoke(function.function, function.parameter, value, metadata)
-        if result.error is not None:
-            text = f"{result.error} {result.stack_trace.rstrip()}".replace("\n", "\\n")
-            _log.error("%s %s failed: %s", self.name, result.invocation_id, text)
         return result.error is None
 
     async def _settle_rest(self, message: LockedMessage, *, complete: bool) -> None:

@@ -164,9 +164,6 @@ class StorageQueueListener:
         except WorkerLost as error:
             _log.warning("%s: message %s failed: %s", self.name, message.id, error)
             return False
-        if result.error is not None:
-            failure = f"{result.error} {result.stack_trace.rstrip()}".replace("\n", "\\n")
-            _log.error("%s %s failed: %s", self.name, result.invocation_id, failure)
         return result.error is None
 
     async def _hide(self, message: QueueMessage, duration: timedelta) -> None:

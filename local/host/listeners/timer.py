@@ -151,11 +151,7 @@ class TimerListener:
         # .NET's DateTime.ToString() in the invariant culture; the wall clock, not the time that was due.
         metadata = {"TimerTrigger": TypedData(string=self._clock.now().strftime("%m/%d/%Y %H:%M:%S"))}
         function = self._function
-        result = await self._invoker.invoke(function.function, function.parameter, info, metadata, retry)
-        if result.error is not None:
-            text = f"{result.error} {result.stack_trace.rstrip()}".replace("\n", "\\n")
-            _log.error("%s %s failed: %s", self.name, result.invocation_id, text)
-        return result
+        return await self._invoker.invoke(function.function, function.parameter, info, metadata, retry)
 
     async def _pause(self, retry: RetryContext, delay: timedelta) -> bool:
         """Waits before a retry; False when the host stops meanwhile."""

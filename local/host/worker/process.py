@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from .. import wire
-from . import runtime
+from . import debug_logging, runtime
 from .channel import Channel
 
 try:
@@ -28,8 +28,9 @@ def main() -> None:
 
 async def _serve(connection: socket.socket, app_dir: str) -> None:
     channel = Channel(connection)
-    logging.getLogger().addHandler(_LogHandler(channel))
+    logging.getLogger().addHandler(handler := _LogHandler(channel))
     logging.getLogger().setLevel(logging.INFO)
+    debug_logging.configure(handler)
     running: set[asyncio.Task[None]] = set()
 
     def on_invoke(request: wire.Invoke) -> None:
