@@ -7,8 +7,8 @@ import re
 import signal
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import asdict
 from importlib.util import cache_from_source
 from pathlib import Path
@@ -26,10 +26,11 @@ from ..stack.following import following, show
 from ..stack.host import ANNOUNCEMENT, start_host
 from ..stack.isolation import excluded, isolated
 from ..stack.launcher import Launcher
-from ..stack.part import Command, Part, first_failure
+from ..stack.part import first_failure
 from ..stack.signals import SIGNAL_EXIT_BASE
 from .azurite import azurite_program
 from .connections import before_import, with_replacements, without_database
+from .console import Console
 from .debug_port import USUAL_PORT, debug_port
 from .entities import STORAGE_QUEUE, Entity, entities_of
 from .listing import function_listing
@@ -72,9 +73,11 @@ class _Server:
         self._launcher = launcher
         self._services = services
         self._host_port = host_port
+        self._app_url: dict[str, str] = {}  # known once the host has started, and kept during a reload
         self._debug_port = debug_port(0 if options.free_ports else USUAL_PORT) if options.debug else None
         self._saved = asyncio.Event()
-        self._version = AsyncExitStack()  # host and console, which run one version of the app
+        self._console = Console(options)
+        self._version = AsyncExitStack()  # the host, which runs one version of the app
         self._core_tools = AsyncExitStack()  # outlives a reload, because `func start` is running in its folder
         self._core_tools_settings: dict[str, str] = {}
 
@@ -82,7 +85,7 @@ class _Server:
         """Serve until a service exits. An app that cannot be loaded is an error only at the first start."""
         watching = asyncio.create_task(self._watch())
         try:
-            async with self._core_tools, self._version:
+            async with self._console, self._core_tools, self._version:
                 await self._load()
                 while not (failure := await self._failure_before_next_save()):
                     await self._reload()
@@ -99,6 +102,8 @@ class _Server:
         except _FAILURES as failure:
             await self._version.aclose()
             show(f"{failure}\nThe app is not running, and messages wait. Fix the error and save again.")
+            if self._console.is_running:
+                show("The console stays open, with the last version of the app that it could import.")
 
     async def _load(self) -> None:
         options = self._options
@@ -114,37 +119,45 @@ class _Server:
         settings = isolated(own, provided)
         shared = {name: settings[name] for name in settings if name not in os.environ or name in plan.required_settings}
         extras = _for_send(plan, entities, options.app, settings)
-        self._services.publish(shared | provided, extras, options.settings_file)
+        self._services.publish(shared | provided, extras | self._app_url, options.settings_file)
         if missing := [name for name in plan.required_settings if name not in settings]:
             show(missing_settings_advice(missing, options.app / settings_file.NAME))
         for warning in plan.warnings:
             show(warning)
-        console = await self._start_console() if plan.console else None
         skipped: Mapping[str, str] = {}
-        if options.host:
-            skipped = await self._start_host(plan, settings)
-            extras["AppUrl"] = f"http://127.0.0.1:{self._host_port}"
-            self._services.publish(shared | provided, extras, options.settings_file)
-        else:
-            await self._prepare_core_tools(provided)
+        async with self._restarting_console(plan):
+            if options.host:
+                skipped = await self._start_host(plan, settings)
+                self._app_url = {"AppUrl": f"http://127.0.0.1:{self._host_port}"}
+                self._services.publish(shared | provided, extras | self._app_url, options.settings_file)
+            else:
+                await self._prepare_core_tools(provided)
         show("Services   " + ", ".join(sorted(part.name for part in self._launcher.parts)))
         for section in function_listing(plan, entities, skipped, _route_prefix(options.app, settings)):
             show(section)
-        address = f"Console    {(await console.announced())[0]}" if console else ""
+        address = f"Console    {self._console.url}\n" if plan.console else ""
         show(f"{address}Ready. Ctrl-C stops everything.")
         if options.host:
             await self._version.enter_async_context(following(options.state / "host.log", _show_app_output))
 
-    async def _start_console(self) -> Part:
-        options = self._options
-        console = await Part.start(Command("console", options.console, r"http://\S+\n", options.app, {}), options.state)
-        self._version.push_async_callback(console.stop)
-        return console
+    @asynccontextmanager
+    async def _restarting_console(self, plan: Plan) -> AsyncIterator[None]:
+        """Replace the console while the block runs."""
+        restarts = [asyncio.create_task(self._console.restart())] if plan.console else []
+        try:
+            yield
+            await asyncio.gather(*restarts)
+        finally:
+            for each in restarts:
+                each.cancel()
+            await asyncio.gather(*restarts, return_exceptions=True)
 
     async def _start_host(self, plan: Plan, settings: dict[str, str]) -> Mapping[str, str]:
         """Returns the reason why each skipped function does not run."""
         unconnected = without_database(plan, AppSettings(settings))
         settings = settings | {f"AzureWebJobs.{name}.Disabled": "true" for name in unconnected}
+        if self._options.log_level == "debug":
+            settings["PYTHON_ENABLE_DEBUG_LOGGING"] = "1"
         flags = ["--interactive", f"--log-level={self._options.log_level}"]
         flags += [f"--trace={name}" for name in plan.functions]
         flags += [f"--debug-port={self._debug_port}"] if self._debug_port else []

@@ -24,7 +24,7 @@ def run(command: list[str]) -> int:
     """Run `command` in a process group of its own until it ends or standard input closes; answer its exit code."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, _ignore)  # a handler, not SIG_IGN, which the command would inherit
-    child = subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)
+    child = subprocess.Popen(command, stdin=subprocess.DEVNULL, close_fds=False, process_group=0)
     threading.Thread(target=_stop_when_input_closes, args=(child,), daemon=True).start()
     code = child.wait()
     _kill_group(child.pid)  # what the command left behind

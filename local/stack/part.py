@@ -44,6 +44,8 @@ class Command:
     """Working directory."""
     environment: Mapping[str, str]
     """What is added to this process's environment."""
+    descriptors: Sequence[int] = ()
+    """The file descriptors that the part inherits."""
 
 
 class Part:
@@ -67,6 +69,7 @@ class Part:
                     stdin=subprocess.PIPE,  # held open for as long as the part shall run, see guard.py
                     stdout=output,
                     stderr=subprocess.STDOUT,
+                    pass_fds=command.descriptors,
                     cwd=command.directory,
                     env=isolated(os.environ, {"PYTHONUNBUFFERED": "1", **command.environment}),
                     # A terminal's Ctrl-C is for the supervisor alone. Not a new session: Linux shares the CPU equally

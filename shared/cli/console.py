@@ -1,11 +1,13 @@
 """The `console` command serves the operators' web console on this machine."""
 
 import asyncio
+import signal
 from contextlib import suppress
 
 import click
 
-from ..console.server import serving
+from ..console.dev_session import DevSession
+from ..console.server import serving, serving_dev
 from .operating import Operator, operator_command
 
 
@@ -13,9 +15,21 @@ from .operating import Operator, operator_command
 @operator_command
 async def command(operator: Operator) -> None:
     """Serve the web console on this machine until Ctrl-C."""
+    if session := DevSession.inherited():
+        await _serve_for_dev(operator, session)
+        return
     async with serving(operator.services, operator.invocation.command_line) as url:
         operator.show_target()
         operator.out.text(f"Open  {url}\n\nThe link works once. Press Ctrl-C to stop.")
         operator.finish({"url": url})
         with suppress(asyncio.CancelledError):  # Ctrl-C is the normal way to stop the server
             await asyncio.Event().wait()
+
+
+async def _serve_for_dev(operator: Operator, session: DevSession) -> None:
+    """The output goes to a log file, so it leaves out the link. Running requests finish before a reload ends this."""
+    replaced = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, replaced.set)
+    async with serving_dev(operator.services, operator.invocation.command_line, session):
+        operator.out.line("console ready")
+        await replaced.wait()

@@ -3,10 +3,9 @@
 Each change is previewed by a dry run. The operator then confirms it, with a reason, in a second form.
 """
 
-import secrets
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 
 from aiohttp import web
@@ -19,12 +18,11 @@ from ..operations.resubmission import Discard, Disposition, Resubmission, Result
 from ..operations.services import Services
 from .forms import edit_of, filters_of, matching
 from .pending_operations import OPERATIONS, resolution
+from .previews import Preview, Previews
 from .rendering import Renderer, explanation, section_of
 
 _MAX_MESSAGES = 1_000
 """The maximum number of messages in one action. It keeps an action to a few seconds, as pages cannot show progress."""
-_MAX_PLANS = 100
-"""The maximum number of previewed changes that can await the operator's confirmation. The oldest is dropped first."""
 _MAX_ROWS = 100
 """The maximum number of result rows that a page shows. The totals still include all rows."""
 
@@ -52,10 +50,10 @@ class Plan:
 
 
 class Actions:
-    def __init__(self, services: Services, renderer: Renderer) -> None:
+    def __init__(self, services: Services, renderer: Renderer, previews: Previews | None = None) -> None:
         self._services = services
         self._renderer = renderer
-        self._plans: dict[str, Plan] = {}
+        self._previews = previews or Previews()
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -65,17 +63,22 @@ class Actions:
         ]
 
     async def _preview_messages(self, request: web.Request) -> web.Response:
-        form, section, action = await request.post(), section_of(request), request.match_info["action"]
-        services, filters = self._services, filters_of(form)
-        source = status.SOURCES[section](services)
+        form, preview = await request.post(), await _preview_of(request)
+        source, filters = status.SOURCES[preview.section](self._services), filters_of(form)
         if "listed" in form:
             found = [message.name for message in await matching(source, filters)]
         else:
             found = list(map(str, form.getall("name", [])))
         if not found:
             raise InvalidRequest("No messages are selected. Go back and select at least one.")
-        # Remember which messages are selected, so that confirming does not affect any that fail after the preview.
-        names = frozenset(found[:_MAX_MESSAGES])
+        return await self._run(request, replace(preview, names=found[:_MAX_MESSAGES], matched=len(found)))
+
+    async def _preview_pending(self, request: web.Request) -> web.Response:
+        return await self._run(request, await _preview_of(request))
+
+    def _plan_for_messages(self, preview: Preview) -> Plan:
+        services, form, section, action = self._services, preview.form, preview.section, preview.action
+        names = frozenset(preview.names)
 
         async def run(audit: Audit | None, rows: list[Row]) -> None:
             def report(each: Result) -> None:
@@ -100,12 +103,12 @@ class Actions:
             for name in sorted(names - {row.name for row in rows}):
                 report(Result(name, Disposition.UNAVAILABLE, "Not found. Another operator may have removed it."))
 
-        part = f" the first {_MAX_MESSAGES:,} of {len(found):,}" if len(found) > _MAX_MESSAGES else ""
-        return await self._run(request, Plan(action.capitalize() + part, section, run, action == "discard", filters))
+        part = f" the first {_MAX_MESSAGES:,} of {preview.matched:,}" if preview.matched > _MAX_MESSAGES else ""
+        return Plan(action.capitalize() + part, section, run, action == "discard", filters_of(form))
 
-    async def _preview_pending(self, request: web.Request) -> web.Response:
-        form, section = await request.post(), section_of(request)
-        path = f"{section}/{request.match_info['action']}"
+    def _plan_for_pending(self, preview: Preview) -> Plan:
+        form, section = preview.form, preview.section
+        path = f"{section}/{preview.action}"
         operation = resolution(form) if path == "effects/resolve" else OPERATIONS.get(path)
         if operation is None:
             raise web.HTTPNotFound
@@ -115,31 +118,30 @@ class Actions:
             outcome = operation.outcome if audit else f"would be {operation.outcome}"
             rows.append(Row(item.name, outcome, f"Message {item.message_id} ({item.owner}). {operation.consequence}"))
 
-        return await self._run(request, Plan(operation.title, section, run, operation.destructive))
+        return Plan(operation.title, section, run, operation.destructive)
 
     async def _confirm(self, request: web.Request) -> web.Response:
         form = await request.post()
         if not (why := str(form.get("why", "")).strip()):
             raise InvalidRequest("Enter a reason for the audit trail.")
         audit = await Audit.begin(self._services, why)
-        if not (plan := self._plans.pop(str(form.get("plan", "")), None)):
+        if not (preview := await self._previews.take(str(form.get("plan", "")))):
             raise InvalidRequest("This preview was already confirmed, or has expired. Check the audit trail.")
-        return await self._run(request, plan, audit)
+        return await self._run(request, preview, audit)
 
-    async def _run(self, request: web.Request, plan: Plan, audit: Audit | None = None) -> web.Response:
+    async def _run(self, request: web.Request, preview: Preview, audit: Audit | None = None) -> web.Response:
         """Perform the action, or preview it if `audit` is None, and render the results.
 
         If the action fails partway, the page still shows the results up to that point.
         """
+        plan = (self._plan_for_messages if preview.section in status.SOURCES else self._plan_for_pending)(preview)
         rows, code, error, plan_id = list[Row](), int(HTTPStatus.OK), "", None
         try:
             await plan.run(audit or await Audit.begin(self._services, None, dry_run=True), rows)
         except (InvalidRequest, ServiceUnavailable) as failure:
             code, error = explanation(failure)
         if not audit and not error and any(row.changes for row in rows):
-            self._plans[plan_id := secrets.token_urlsafe(16)] = plan
-            if len(self._plans) > _MAX_PLANS:
-                del self._plans[next(iter(self._plans))]
+            plan_id = await self._previews.add(preview)
         form = await request.post()
         values = {
             "section": plan.section,
@@ -152,3 +154,9 @@ class Actions:
             "draft": form if "editor" in form else None,
         }
         return self._renderer.page(request, "action.html", values, code)
+
+
+async def _preview_of(request: web.Request) -> Preview:
+    form = await request.post()
+    fields = {name: str(form[name]) for name in form if name != "token"}
+    return Preview(section_of(request), request.match_info["action"], fields)

@@ -18,6 +18,10 @@ _HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
+_OPEN_LINK = (
+    "Open the link that `idempotent-consumers console` printed. It works once: for another browser, start it again."
+)
+_OPEN_DEV_LINK = "Open the console link that `idempotent-consumers dev` printed."
 
 
 def _secret() -> str:
@@ -33,11 +37,13 @@ class Auth:
     """
 
     token: str | None = field(default_factory=_secret, repr=False)
-    """The single-use sign-in token in the printed URL."""
+    """The sign-in token in the printed URL. It works once, except under `dev`."""
     form_token: str = field(default_factory=_secret, repr=False)
     """The CSRF token in every form."""
     _session: str = field(default_factory=_secret, repr=False)
     """The value of the session cookie."""
+    under_dev: bool = False
+    """Whether the secrets are those of a `dev` command. Its link works until it stops, as it prints no other."""
 
     @web.middleware
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -57,16 +63,14 @@ class Auth:
         # Browsers share cookies between ports, so include the port in the name to give each console its own cookie.
         cookie = f"console-{port}"
         if self.token and _same(request.query.get("token"), self.token):
-            self.token = None
+            if not self.under_dev:
+                self.token = None
             # Use a refresh, not a redirect: a redirect that started on another site would omit the SameSite cookie.
             signed_in = web.Response(text="Signed in.", headers={"Refresh": "0; url=/"})
             signed_in.set_cookie(cookie, self._session, httponly=True, samesite="Strict")
             return signed_in
         if not _same(request.cookies.get(cookie), self._session):
-            raise web.HTTPForbidden(
-                text="Open the link that `idempotent-consumers console` printed. It works once: for another browser,"
-                " start it again."
-            )
+            raise web.HTTPForbidden(text=_OPEN_DEV_LINK if self.under_dev else _OPEN_LINK)
         if request.method not in (hdrs.METH_GET, hdrs.METH_HEAD):
             if request.headers.get(hdrs.ORIGIN) != f"http://{request.host}":
                 raise web.HTTPForbidden(text="Cross-origin request refused.")
