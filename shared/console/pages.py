@@ -16,6 +16,7 @@ from aiohttp import web
 from ..operations import originals, outbox, status, traffic
 from ..operations.audit import find_actions
 from ..operations.causes import where_to_look
+from ..operations.dev_tracebacks import read_tracebacks
 from ..operations.duplicates import duplicates
 from ..operations.errors import Gaps, InvalidRequest
 from ..operations.failed_messages import FailedMessage, displayed, open_by_name
@@ -97,6 +98,7 @@ class Pages:
             "trends": {name: Chart.of(each, since, now) for name, each in times.items() if since},
             "unsent": unsent if services.runtime.relays else (),
             "duplicates": shares,
+            "tracebacks": await read_tracebacks(services.target),
         }
         return self._render(request, "overview.html", values)
 
@@ -139,6 +141,7 @@ class Pages:
             "body": EditableBody.of(delivery.body) if "body" in asked else None,
             "consumers": sorted(self._services.consumers),
             "draft": draft,
+            "tracebacks": await read_tracebacks(self._services.target),
         }
         return self._render(request, "message.html", values)
 
@@ -165,6 +168,7 @@ class Pages:
             "history": found,
             "diagram": Diagram.of(found.events),
             "unknown": UNKNOWN,
+            "tracebacks": await read_tracebacks(self._services.target),
         }
         return self._render(request, "history.html", values)
 

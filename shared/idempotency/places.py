@@ -36,6 +36,11 @@ def blocking_line(stack: Sequence[tuple[FrameType, int]]) -> str | None:
     return None
 
 
+def is_own(frame: FrameType) -> bool:
+    """Whether the frame runs the app's own code."""
+    return not (_is_this_library(frame) or _is_library(frame))
+
+
 def _is_this_library(frame: FrameType) -> bool:
     return str(frame.f_globals.get("__name__")).startswith(_OWN_PACKAGES)
 

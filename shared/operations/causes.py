@@ -32,7 +32,7 @@ _REWRITES = [
         (r" Fix the (cause|handler or the message), then resubmit\.$", ""),
     )
 ]
-_WITH_EXCEPTION = (Reason.FAILED, "MaxDeliveryCountExceeded")
+WITH_EXCEPTION = (Reason.FAILED, "MaxDeliveryCountExceeded")
 
 
 def cause_of(description: str) -> str:
@@ -60,7 +60,7 @@ def where_to_look(target: Target, reason: str, message: Delivery) -> dict[str, s
             "exception": "Its text and traceback are in those logs if IDEMPOTENCY_LOG_TRACEBACKS was true. "
             "They may quote the message, so this app setting is off by default.",
         }
-    if reason not in _WITH_EXCEPTION:
+    if reason not in WITH_EXCEPTION:
         del places["exception"]
     if traceparent := producers_trace(message):
         places["producer_trace_id"] = traceparent.split("-")[1]

@@ -1,4 +1,4 @@
-"""Logs the traceback of a failing handler at its first retry, for use during development.
+"""Logs the traceback of a failing handler once for each message, for use during development.
 
 An exception's text may quote the message body, so this is off unless `IDEMPOTENCY_LOG_TRACEBACKS` is `true`.
 """
@@ -7,29 +7,36 @@ import logging
 import os
 import traceback
 from functools import lru_cache
-from pathlib import Path
 
-from ..idempotency import Event, Held, Retrying, TransientFailure
+from ..idempotency import DeliveryEnded, Event, Held, Retrying, TransientFailure, once
+from ..idempotency.places import is_own
+from .bounded import bounded_id
 
 SETTING = "IDEMPOTENCY_LOG_TRACEBACKS"
-_LIBRARY = Path(__file__).parents[1]
+EVENT = "HandlerRaised"
 _logger = logging.getLogger("idempotency")
 
 
 def tell(event: Event) -> None:
     """Log the traceback if the event reports an unexpected exception and traceback logging is turned on."""
-    if not isinstance(event, Retrying | Held) or os.environ.get(SETTING, "").lower() != "true":
-        return
-    error = event.cause if isinstance(event, Retrying) else event.error
-    if isinstance(error, TransientFailure):
+    match event:
+        case Retrying(cause=error) | Held(error=error):
+            pass
+        case DeliveryEnded(error=Exception() as error) if event.delivery.source == once.SOURCE and error.__traceback__:
+            pass  # A `once` function is retried by the host, so no other event reports its exception.
+        case _:
+            return
+    if isinstance(error, TransientFailure) or os.environ.get(SETTING, "").lower() != "true":
         return
     frames = error.__traceback__
-    while frames and Path(frames.tb_frame.f_code.co_filename).is_relative_to(_LIBRARY):
+    while frames and not is_own(frames.tb_frame):
         frames = frames.tb_next
     lines = traceback.format_exception(type(error), error, frames or error.__traceback__)
-    _log_once(event.consumer, event.key, "".join(lines).rstrip())
+    message_id = bounded_id(event.identity or event.delivery.message_id)
+    _log_once(event.consumer, event.key, message_id, "".join(lines).rstrip())
 
 
 @lru_cache(maxsize=256)
-def _log_once(consumer: str, key: str | None, text: str) -> None:
-    _logger.error("%s: the handler raised an exception\n%s", consumer, text, extra={"key": key or ""})
+def _log_once(consumer: str, key: str | None, message_id: str | None, text: str) -> None:
+    fields = {"event": EVENT, "consumer": consumer, "key": key or "", "messageId": message_id or ""}
+    _logger.error("%s: the handler raised an exception\n%s", consumer, text, extra=fields)
