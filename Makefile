@@ -22,7 +22,7 @@ UNIT_TESTS := $(addprefix tests/,idempotency app transports relay stores parking
 SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/acceptance/test_*.py)) \
 	$(wildcard tests/simulation/test_*.py tests/retail/test_function_app.py tests/retail/deployment/test_package.py) \
 	$(wildcard tests/compat/test_forks.py tests/idempotency/retries/test_scenarios_slow.py) \
-	$(wildcard tests/testing/test_edge_cases_slow.py) tests/distribution tests/local tests/real_services
+	$(wildcard tests/testing/test_edge_cases_slow.py) tests/distribution tests/local tests/manual tests/real_services
 SETTINGS := local/.run/settings.json
 
 # Run two jobs at a time, so that the Python packages and Azurite install in parallel.
@@ -100,6 +100,7 @@ bench: $(BENCH_READY) $(AZURITE_READY)
 	@bench/.venv/bin/python -m bench
 
 docs: $(PYTHON_READY) $(DOCS_READY)
+	@$(BIN)/python -m docs.site.reference
 	@rm -rf build/docs
 	@$(BIN)/python -m docs.site.stage build/docs
 	@cd build/docs && ../docs-venv/bin/zensical build --strict

@@ -7,6 +7,7 @@ from xdist.scheduler import LoadFileScheduling
 GROUPS = (
     "acceptance/test_(crashes|http|orders|outbox.py|payments|prices|replay|sessions|stock|stream)",
     "acceptance/test_fatal_messages",
+    "manual/",
     "distribution/",
     "real_services/",
     "idempotency/retries/test_scenarios_slow",

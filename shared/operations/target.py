@@ -78,7 +78,7 @@ class Target:
 
     def __str__(self) -> str:
         hosts = sorted({host for name, value in self.settings.items() if (host := _host(name, value))})
-        return f"{self.name} ({', '.join(hosts)})" if hosts else self.name
+        return f"{self.name} ({', '.join(hosts)})" if hosts and not self.is_dev else self.name
 
 
 def find_target(

@@ -1,0 +1,120 @@
+"""Follows the steps of a guide in a temporary folder, as its reader would."""
+
+import re
+import shlex
+import subprocess
+import time
+from contextlib import ExitStack
+
+from tests.distribution.terminal import TIMEOUT_SECONDS, Terminal
+
+from .transcript import Command, DevOutput, Save, contains_lines, matches
+
+_HOME, _HOST = "/home/you", "127.0.0.1:7071"
+_DEV = "idempotent-consumers dev"
+_NEEDS_DEV = re.compile(r"\bcurl\b|idempotent-consumers (?!init|topology)")
+_ONLY_READS = re.compile(r"idempotent-consumers (status|explain|doctor|[\w-]+ (list|get|show))\b")
+_READY = r"Ready\. .*\n|messages wait.*\n"
+
+
+class Reader(ExitStack):
+    """A guide that does not show `init` or `dev` is followed in a new project, with `dev` running.
+
+    Some results appear a moment after the command that causes them, so a command that only reads is repeated for up
+    to `wait` seconds, until it prints what the guide shows.
+    """
+
+    def __init__(self, home, environment, steps, wait):
+        super().__init__()
+        self._home, self._steps, self._wait = home, steps, wait
+        self._terminal = Terminal(home, environment | {"OPS_COLUMNS": "100", "COLUMNS": "80"})
+        self._files, self._unsaved = {}, {}
+        self._dev, self._host = None, _HOST
+        self._running = self.enter_context(ExitStack())
+
+    def differences(self):
+        """Yield each step whose output is not the real one, with the real output."""
+        if not self._shows("idempotent-consumers init"):
+            code = "".join(step.text for step in self._steps if isinstance(step, Save))
+            name = next(iter(re.findall(r'database="([\w-]+)"', code)), "app")
+            self._terminal.run(f"idempotent-consumers init {name}")
+            self._terminal.folder /= name
+        for step in self._steps:
+            match step:
+                case Save(name, text, append):
+                    earlier = f"{self._files[name]}\n\n" if append and name in self._files else ""
+                    self._files[name] = self._unsaved[name] = earlier + text
+                case DevOutput(text):
+                    self._changing_files(self._save)
+                    if not contains_lines(text, real := self._until(self._dev_output, contains_lines, text)):
+                        yield step, real
+                case Command(line, output):
+                    self._changing_files(self._save)
+                    if not matches(output, real := self._follow(line, output)):
+                        yield step, real
+
+    def _shows(self, command):
+        return any(isinstance(step, Command) and step.line.startswith(command) for step in self._steps)
+
+    def _save(self):
+        for name, text in self._unsaved.items():
+            (self._terminal.folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (self._terminal.folder / name).write_text(text.replace(_HOST, self._host))
+        self._unsaved.clear()
+
+    def _follow(self, line, shown):
+        if line.startswith("cd "):
+            self._terminal.folder /= line.removeprefix("cd ")
+            return ""
+        if line.startswith(_DEV):
+            return self._start_dev(*shlex.split(line, comments=True)[2:])
+        if _NEEDS_DEV.search(line) and not self._dev and not self._shows(_DEV):
+            self._start_dev()
+        if _ONLY_READS.match(line):
+            return self._until(lambda: self._run(line, shown), matches, shown)
+        return self._changing_files(lambda: self._run(line, shown))
+
+    def _run(self, line, shown):
+        ran = subprocess.run(  # noqa: S603 - the commands come from this project's documentation
+            ["/bin/sh", "-c", line.replace(_HOST, self._host)],
+            cwd=self._terminal.folder,
+            env=self._terminal.environment | {"PYTHONUNBUFFERED": "1"},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=TIMEOUT_SECONDS,
+        )
+        assert ran.returncode == 0 or shown.strip() != "...", f"{line}\n{ran.stdout}"
+        return self._as_shown(ran.stdout or (f"Exit code {ran.returncode}" if ran.returncode else ""))
+
+    def _start_dev(self, *options):
+        self._running.close()
+        self._dev = self._running.enter_context(self._terminal.dev(*options))
+        output = self._dev.until(_READY)
+        self._host = re.search(r"HTTP +http://(\S+)", output)[1]
+        return self._as_shown(output)
+
+    def _dev_output(self):
+        return self._as_shown(self._dev.log.read_text())
+
+    def _as_shown(self, output):
+        return output.replace(str(self._home), _HOME).replace(self._host, _HOST)
+
+    def _changing_files(self, action):
+        """Perform the action, and wait for `dev` if that makes it reload."""
+        before = self._watched()
+        result = action()
+        if self._dev and self._watched() != before:
+            self._dev.until(_READY)
+        return result
+
+    def _watched(self):
+        patterns = ("*.py", "[!.]*/*.py", "host.json", "topology.json", "local.settings.json")
+        return {file: file.stat().st_mtime_ns for each in patterns for file in self._terminal.folder.glob(each)}
+
+    def _until(self, read, agrees, shown):
+        deadline = time.monotonic() + self._wait
+        while not agrees(shown, real := read()) and time.monotonic() < deadline:
+            time.sleep(0.5)
+        return real
