@@ -8,6 +8,7 @@ import sys
 import sysconfig
 import tomllib
 import zipfile
+from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any
 
@@ -58,7 +59,24 @@ def test_the_wheel_holds_one_package_with_the_library_and_without_the_sample(whe
     files = [file.relative_to(ROOT / "shared") for file in (ROOT / "shared").glob("*/**/*.*")]
     assert packaged >= {str(file) for file in files if not {"__pycache__", *SAMPLE_FOLDERS} & set(file.parts)}
     assert packaged >= {"py.typed", "infra/main.bicep", "local/azurite/package-lock.json"}
-    assert not [name for name in packaged if re.match(r"wiring|payments|local/(demo|\.run)|.*node_modules", name)]
+    assert not [
+        name for name in packaged if re.match(r"wiring|payments|local/(demo|payments/|\.run)|.*node_modules", name)
+    ]
+
+
+def test_the_metadata_is_complete_and_has_no_link_into_the_repository(installed: Path) -> None:
+    found = next(distributions(path=[str(installed.parent)], name=PROJECT["name"])).metadata
+    assert found["License-Expression"] == "MIT"
+    assert found["Keywords"]
+    assert "Typing :: Typed" in found.get_all("Classifier")
+    assert "@app.once" in found["Description"]
+    assert re.findall(r"\]\((?!https:).*|```mermaid", found["Description"]) == []
+
+
+def test_the_pages_of_the_manual_are_installed(installed: Path) -> None:
+    pages = re.findall(r"\]\((.+?)\)", (installed / "docs/index.md").read_text().partition("## Project")[0])
+    assert "getting-started.md" in pages
+    assert [page for page in pages if not (installed / "docs" / page).is_file()] == []
 
 
 def test_every_library_module_imports_from_the_wheel(python: Path, installed: Path, tmp_path: Path) -> None:
