@@ -144,14 +144,16 @@ class _Registry(ConsumerApi):
 
 
 class IdempotentApp(_Registry, func.FunctionApp):
-    """A `FunctionApp` with decorators for idempotent consumers.
+    """A `FunctionApp` with decorators for idempotent consumers. Use it in place of `func.FunctionApp`.
 
-    `database` is the Cosmos DB database. `topology` defaults to the topology.json beside function_app.py, if there is
-    one; it lists the Azure resources to deploy. A relative path starts in the same folder. `connections` sets the
-    names of the connection app settings. If the app declares a queue, topic, event hub, container or index path that
-    the topology lacks, the worker logs a warning. With `strict_topology`, it fails to start instead.
-
-    With `strict`, likely mistakes in the app's code are errors instead of warnings. New apps should set it.
+    * `http_auth_level`: the default authorization level of HTTP functions, as in `FunctionApp`.
+    * `database`: the name of the Cosmos DB database. It is required if the app declares a Cosmos DB container.
+    * `topology`: the file that lists the app's Azure resources. It defaults to the topology.json beside
+      function_app.py, if there is one. A relative path starts in the same folder.
+    * `connections`: the names of the connection app settings, if they differ from the defaults.
+    * `strict_topology`: whether the app fails to start if it declares a queue, topic, event hub, container or index
+      path that the topology lacks. By default, the worker logs a warning.
+    * `strict`: whether likely mistakes in the app's code are errors instead of warnings. New apps should set it.
     """
 
     def __init__(

@@ -48,6 +48,7 @@ class ConsumerApi(ABC):
     def container(self, name: str, *, partition_key: str | Sequence[str], indexed: Sequence[str] = ()) -> Container:
         """Declare a Cosmos DB container for business documents and their deduplication markers.
 
+        * `name`: the container's name, or `%Setting%` to read it from an app setting.
         * `partition_key`: a path such as `/accountId` or `/hotel/code`, a numeric key such as `/hotelId:number`, or a
           list of paths for a hierarchical key.
         * `indexed`: the index paths that your own queries need, such as `/day/?`.
@@ -77,11 +78,12 @@ class ConsumerApi(ABC):
     ) -> Entity:
         """Declare a Service Bus queue to publish to.
 
-        * `sessions`: the queue uses sessions, so every message needs a session id.
+        * `name`: the queue's name, or `%Setting%` to read it from an app setting.
+        * `sessions`: whether the queue uses sessions, so that every message needs a session id.
         * `when_refused`: what happens to later messages if the broker permanently rejects one. By default the rejected
           message is set aside (parked) for an operator, and later messages are sent.
-        * `send_immediately`: send right after the commit, without waiting for the change feed. Messages can then arrive
-          out of order, so it cannot be combined with `sessions` or `WhenRefused.KEY_WAITS`.
+        * `send_immediately`: whether to send right after the commit, without waiting for the change feed. Messages can
+          then arrive out of order, so it cannot be combined with `sessions` or `WhenRefused.KEY_WAITS`.
         """
         return self._entity(
             Entity(name, DestinationKind.QUEUE, sessions, WhenRefused(when_refused), send_immediately=send_immediately)
@@ -133,32 +135,52 @@ class ConsumerApi(ABC):
         return Dependency(factory, close)
 
     def on_queue(self, queue: str | Entity, **options: Unpack[QueueOptions]) -> Decorator:
-        """Consume a Service Bus queue. Rejected messages are dead-lettered with their reason."""
+        """Consume a Service Bus queue. Rejected messages are dead-lettered with their reason.
+
+        * `queue`: the queue's name, `%Setting%` to read it from an app setting, or the result of `app.queue`.
+        """
         return self._consumer(Trigger.QUEUE, queue, "", options)
 
     def on_subscription(
         self, topic: str | Entity, subscription: str, **options: Unpack[SubscriptionOptions]
     ) -> Decorator:
-        """Consume a subscription of a Service Bus topic. Rejected messages are dead-lettered with their reason."""
+        """Consume a subscription of a Service Bus topic. Rejected messages are dead-lettered with their reason.
+
+        * `topic`: the topic's name, `%Setting%` to read it from an app setting, or the result of `app.topic`.
+        * `subscription`: the subscription's name, or `%Setting%`.
+        """
         return self._consumer(Trigger.SUBSCRIPTION, topic, subscription, options)
 
     def on_event_hub(self, hub: str | Entity, **options: Unpack[EventHubOptions]) -> Decorator:
         """Consume an event hub, with one handler call per event.
 
         Event Hubs has no dead-letter queue, so rejected events are saved (parked) in the app's storage account.
+
+        * `hub`: the event hub's name, `%Setting%` to read it from an app setting, or the result of `app.event_hub`.
         """
         return self._consumer(Trigger.EVENT_HUB, hub, options.get("consumer_group") or "$Default", options)
 
     def on_http(self, route: str, **options: Unpack[HttpOptions]) -> Decorator:
-        """Serve an HTTP route that processes each `Idempotency-Key` once. A retry gets the stored first response."""
+        """Serve an HTTP route that processes each `Idempotency-Key` once. A retry gets the stored first response.
+
+        * `route`: the route without a leading slash, such as `accounts/{account_id}/deposits`.
+        """
         return self._consumer(Trigger.HTTP, route, "", options)
 
     def on_webhook(self, route: str, **options: Unpack[WebhookOptions]) -> Decorator:
-        """Consume events that are pushed over HTTP. Rejected events are saved (parked) in the app's storage account."""
+        """Consume events that are pushed over HTTP. Rejected events are saved (parked) in the app's storage account.
+
+        * `route`: the route without a leading slash, such as `webhooks/payments`.
+        """
         return self._consumer(Trigger.WEBHOOK, route, "", options)
 
     def on_timer(self, schedule: str, **options: Unpack[TimerOptions]) -> Decorator:
-        """Run a handler on an NCRONTAB schedule. Each scheduled time, passed as an `Occurrence`, is processed once."""
+        """Run a handler on a schedule. Each scheduled time, passed as an `Occurrence`, is processed once.
+
+        A timer requires the option `name`, which identifies its runs even if the schedule changes.
+
+        * `schedule`: an NCRONTAB expression such as `0 0 * * * *`, or `%Setting%` to read it from an app setting.
+        """
         return self._consumer(Trigger.TIMER, schedule, "", options)
 
     def once(
@@ -175,15 +197,22 @@ class ConsumerApi(ABC):
     ) -> Decorator:
         """Run any function once for each identity. A copy gets the recorded result, and a concurrent copy waits for it.
 
-        This is not atomic: if the worker crashes while the function runs, part of the work may have been done.
+        Put it on an existing function, beside that function's own trigger. Unlike the `on_*` decorators, it is not
+        atomic: if the worker crashes while the function runs, part of the work may have been done.
 
-        * `name`: part of the key. It must be unique in the storage account, and must not change.
-        * `identity`: returns the id from the trigger's argument, or from the first argument of a helper function.
-        * `fingerprint`: returns the content that a copy must repeat. A reused id with other content is then parked.
-        * `in_doubt`: whether the work is repeated after a crash, or the key is stopped until an operator decides.
-        * `outputs`: whether a copy sets the output bindings to their recorded values again.
-        * `container`: where the keys are kept. The default is a table in the app's storage account.
-        * `retention`: how long a finished key is kept.
+        * `name`: a name for the work. The deduplication key is this name and the id, so the name must be unique in the
+          storage account, and must not change.
+        * `identity`: a function that returns the id. It receives the trigger's argument, or the first argument of a
+          function that has no trigger.
+        * `fingerprint`: a function of the same argument that returns the content that a copy must repeat. A message
+          with a known id and other content is then saved for an operator (parked).
+        * `in_doubt`: what happens after a crash. With `"repeat"`, the next copy runs the function again. With `"stop"`,
+          copies are parked until an operator has found out whether the work was done.
+        * `outputs`: with `"repeat"`, a copy sets the output bindings to their recorded values again. With `"skip"`, it
+          does not, at the risk of losing an output.
+        * `container`: where the keys are kept. The default is a table in the app's storage account, which is created on
+          first use.
+        * `retention`: how long a finished key is kept. A copy that arrives later runs the function again.
         * `wait`: how long a call waits for a concurrent copy or for the store, before it raises `TransientFailure`.
         """
 
@@ -227,16 +256,18 @@ class ConsumerApi(ABC):
         created_by: str | None = None,
         auth_level: func.AuthLevel | None = None,
     ) -> None:
-        """Serve documents of a container over HTTP, with a GET function named `get_<name>`.
+        """Serve documents of a container over HTTP, for reading and optionally for writing.
 
-        `route` has one parameter, `{id}`, which is both the document's id and its partition key value.
-
+        * `route`: a route with one parameter, `{id}`, which is both the document's id and its partition key value.
+        * `name`: the resource's name. The GET function is named `get_<name>`.
+        * `container`: the container that holds the documents.
         * `model`: the response contains only the fields of this model.
-        * `writable`: add a PUT function named `put_<name>`, which uses ETags for optimistic concurrency.
+        * `writable`: whether to add a PUT function named `put_<name>`, which uses ETags for optimistic concurrency.
         * `read`: a function that builds the document from a PUT's id and body. Setting it also enables `writable`.
         * `is_name`: a function that returns whether an id is valid. An invalid id gets a 404 response.
         * `created_by`: the name of the queue or subscription consumer that creates these documents. A PUT that creates
           a document then runs that consumer's handler, instead of writing the document directly.
+        * `auth_level`: the route's authorization level. Defaults to the app's `http_auth_level`.
         """
         if ROUTE_PARAMETER.findall(route) != ["id"]:
             raise DeclarationError(f"The route of resource {name!r} needs exactly one parameter, named {{id}}.")

@@ -20,6 +20,7 @@ class Container:
     """A Cosmos DB container that holds business documents and their deduplication markers."""
 
     name: str
+    """The container's name, as it was declared."""
     partition_key: str
     """The partition key path, such as `/accountId`."""
     indexed: tuple[str, ...] = ()
@@ -32,7 +33,10 @@ class Container:
 
     @property
     def store(self) -> SearchedStore:
-        """Lets a handler read any partition of this container. The reads are outside the handler's transaction."""
+        """Lets a handler read any partition of this container, as in `await accounts.store.read(partition, id)`.
+
+        That returns a `Document` or None. The reads are outside the handler's transaction.
+        """
         return current_scope().stores[self.name]
 
 
@@ -63,7 +67,10 @@ class Entity(Destination):
     __slots__ = ()
 
     def message(self, body: object, **options: Unpack[MessageOptions]) -> OutboxMessage:
-        """Build a message for `work.publish`. A model, dataclass, dict or list is sent as JSON."""
+        """Build a message for `work.publish`. A model, dataclass, dict or list is sent as JSON.
+
+        The options are the arguments of `OutboxMessage`, apart from `destination` and `body`.
+        """
         encoded, content_type = encode_body(body)
         options.setdefault("content_type", content_type)
         return OutboxMessage(destination=self.name, body=encoded, **options)

@@ -23,11 +23,11 @@ class ConsumerOptions(TypedDict, total=False):
     """Options that every `on_*` decorator accepts."""
 
     container: Required[Container]
-    """The result of `app.container(...)` or `app.table(...)`. The handler's documents and the deduplication markers are
-    stored there."""
+    """Required. The result of `app.container(...)` or `app.table(...)`. The handler's documents and the deduplication
+    markers are stored there."""
     partition: Selector | tuple[Selector, ...]
-    """The message field that holds the partition key value, such as `"account_id"`, or a function of the `Delivery`.
-    Pass a tuple for a hierarchical key. Required, except for a timer, which uses its `name` by default."""
+    """Required, except for a timer, which uses its `name` by default. The message field that holds the partition key
+    value, such as `"account_id"`, or a function of the `Delivery`. Pass a tuple for a hierarchical key."""
     name: str
     """The consumer's name, which is part of every deduplication key. If you change it, copies of earlier messages are
     processed again. Defaults to the queue name, the route, `topic/subscription` or `hub/consumer group`."""
@@ -57,8 +57,8 @@ class ConsumerOptions(TypedDict, total=False):
     """One `Effect(...)` for each external call that must not repeat, such as a payment. This adds a timer function
     that asks the external service about calls whose outcome is unknown, for example after a crash."""
     claims: Claims
-    """A worker takes a lease on a message while it makes the external calls listed in `effects`, and renews it during
-    a call. Pass `Claims(lease=..., skew=...)` to change the lease (30 seconds) or the allowed clock skew (1 minute)."""
+    """A worker takes a lease on a message while it makes the external calls listed in `effects`, and renews it during a
+    call. Pass `Claims(lease=..., skew=...)` to change the lease (30 seconds) or the allowed clock skew (1 minute)."""
     entity_id: Selector
     """The message field, or a function of the `Delivery`, that gives the id of a document that the handler creates. The
     deduplication marker is then stored inside that document, and never expires."""
@@ -82,7 +82,7 @@ class ConsumerOptions(TypedDict, total=False):
     check_first: bool
     """Whether to read the marker before the handler runs, so that a copy of a finished message does not run it. This
     costs one more request for each new message. Defaults to True for a `def` handler. For an `async def` handler it
-    defaults to False, and a copy may run the handler without any result."""
+    defaults to False: a copy may then run the handler, but its writes are discarded."""
     transient: Sequence[type[Exception]]
     """The exception types to treat as temporary failures, such as `[ConnectionError]`. If the handler raises one, the
     message is retried as for `TransientFailure`."""
@@ -95,11 +95,11 @@ class RoutingOptions(TypedDict, total=False):
     """Options with which several handlers share a queue, subscription, event hub or webhook."""
 
     subject: str | Sequence[str]
-    """The message types that this handler takes. By default, the type is the Service Bus subject or the event's type,
-    and a subscription gets a rule for each one."""
+    """The message types that this handler takes, if several handlers share the source. By default, the type is the
+    Service Bus subject or the event's type, and a subscription gets a rule for each one."""
     subject_from: Callable[[Delivery], object]
-    """Where the type is instead: a selector such as `BodyField("type")`, or a function of the `Delivery`. Pass it to
-    any one handler of the source."""
+    """Where to read the message's type, if it is not the subject: a selector such as `BodyField("type")`, or a function
+    of the `Delivery`. Pass it to any one handler of the source."""
     ignore: str | Sequence[str]
     """The types to acknowledge and count without parsing them, such as `["ping", "customer.*"]`. `"*"` means every type
     that no handler takes. Any other type is rejected. Pass it to any one handler of the source."""

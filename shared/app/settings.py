@@ -32,9 +32,13 @@ class Connections:
     """
 
     cosmos: str = "CosmosConnection"
+    """The Cosmos DB account that holds the containers."""
     storage: str = "AzureWebJobsStorage"
+    """The storage account that holds tables and parked messages."""
     service_bus: str = "ServiceBusConnection"
+    """The Service Bus namespace."""
     event_hubs: str = "EventHubConnection"
+    """The Event Hubs namespace."""
 
     def __getitem__(self, service: Service) -> str:
         return str(getattr(self, service))

@@ -50,12 +50,16 @@ def _property(text: str) -> tuple[str, str]:
 
 def _filters[F: Callable[..., Any]](command: F) -> F:
     for option in (
-        click.option("--younger-than", type=_duration, metavar="AGE", help="Maximum age."),
-        click.option("--older-than", type=_duration, metavar="AGE", help="Minimum age, such as 90s, 15m, 36h or 7d."),
-        click.option("--message-id", metavar="ID", help="The producer's message id."),
-        click.option("--cause", metavar="TEXT", help="Text in the description, such as an exception's name."),
-        click.option("--reason", help="A failure reason, such as Malformed."),
-        click.option("--consumer", help="A consumer, or a queue or topic/subscription that has none."),
+        click.option(
+            "--younger-than", type=_duration, metavar="AGE", help="Select by maximum age, such as 90s or 36h."
+        ),
+        click.option("--older-than", type=_duration, metavar="AGE", help="Select by minimum age, such as 15m or 7d."),
+        click.option("--message-id", metavar="ID", help="Select by the producer's message id."),
+        click.option("--cause", metavar="TEXT", help="Select by text in the description, such as an exception's name."),
+        click.option("--reason", help="Select by failure reason, such as Malformed."),
+        click.option(
+            "--consumer", help="Select by consumer, or by a queue or topic/subscription that has no consumer."
+        ),
         click.argument("names", nargs=-1, callback=lambda _, __, names: frozenset(names)),
     ):
         command = option(command)
@@ -145,7 +149,7 @@ async def _show(operator: Operator, name: str, body: bool, properties: bool, sav
 @click.option("--subject", help="Set the subject, or the type of a parked event.")
 @click.option("--property", "properties", type=_property, multiple=True, metavar="NAME=VALUE", help="Set a property.")
 @click.option("--remove-property", "remove_properties", multiple=True, metavar="NAME", help="Remove a property.")
-@click.option("--to", metavar="CONSUMER", help="The successor of a consumer that no longer exists.")
+@click.option("--to", metavar="CONSUMER", help="Deliver to this consumer, if the original one no longer exists.")
 @click.option("--beyond-retention", is_flag=True, help="Include messages whose markers may have expired.")
 @operator_command
 async def _resubmit(

@@ -98,16 +98,18 @@ class IdempotentConsumer[M]:
     identity: Callable[[Delivery], object] = message_id
     """Returns the id that the producer repeats on every copy, or a tuple of parts. All parts are required."""
     meaning: Callable[[Delivery], Sequence[Property]] = nothing_else
-    """Returns the values to compare in addition to the body. The default is the subject, where both have one."""
+    """Returns the properties that a copy must repeat, in addition to the body. By default the subject is compared, if
+    both messages have one."""
     fingerprint: Callable[[Delivery], bytes] | None = None
-    """The part of the body in which copies must agree: `Ignore(...)`, `Include(...)` or a function. None is all."""
+    """Chooses the part of the body that a copy must repeat: `Ignore(...)`, `Include(...)` or a function. None means the
+    whole body."""
     renamed: Callable[[Delivery], Delivery] | None = None
     """If the source has been renamed, converts a delivery to the one that the earlier source would have produced."""
     salvage: Callable[[Delivery], Delivery] | None = None
     """If `identity` or `partition` raises `Malformed`, returns a copy of the delivery for which they work. It is only
     used to find the marker of a message that was committed while its body was still valid. It may raise."""
     legacy_markers: bool = True
-    """Whether to spend a read on a message that an earlier release gave another key. Turn off once those expired."""
+    """Whether to also look for a marker under the key that an earlier release gave the message. This costs a read."""
     trust_original_message_id: bool | None = None
     """Whether the properties `originalMessageId` and `originalSource` identify a resent message. None ignores them and
     logs a warning once; False ignores them silently."""
@@ -152,7 +154,7 @@ class IdempotentConsumer[M]:
     hook: Hook = silent
     """Receives telemetry events."""
     random: Callable[[], float] = random.random
-    """Uniform in [0, 1): jitter."""
+    """Returns a uniform random number in [0, 1), which adds jitter to retries."""
     threads: HandlerThreads | None = field(default=None, repr=False, compare=False)
     """The decorators set this if `handler` calls a `def` function in a thread."""
     routing: Routing | None = field(default=None, repr=False, compare=False)

@@ -42,7 +42,7 @@ class SendRefusal(StrEnum):
 
 
 class Rejection(Exception):
-    """A permanent failure, after which the message is not retried.
+    """The base class of permanent failures. The message is dead-lettered or parked at once, without a retry.
 
     Operators read `description`, so keep the message's body out of it.
     """
@@ -61,7 +61,7 @@ class NoStableKey(Rejection):
 
 
 class Malformed(Rejection):
-    """The body is invalid. The description names the fields, but never quotes their values."""
+    """The body is invalid, so the message is rejected. In the description, name the fields but not their values."""
 
     reason = Reason.MALFORMED
 
@@ -97,7 +97,7 @@ class Unstorable(ValueError):
 
 
 class Refused(Rejection):
-    """Raise this in a handler to reject a message for a business reason."""
+    """Raise this in a handler to reject a message for a business reason. The message is not retried."""
 
     reason = Reason.REFUSED
 
@@ -159,8 +159,9 @@ class Superseded(Exception):
 class TransientFailure(Exception):
     """A temporary failure, such as throttling or an outage. The message is retried.
 
-    If the failure lasts for `Holding.longest`, the message is rejected as `Failed`. That limit does not apply while the
-    database or the provider of an external call is down.
+    `retry_after` is the delay in seconds that the service asked for. If the failure lasts for `Holding.longest`, the
+    message is rejected as `Failed`. That limit does not apply while the database or the provider of an external call is
+    down.
     """
 
     def __init__(self, message: str, *, retry_after: float | None = None) -> None:

@@ -286,7 +286,9 @@ type Event = (
     | OutboxWaiting
     | RelayRetrying
 )
+"""Any event that a hook receives."""
 type Hook = Callable[[Event], None]
+"""A function that receives each event."""
 
 
 def silent(event: Event) -> None:

@@ -14,7 +14,7 @@ class LikelyMistake(ValueError):
 
 
 class Mistakes:
-    """Collects the reports of one app."""
+    """Collects an app's likely mistakes. Each is logged once as a warning, or raised if the app is strict."""
 
     def __init__(
         self, *, strict: bool = False, problems_of: Callable[[object, bool], Iterable[str]] = lambda *_: ()

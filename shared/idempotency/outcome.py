@@ -42,7 +42,7 @@ class Stale:
 class Ignored(Stale):
     """The consumer does not want this type of message. It was not parsed, and the store was not used.
 
-    It is a kind of `Stale`, so code that handles the five outcomes acknowledges it.
+    It is a subclass of `Stale`, so the message is acknowledged.
     """
 
 
@@ -61,7 +61,7 @@ class Busy:
 class Rejected:
     """The message failed permanently, and its writes were discarded.
 
-    Dead-letter the message. If its source has no dead-letter queue, park it (store it for an operator).
+    It is to be dead-lettered or, if its source has no dead-letter queue, parked (stored for an operator).
     """
 
     reason: Reason
@@ -71,3 +71,4 @@ class Rejected:
 
 
 type Outcome = Processed | Duplicate | Stale | Busy | Rejected
+"""What became of one delivery of a message."""

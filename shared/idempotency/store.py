@@ -24,7 +24,7 @@ MOST_PLACES = 100
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A document that was read from a store."""
+    """A document that was read from a store, with its `id`, its fields in `body`, and its `etag`."""
 
     id: str
     """The id, which is unique within its partition."""
@@ -80,6 +80,7 @@ class Delete:
 
 
 type Operation = Create | Upsert | Replace | Delete
+"""One write of a commit."""
 
 
 class Store(Protocol):

@@ -61,6 +61,7 @@ class Harness:
     ) -> None:
         """Create a harness with empty containers.
 
+        * `app`: the app or blueprint to run.
         * `effects`: fakes for external calls, by effect name. Each is a result, an exception, or a function that takes
           the `EffectCall`.
         * `real_effects`: if true, an external call that has no fake is really made. Otherwise it returns a placeholder:

@@ -28,11 +28,17 @@ class Message:
     message_id: str | None = None
     """The message id, which is generated if None. An empty string sends the message without an id."""
     subject: str | None = None
+    """The subject (label), which subscriptions and `subject=` select by."""
     session_id: str | None = None
+    """The session id, for a queue or subscription with sessions."""
     partition_key: str | None = None
+    """The broker's partition key."""
     correlation_id: str | None = None
+    """The id that links the messages of one conversation."""
     content_type: str | None = None
+    """The media type of the body."""
     properties: Mapping[str, Property] = field(default_factory=dict)
+    """The application properties."""
     system_properties: Mapping[str, Property] = field(default_factory=dict)
     """The system properties of an Event Hubs event, such as `iothub-connection-device-id`."""
 
@@ -42,6 +48,7 @@ class Request:
     """An HTTP request to a route that is declared with `on_http`, `on_webhook` or `app.resource`."""
 
     method: str
+    """The HTTP method, such as `POST`."""
     path: str
     """The URL path, with or without the `/api/` prefix. It may include a query string."""
     body: object = b""
@@ -50,6 +57,7 @@ class Request:
     idempotency_key: str | None = None
     """The `Idempotency-Key` header, which is generated if None. An empty string omits the header."""
     headers: Mapping[str, str] = field(default_factory=dict)
+    """The other request headers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,8 +85,11 @@ class Response:
     """An HTTP response. Header names are case-insensitive."""
 
     status_code: int
+    """The HTTP status, such as 201."""
     headers: Mapping[str, str]
+    """The response headers."""
     body: bytes
+    """The body as it is sent to the client."""
 
     def json(self) -> Any:
         """Parse the body as JSON."""
@@ -90,6 +101,7 @@ class PublishedMessage(Outgoing):
     """A message that a handler committed to the outbox."""
 
     destination: str
+    """The name of the queue, topic or event hub."""
 
     def json(self) -> Any:
         """Parse the body as JSON."""
@@ -115,10 +127,15 @@ class RejectedMessage:
     """A message that was dead-lettered or parked (saved for an operator), or a request refused with an HTTP error."""
 
     consumer: str
+    """The name of the consumer that rejected the message."""
     message_id: str | None
+    """The id that the producer set, if any."""
     reason: Reason
+    """The reason code, which equals a string such as `"Refused"`."""
     description: str
+    """The cause, as an operator would read it."""
     body: bytes = field(repr=False)
+    """The body as it arrived."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,14 +143,17 @@ class EffectCall:
     """An external call that a handler made through `work.effect`."""
 
     name: str
+    """The effect's name."""
     key: str | int | None
     """The `key` that the handler passed to `work.effect`."""
     idempotency_key: str
+    """The key that the provider receives."""
     message: Any
     """The parsed message that the handler was processing when it made the call."""
     args: tuple[Any, ...] = ()
+    """If the handler passed a `functools.partial` to `work.effect`, its bound positional arguments."""
     kwargs: Mapping[str, Any] = field(default_factory=dict)
-    """If the handler passed a `functools.partial` to `work.effect`, `args` and `kwargs` hold its bound arguments."""
+    """The bound keyword arguments of that `functools.partial`."""
     request: Any = None
     """The `request` that the handler passed to `work.effect`."""
 

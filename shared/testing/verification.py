@@ -94,17 +94,18 @@ async def verify(
 
     Likely mistakes, such as a result that no serial order gives, are warnings. They fail a strict app.
 
-    Arguments:
-
+    * `app`: the app or blueprint to run.
     * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
     * `documents`: a `(container, partition, document)` tuple for each document that exists at the start.
     * `ignore`: names or dotted paths of fields that may differ between runs, such as timestamps.
     * `invariant`: a function or coroutine function that receives the `Run` of each schedule. It fails by raising, or by
       returning a false value other than None.
+    * `effects`: fakes for external calls, as for `Harness`.
+    * `dependencies`: replacement objects, as for `Harness`.
+    * `settings`: values for `app.setting`, by name.
+    * `now`: the time at which the virtual clock starts.
     * `schedules`: the number of random schedules to run after those with a single race or fault.
     * `seed`: the seed for the random schedules.
-
-    The other arguments are the same as for `Harness`.
     """
     __tracebackhide__ = True
     inputs = [_input(each) for each in messages]

@@ -54,6 +54,7 @@ class Every:
     """A fixed-interval schedule, used to compute a run's scheduled time when the host does not supply one."""
 
     period: timedelta
+    """The time between two runs. It must match the timer's schedule."""
     offset: timedelta = timedelta()
     """Shifts the schedule. Without it, intervals start at midnight UTC, and weekly intervals start on Thursday."""
 

@@ -54,10 +54,10 @@ class Documents:
 
     @markcoroutinefunction
     def get(self, id: str, *, for_update: bool = False) -> Pending[dict[str, Any] | None]:
-        """Return a copy of a document in this partition, staged writes included, or None if it does not exist.
+        """Return a copy of a document in this partition, or None if it does not exist. Staged writes are included.
 
-        A later write to this document commits only if it is still as it was read; otherwise the handler runs again.
-        `for_update` applies that condition even if the handler does not write it, at the cost of a write.
+        A later write to this document commits only if nobody has changed it since; otherwise the handler runs again.
+        Pass `for_update=True` to get that check for a document that the handler only reads. This costs one write.
         """
         self._check_open()
         return self.awaits.expect("get", self._get(id, for_update))
@@ -124,7 +124,10 @@ class Documents:
         self._stage(id, self._write(id, body))
 
     def delete(self, id: str) -> None:
-        """Stage the removal of a document that `get` returned. An entity that carries a marker leaves a tombstone."""
+        """Stage the removal of a document that `get` returned.
+
+        If the document holds a marker (`entity_id=`), a small record stays, so that a copy does not create it again.
+        """
         self._require(document_id(id))
         if isinstance(staged := self._staged.get(id), Create):
             self._stage(id, _Fleeting(staged))

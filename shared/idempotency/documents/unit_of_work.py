@@ -25,7 +25,12 @@ from .staging import Documents
 
 
 class UnitOfWork(Documents):
-    """The reads and writes of one run of a handler. The handler stages writes, and the consumer commits them."""
+    """The `work` argument of an `async def` handler. It reads and writes documents in the message's partition.
+
+    A write is only *staged*, which means that it is kept in memory. After the handler returns, the staged documents,
+    the outgoing messages and the message's marker are committed in one transaction, or not at all. If another message
+    has changed a document in the meantime, the handler runs again with a new unit of work.
+    """
 
     def __init__(
         self,
@@ -50,7 +55,10 @@ class UnitOfWork(Documents):
 
     @property
     def origin(self) -> Origin:
-        """The message being processed. Raises `LookupError` if none was set."""
+        """The message's deduplication `key`, `partition` and `correlation_id`, and the handler's start time, `at`.
+
+        Raises `LookupError` if the unit of work was created without a message.
+        """
         if self._origin is None:
             raise LookupError("This unit of work has no message. Pass origin=.")
         return self._origin
@@ -66,14 +74,14 @@ class UnitOfWork(Documents):
 
     @property
     def destinations(self) -> Sequence[str]:
-        """The names of the entities that the consumer declares in `publishes`."""
+        """The names of the queues, topics and event hubs that the consumer declares in `publishes`."""
         return tuple(self._publishes)
 
     def publish(self, message: OutboxMessage) -> str:
         """Stage a message, to be sent only if the commit succeeds. Returns its id.
 
-        Raises `LookupError` for an undeclared destination, `ValueError` for a repeated name, and `Unstorable` for a
-        message that exceeds a limit of its broker. See also `OutboxMessage.check`.
+        Raises `LookupError` if the destination is not in the consumer's `publishes`, and `ValueError` if the message
+        has the `name` of an earlier one or exceeds a limit of its broker.
         """
         self._check_open()
         destination = self._publishes.get(message.destination)
@@ -99,12 +107,16 @@ class UnitOfWork(Documents):
     def effect(
         self, name: str, perform: Perform, *, key: str | int | None = None, request: object = None
     ) -> Pending[Json]:
-        """Make an external call once for this message. A later run of the handler gets its recorded result or refusal.
+        """Make an external call once for this message, and return its result.
 
-        `name` is a declared effect, and `perform` receives the idempotency key. `request` is what the call asks for, as
-        JSON values or a model; only its digest is stored. In a loop, pass each item's id as `key`. Each call costs one
-        store round trip. Raises what `perform` raises, `Uncertain` if the outcome of an earlier call cannot be
-        determined, and `Unaccounted` if an earlier run completed the call with another request.
+        If the handler runs again, it gets the recorded result or rejection instead. Each call costs one request to the
+        database. Raises what `perform` raises, `Uncertain` if the outcome of an earlier call cannot be determined, and
+        `Unaccounted` if an earlier run completed the call with another `request`.
+
+        * `name`: the name of an `Effect` in the consumer's `effects`.
+        * `perform`: a function that receives an idempotency key to send to the provider, and makes the call.
+        * `key`: distinguishes several calls of one effect. In a loop, pass each item's id.
+        * `request`: what the call asks for, such as an amount, as JSON values or a model. Only its hash is stored.
         """
         self._check_open()
         if isinstance(self._effects, RecordedEffects):
@@ -122,8 +134,9 @@ class UnitOfWork(Documents):
     def completed_effect(self, name: str, *, key: str | int | None = None) -> Pending[Done | None]:
         """Return the result of a call that this message has already made, or None. Never makes the call.
 
-        Use it on a branch that skips the effect, to reverse what an earlier run did. The commit then accounts for it.
-        No request is compared, so take amounts from the result and not from documents that may have changed since.
+        Use it when the handler runs again and no longer needs the call, for example to refund a charge. The message can
+        then commit, instead of being rejected as `Unaccounted`. No request is compared, so take amounts from the result
+        and not from documents that may have changed since.
         """
         self._check_open()
         return self.awaits.expect("completed_effect", self._completed_effect(name, key))

@@ -35,7 +35,7 @@ _MAX_NAMED_STEPS = 5
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """The provider has completed the call."""
+    """The answer of a `look_up` function for a completed call. `result` is what `perform` would have returned."""
 
     result: Json
     """The value that `perform` returns for this call."""
@@ -50,7 +50,7 @@ class NotPerformed(TransientFailure):
 
 
 type Perform = Callable[[str], Awaitable[Json]]
-"""A function that makes the call with the given idempotency key.
+"""The function that `work.effect` calls with an idempotency key, to make the external call.
 
 It raises a `Rejection` if the provider refuses permanently, or `NotPerformed` if the call did not happen. Any other
 exception leaves the call in doubt, which means that its outcome is unknown.
@@ -58,8 +58,9 @@ exception leaves the call in doubt, which means that its outcome is unknown.
 type LookUp = Callable[[str], Awaitable[Done | None] | Done | None]
 """A function that asks the provider about an idempotency key. It must be async unless the handler is a `def`.
 
-It returns None if the provider knows no such call, which counts only once the call can no longer be in progress. It
-raises `CannotSay` if the provider cannot determine the outcome, or `TransientFailure` if the provider is unavailable.
+It returns `Done(result)` if the call happened, and None if the provider knows no such call. None is trusted only once
+the call can no longer be in progress. It raises `CannotSay` if the provider cannot determine the outcome, or
+`TransientFailure` if the provider is unavailable.
 """
 
 
@@ -68,7 +69,8 @@ class Effect:
     """Declares an external call that a handler makes with `work.effect`."""
 
     name: str
-    """The name is part of the idempotency key, so renaming an effect repeats it for uncommitted messages."""
+    """The name to pass to `work.effect`. It is part of the idempotency key, so renaming an effect repeats its call for
+    messages that have not committed yet."""
     look_up: LookUp | None = None
     """Asks the provider about a call whose outcome is unknown. Leave it None if the provider has no such API."""
     keys_honoured_for: timedelta = timedelta()

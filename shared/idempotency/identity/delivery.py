@@ -8,6 +8,7 @@ from types import MappingProxyType
 from ..errors import Rejection
 
 type Property = str | int | float | bool | bytes | None
+"""The value of a message property."""
 
 
 def _no_properties() -> Mapping[str, Property]:

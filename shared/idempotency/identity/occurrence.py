@@ -10,7 +10,7 @@ from .delivery import Delivery
 
 @dataclass(frozen=True, slots=True)
 class Occurrence:
-    """One scheduled time of a timer. Repeated runs for that time have the same occurrence."""
+    """The message of a timer's handler: one scheduled time. Repeated runs for that time get the same occurrence."""
 
     schedule: str
     """The schedule's name, which is part of the key. After a rename, occurrences can run again."""

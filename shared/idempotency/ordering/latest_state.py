@@ -42,7 +42,7 @@ _MAX_CACHED_VERSIONS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """An entity's complete state and its version."""
+    """What a handler with `latest_state=True` returns: the complete state of one document, and its version."""
 
     document: Body
     """The whole document, with its `id`. The library adds `version`."""

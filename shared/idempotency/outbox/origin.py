@@ -19,7 +19,7 @@ _MAX_CORRELATION_ID_LENGTH = 128
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """The incoming message that a handler is processing."""
+    """The incoming message that a handler is processing. Handlers find it at `work.origin`."""
 
     key: DeduplicationKey
     """The deduplication key, which is the same for every delivery."""

@@ -28,16 +28,17 @@ _SECONDS, _TRIES = _DefaultSeconds(60), _DefaultTries(3)
 
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """The limits for retrying a message whose handler keeps failing."""
+    """The limits for retrying a message whose handler keeps failing. Pass it as a decorator's `holding=`."""
 
     seconds: float = _SECONDS
-    """How long an unexpected exception is retried inside one invocation, within the trigger's retry budget."""
+    """How long an unexpected exception is retried inside one invocation, unless the trigger allows less time."""
     tries: int = _TRIES
-    """Invocations after which a message is rejected as `Failed`, if others have succeeded since it first failed."""
+    """After this many invocations, the message is rejected as `Failed` if others have succeeded in the meantime."""
     longest: timedelta = timedelta(hours=1)
     """After this time a failing message is rejected even if nothing else has succeeded, unless the database is down."""
     release: bool = True
-    """Whether a busy queue or subscription may release a failing message. Setting `seconds` or `tries` turns it off."""
+    """Whether a busy queue or subscription may stop waiting for a failing message, to make room for others. The message
+    comes back when its lock expires. Setting `seconds` or `tries` turns this off."""
 
     def __post_init__(self) -> None:
         if not self.seconds >= 0 or self.tries < 1 or self.longest <= timedelta():

@@ -17,9 +17,10 @@ from .handler_thread import HandlerThread
 
 
 class SyncUnitOfWork:
-    """The same reads and writes as `UnitOfWork`, without `await`. A read or an external call blocks only the handler.
+    """The `work` argument of a `def` handler. It has the attributes and methods of `UnitOfWork`, without `await`.
 
-    After the handler has timed out, every method raises `asyncio.CancelledError`.
+    The handler runs in a thread, so a read or an external call blocks only that handler. After the handler has timed
+    out, every method raises `asyncio.CancelledError`.
     """
 
     def __init__(self, work: UnitOfWork, thread: HandlerThread) -> None:
