@@ -24,17 +24,3 @@ markdown_extensions:
           format: !!python/name:pymdownx.superfences.fence_code_format
 plugins:
   - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [.]
-          options:
-            heading_level: 3
-            filters: ["!^_"]
-            merge_init_into_class: true
-            separate_signature: true
-            show_if_no_docstring: true
-            show_root_toc_entry: false
-            show_signature_annotations: true
-            show_source: false
-            line_length: 80

@@ -8,29 +8,12 @@ import json
 import re
 import shutil
 import sys
-from collections.abc import Iterator
 from pathlib import Path
-
-import click
-
-from shared.cli.group import group
 
 ROOT = Path(__file__).resolve().parents[2]
 _INDEX = Path("docs/index.md")
 _IMAGES = {".png", ".svg"}
 _CODE_OR_LINK = re.compile(r'```.*?```|`[^`\n]*`|(?P<before>\]\(|src="|srcset=")(?!\w+:)(?P<path>[^)"#\s]+)', re.DOTALL)
-
-
-def command_reference(context: click.Context) -> Iterator[str]:
-    """The help of a command and all its subcommands, as Markdown sections."""
-    names = context.command_path.split()
-    title = " ".join(names[1:]) or names[0]
-    yield f"{'#' * max(2, len(names))} {title}\n\n```text\n{context.get_help()}\n```\n"
-    if isinstance(parent := context.command, click.Group):
-        for name in parent.list_commands(context):
-            _, command, _ = parent.resolve_command(context, [name])
-            if command and not command.hidden:
-                yield from command_reference(click.Context(command, context, name))
 
 
 def navigation(root: Path) -> list[dict[str, list[dict[str, str]]]]:
@@ -82,17 +65,12 @@ def _resolve(root: Path, page: Path, link: str) -> Path:
 
 
 def stage(folder: Path) -> None:
-    """Write the pages, the configuration, and the package under its installed name, into a new folder."""
+    """Write the pages and the configuration into a new folder."""
     here, pages = Path(__file__).parent, folder / "pages"
     folder.mkdir(parents=True)
     copy_linked(ROOT, pages)
-    context = click.Context(group, info_name="idempotent-consumers", terminal_width=80, **group.context_settings)
-    cli = pages / "docs/reference/cli.md"
-    commands = "\n".join(command_reference(context))
-    cli.write_text(cli.read_text(encoding="utf-8").replace("<!-- commands -->", commands), encoding="utf-8")
     shutil.copy(here / "site.css", pages)
     shutil.copy(here / "node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js", pages)
-    shutil.copytree(ROOT / "shared", folder / "idempotent_consumers", ignore=shutil.ignore_patterns("__pycache__"))
     (folder / "mkdocs.yml").write_text(f"{(here / 'mkdocs.yml').read_text()}nav: {json.dumps(navigation(ROOT))}\n")
 
 

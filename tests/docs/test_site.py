@@ -1,10 +1,8 @@
-"""Tests how `make docs` prepares the documentation site: its navigation, links and command reference."""
+"""Tests how `make docs` prepares the documentation site: its navigation and links."""
 
-import click
 import pytest
 
-from docs.site.stage import ROOT, command_reference, copy_linked, navigation
-from shared.cli.group import COMMANDS, group
+from docs.site.stage import ROOT, copy_linked, navigation
 
 
 def test_every_page_is_in_the_navigation():
@@ -27,9 +25,3 @@ def test_broken_link_is_reported_and_code_is_not_treated_as_a_link(tmp_path, lin
     (tmp_path / "docs/index.md").write_text(f"`f[T](x)`\n```python\nf[T](x)\n```\n{link}")
     with pytest.raises(FileNotFoundError, match=r"docs/index\.md links to gone"):
         copy_linked(tmp_path, tmp_path / "site")
-
-
-def test_the_command_reference_has_every_command_with_its_options():
-    sections = dict(each.split("\n", 1) for each in command_reference(click.Context(group, info_name="tool")))
-    assert {f"## {name}" for name in COMMANDS} < set(sections)
-    assert "--dry-run" in sections["### dead-letters resubmit"]

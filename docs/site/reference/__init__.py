@@ -1,0 +1,31 @@
+"""Generates the API and command references in docs/reference/: `python -m docs.site.reference`.
+
+Each template in this folder gives a page's order and introductions. The rest comes from docstrings and help texts.
+"""
+
+import re
+from pathlib import Path
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+
+from shared.cli.group import group
+
+from .api import Api
+from .commands import CommandLine
+
+ROOT = Path(__file__).resolve().parents[3]
+COMMAND = "python -m docs.site.reference"
+
+
+def pages() -> dict[Path, str]:
+    """Return the text that each generated page should have."""
+    loader = FileSystemLoader(Path(__file__).parent)
+    templates = Environment(loader=loader, undefined=StrictUndefined)  # noqa: S701 - the output is Markdown
+    api, cli = Api(ROOT), CommandLine(group, "idempotent-consumers")
+    texts = {}
+    for template in sorted(Path(__file__).parent.glob("*.jinja")):
+        source = template.relative_to(ROOT).as_posix()
+        text = templates.get_template(template.name).render(api=api, cli=cli)
+        text = f"<!-- Do not edit. `{COMMAND}` writes this page from the code and {source}. -->\n\n{text}"
+        texts[ROOT / "docs/reference" / template.stem] = re.sub(r"\n{3,}", "\n\n", text).rstrip() + "\n"
+    return texts

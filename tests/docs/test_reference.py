@@ -1,0 +1,90 @@
+"""Checks that the generated reference pages are up to date, and compares them with the imported code."""
+
+import inspect
+import re
+from typing import get_args
+
+import click
+import pytest
+
+import shared
+import shared.app
+import shared.testing
+from docs.site.reference import COMMAND, ROOT, pages
+from docs.site.reference.commands import CommandLine
+from shared.app.decorators import ConsumerApi
+from shared.cli.group import COMMANDS
+
+API_PAGES = ["api.md", "api-testing.md", "api-core.md"]
+
+
+@pytest.fixture(scope="module")
+def generated():
+    return {page.name: text for page, text in pages().items()}
+
+
+def sections(text):
+    """Map each heading of the form `name` to the text that follows it."""
+    return dict(re.findall(r"^#+ `(.+?)`\n(.*?)(?=^#+ |\Z)", text, re.M | re.S))
+
+
+def rows(text):
+    """The name in the first cell and the meaning in the last cell of each table row."""
+    return re.findall(r"^\| `(?:await )?([\w.-]+).*\| (.*) \|$", text, re.M)
+
+
+def public_members(kind):
+    return [name for name in vars(kind) if not name.startswith("_")]
+
+
+def test_the_committed_pages_are_up_to_date(generated):
+    folder = ROOT / "docs/reference"
+    outdated = [name for name, text in generated.items() if (folder / name).read_text(encoding="utf-8") != text]
+    assert not outdated, f"Run `{COMMAND}`, and commit the result."
+
+
+def test_every_public_name_has_a_section_or_a_row(generated):
+    text = "".join(generated[page] for page in API_PAGES)
+    described = {name for name, body in sections(text).items() if re.sub(r"(?s)```.*?```", "", body).strip()}
+    for table in re.findall(r"^\| Name \| Meaning \|\n(?:\|.*\n)+", text, re.M):
+        described |= {name for name, meaning in rows(table) if meaning and not meaning.startswith("Type:")}
+    public = {*shared.__all__, *shared.app.__all__, *shared.testing.__all__}
+    public |= {f"app.{name}" for name in public_members(ConsumerApi)}
+    methods = [name for name, _ in inspect.getmembers(shared.SyncUnitOfWork, inspect.isfunction) if name[0] != "_"]
+    public |= {f"work.{name}" for name in methods}
+    assert public - described == set(), "Give each a docstring, and add it to a template in docs/site/reference/."
+
+
+@pytest.mark.parametrize("name", [name for name in public_members(ConsumerApi) if name.startswith(("on_", "once"))])
+def test_a_decorator_lists_exactly_its_options(generated, name):
+    accepted = set()
+    for each in list(inspect.signature(getattr(ConsumerApi, name)).parameters.values())[1:]:
+        accepted |= set(get_args(each.annotation)[0].__annotations__) if each.kind is each.VAR_KEYWORD else {each.name}
+    every_section = sections(generated["api.md"])
+    section = every_section[f"app.{name}"]
+    listed = dict(rows(section))
+    for other, names in re.findall(r"these options of \[`(.+?)`\]\(.+?\):(.+?)\.", section, re.S):
+        listed |= {each: dict(rows(every_section[other]))[each] for each in re.findall(r"`(\w+)`", names)}
+    assert set(listed) == accepted
+    assert [option for option, meaning in listed.items() if not meaning] == []
+
+
+@pytest.mark.parametrize("page", [*API_PAGES, "cli.md"])
+def test_every_row_has_a_meaning(generated, page):
+    assert [name for name, meaning in rows(generated[page]) if not meaning] == []
+
+
+def test_the_command_reference_has_every_command_and_the_common_options_once(generated):
+    commands = sections(generated["cli.md"])
+    assert set(COMMANDS) < set(commands)
+    assert "`--dry-run`" in commands["dead-letters resubmit"]
+    assert "`--dry-run`" in commands["dead-letters discard"]
+    assert [name for name, _ in rows(generated["cli.md"])].count("--from-env") == 1
+
+
+def test_help_texts_keep_their_placeholders_and_do_not_split_table_cells():
+    option = click.Option(["--source"], metavar="FILE|URL", help="Like --other, or `--third`.")
+    command = click.Command("load", params=[option], help="Read blob:<container>/<prefix>.")
+    text = CommandLine(click.Group("tool", [command]), "tool").commands()
+    assert "Read `blob:<container>/<prefix>`." in text
+    assert "| `--source FILE or URL` | Like `--other`, or `--third`. |" in text
