@@ -17,7 +17,7 @@ _DEV = "local dev"
 _VARIABLES = "environment variables"
 _CONNECTIONS = ("CosmosConnection", "ServiceBusConnection", "EventHubConnection", "AzureWebJobsStorage")
 _KEYLESS = ("__accountendpoint", "__fullyqualifiednamespace")
-_ENDPOINT = re.compile(r"(?:accountendpoint=https?|endpoint=sb)://([\w.:-]+)(?:[/;]|$)", re.IGNORECASE)
+_ENDPOINT = re.compile(r"(?:accountendpoint=https?|endpoint=sb)://([\w.:\[\]-]+)(?:[/;]|$)", re.IGNORECASE)
 _URL_SUFFIXES = ("accountendpoint", "fullyqualifiednamespace", "blobserviceuri", "tableserviceuri")
 _STORAGE = re.compile(r"(?:^|;)\s*accountname=", re.IGNORECASE)
 _LOCAL = re.compile(r"(?:localhost|127(?:\.\d+){3}|\[::1\])(?::\d+)?(?:/|$)|usedevelopmentstorage=true")
@@ -191,7 +191,7 @@ def _addresses(name: str, value: str) -> set[str]:
 def _host(name: str, value: str) -> str | None:
     """Return the account or namespace that a connection setting points to, or None for any other setting."""
     keyless = name.lower().endswith(_KEYLESS)
-    found = re.fullmatch(r"(?:\w+://)?([\w.:-]+)/?", value) if keyless else _ENDPOINT.search(value)
+    found = re.fullmatch(r"(?:\w+://)?([\w.:\[\]-]+)/?", value) if keyless else _ENDPOINT.search(value)
     return found[1] if found else None
 
 
