@@ -2,8 +2,10 @@
 
 import click
 
+from ..operations.documents import list_arguments
 from ..operations.errors import Gaps
 from ..operations.history import UNKNOWN, history
+from ..operations.pending import Step
 from ..operations.text import moment, public_fields
 from .invocation import ExitCode
 from .operating import Operator, operator_command
@@ -30,7 +32,9 @@ async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
         out.table(("time (UTC)", "who", "event", "details"), rows)
     elif not gaps.errors:
         out.line(UNKNOWN)
-    for documents in found.documents:
+    steps = []
+    for documents, place in zip(found.documents, found.partitions, strict=True):
         out.line(f"Documents in {documents}")
-    operator.finish(public_fields(found), gaps)
+        steps.append(operator.show_step(Step("Look at the documents.", list_arguments(*place))))
+    operator.finish(public_fields(found) | {"next_steps": steps}, gaps)
     return ExitCode.OK if found.events else ExitCode.ATTENTION

@@ -17,6 +17,7 @@ COMMANDS = {
     "topology": "Update topology.json from the declarations, or check it.",
     "status": "Show everything that needs attention, with the next step.",
     "explain": "Show the history of a message.",
+    "documents": "List or get documents, or put them into local services.",
     "dead-letters": "List, show, resubmit or discard dead-lettered messages.",
     "parked": "The same for failed event hub and webhook events.",
     "sessions": "List or unblock blocked sessions.",

@@ -25,6 +25,7 @@ from ..operations.remedies import next_step
 from ..operations.services import Services
 from .chart import Chart
 from .diagram import Diagram
+from .documents import DocumentPages
 from .forms import EditableBody, filters_of, matching
 from .pending_operations import offered
 from .rendering import Renderer, section_of
@@ -58,6 +59,7 @@ class Pages:
     def __init__(self, services: Services, renderer: Renderer) -> None:
         self._services = services
         self._render = renderer.page
+        self._documents = DocumentPages(services, renderer)
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -71,6 +73,7 @@ class Pages:
             web.get("/{section:history|story}", self._history),
             web.get("/audit", self._audit),
             web.get("/audit/original", self._original),
+            *self._documents.routes(),
         ]
 
     async def _overview(self, request: web.Request) -> web.Response:

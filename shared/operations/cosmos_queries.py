@@ -1,6 +1,7 @@
 """Defines the Cosmos DB queries that the operator commands and the console run.
 
-Each query uses an index or stays within one partition. All except `markers_of_schema` limit the number of results.
+Except for `scan`, each query uses an index or stays within one partition.
+The methods that return a list limit its length.
 """
 
 import json
@@ -21,13 +22,17 @@ from ..idempotency.markers.earlier import EXPIRES_AT, earlier_markers
 from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.markers.tombstones import marker_field
 from ..idempotency.partition_key import PartitionKey
+from ..stores import cosmos_sql
 from ..stores.cosmos_paging import Query
+from ..stores.items import has_expired
 from .errors import InvalidRequest
 
 MAX_RESULTS = 10_000
 MESSAGE_ID_PATH = "/marker/messageId/?"
 """The index path that lets a query find a marker by message id alone, without knowing the message's source."""
 _PAGE = 1_000
+_SCAN_PAGE = 101
+"""Enough whole documents for a list of 100, and one more to tell whether it is complete."""
 _OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "parked")
 
 
@@ -143,16 +148,24 @@ class CosmosQueries:
         key = self._key(container)
         names = ", ".join(f"c[{json.dumps(name)}]" for name in {"id", *(level.names[0] for level in key.levels)})
         text = f"SELECT {names}, c.marker.schema AS _schema FROM c WHERE STARTSWITH(c.id, @prefix)"  # noqa: S608
-        async with self._calling():
-            query = Query(await self._container(container), text, {"prefix": MARKER_PREFIX}, page_size=_PAGE)
-        async with aclosing(query.items()) as rows:
-            while True:
-                async with self._calling(), self._reporting_missing(container):
-                    row = await anext(rows, None)
-                if row is None:
-                    return
+        async with aclosing(self._stream(container, text, {"prefix": MARKER_PREFIX}, page_size=_PAGE)) as rows:
+            async for row in rows:
                 if row.get("_schema") == schema:
                     yield Stored(container, key.of(row), row)
+
+    async def scan(self, container: str, partition: str | None) -> AsyncGenerator[Stored]:
+        """Yield the documents of a partition or a whole container. Most of the library's own are left out."""
+        key = self._key(container)
+        scope = None if partition is None else key.value(partition)
+        query = self._stream(container, *cosmos_sql.by_fields({}), partition_key=scope, page_size=_SCAN_PAGE)
+        async with aclosing(query) as rows:
+            async for row in rows:
+                try:
+                    found = Stored(container, key.of(row), row)
+                except ValueError:  # Other code wrote it without a valid partition key, so no handler can read it.
+                    continue
+                if not has_expired(row, row["_ts"], datetime.now(UTC).timestamp()):
+                    yield found
 
     async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
         """Find the state documents of Service Bus sessions that are blocked by a failed message.
@@ -216,6 +229,20 @@ class CosmosQueries:
                     if len(rows) == limit:
                         break
         return rows
+
+    async def _stream(
+        self, container: str, text: str, values: Mapping[str, Any], **options: Any
+    ) -> AsyncGenerator[Mapping[str, Any]]:
+        """Yield a query's results. The timeout applies to each page."""
+        async with self._calling():
+            query = Query(await self._container(container), text, values, **options)
+        async with aclosing(query.items()) as rows:
+            while True:
+                async with self._calling(), self._reporting_missing(container):
+                    row = await anext(rows, None)
+                if row is None:
+                    return
+                yield row
 
     @asynccontextmanager
     async def _reporting_missing(self, container: str) -> AsyncIterator[None]:

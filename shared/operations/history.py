@@ -4,7 +4,7 @@ import asyncio
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
 from itertools import chain
 
@@ -47,6 +47,8 @@ class History:
     """The events in causal order, which is oldest first unless clocks disagree."""
     documents: Sequence[str]
     """One line of text for each partition found, listing the newest documents that handlers wrote there."""
+    partitions: Sequence[tuple[str, str]] = field(default=(), repr=False)
+    """The container and partition of each line in `documents`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +101,8 @@ async def history(services: Services, id: str, source: str | None, gaps: Gaps) -
             for each in attempts
         ),
     ]
-    return History(in_causal_order(events, _links(events, processed, failures, actions)), search.documents)
+    ordered = in_causal_order(events, _links(events, processed, failures, actions))
+    return History(ordered, list(search.documents.values()), list(search.documents))
 
 
 async def _records(services: Services, ids: Collection[str], found: Sequence[Processing], gaps: Gaps) -> _Records:

@@ -14,6 +14,7 @@ from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, InboxM
 from ..idempotency.consumer import message_id
 from ..idempotency.documents.ids import is_reserved
 from ..idempotency.markers.marker import MARKER_PREFIX
+from ..idempotency.markers.tombstones import is_tombstone
 from ..idempotency.outbox.stored_messages import UNSENT, Unsent, field_of, message_id_of
 from .cosmos_queries import MESSAGE_ID_PATH, Stored
 from .errors import Gaps, gather
@@ -57,8 +58,8 @@ class MarkerSearch:
     """
 
     def __init__(self, services: Services, gaps: Gaps) -> None:
-        self.documents: list[str] = []
-        """One line of text for each partition found, listing the newest documents that handlers wrote there."""
+        self.documents: dict[tuple[str, str], str] = {}
+        """For each container and partition found, a line that lists the newest documents that handlers wrote there."""
         self._services = services
         self._queries = services.queries
         self._containers = list(services.runtime.stores)
@@ -190,10 +191,15 @@ class MarkerSearch:
         return [each for stored in newest[:_MAX_DOCUMENTS] for each in stored.by_marker() if each.marker]
 
     def _list_documents(self, newest: Sequence[Stored]) -> None:
-        business = [each for each in newest if not (is_reserved(each.id) or _BOOKKEEPING_ID.match(each.id))]
+        business = [
+            each
+            for each in newest
+            if not (is_reserved(each.id) or _BOOKKEEPING_ID.match(each.id) or is_tombstone(each.body))
+        ]
         if names := [f"{each.body.get('type', '')} {each.id}".strip() for each in business[:_SHOWN_DOCUMENTS]]:
             more = ", ..." if len(newest) > _SHOWN_DOCUMENTS else ""
-            self.documents.append(f"{newest[0].container} {newest[0].partition}: {', '.join(names)}{more}")
+            container, partition = newest[0].container, newest[0].partition
+            self.documents[container, partition] = f"{container} {partition}: {', '.join(names)}{more}"
 
     async def _with_published(self, found: Sequence[Stored]) -> list[Processing]:
         partitions = defaultdict[tuple[str, str], dict[str, tuple[Marker, Stored]]](dict)

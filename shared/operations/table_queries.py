@@ -8,7 +8,7 @@ from itertools import batched
 from typing import Any
 
 from ..idempotency.ordering.sessions import AWAITED
-from ..stores.table_rows import MESSAGE_ID, SCHEMA, VERSION, encode_key, row_key
+from ..stores.table_rows import FIRST_MARKER, MESSAGE_ID, SCHEMA, VERSION, encode_key, row_key
 from .cosmos_queries import MAX_RESULTS, CosmosQueries, Stored
 from .errors import ServiceUnavailable
 
@@ -56,6 +56,20 @@ class Queries(CosmosQueries):
 
     async def published(self, container: str, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
         return [] if self._is_table(container) else await super().published(container, partition, keys, limit)
+
+    async def scan(self, container: str, partition: str | None) -> AsyncGenerator[Stored]:
+        if not self._is_table(container):
+            async with aclosing(super().scan(container, partition)) as documents:
+                async for each in documents:
+                    yield each
+            return
+        where = f"RowKey lt '{FIRST_MARKER}'"
+        if partition is not None:
+            where += f" and PartitionKey eq '{encode_key(self._key(container).text(partition))}'"
+        async with aclosing(self._scan(container, where)) as pages:
+            async for page in pages:
+                for each in page:
+                    yield each
 
     async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
         if not self._is_table(container):
