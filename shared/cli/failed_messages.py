@@ -13,6 +13,7 @@ from typing import Any, BinaryIO
 import click
 
 from ..operations.causes import cause_of, where_to_look
+from ..operations.dev_tracebacks import read_tracebacks
 from ..operations.edits import Edit
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages import FailedMessages, Selection, displayed, open_by_name
@@ -129,6 +130,9 @@ async def _show(operator: Operator, name: str, body: bool, properties: bool, sav
     out.line()
     facts = labelled(displayed(failed, result))
     out.table(("", ""), facts + [(f"property {name}", str(values[name])) for name in values if properties])
+    if traceback := (await read_tracebacks(operator.services.target)).of_rejected(failed):
+        result["traceback"] = traceback
+        out.text(f"\n{traceback}\n")
     if properties:
         result["properties"] = values
     if not message.failed.state:
