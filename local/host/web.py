@@ -1,16 +1,18 @@
 """The host's own HTTP server: the app's HTTP functions, the status page, and the clock that tests advance."""
 
+import asyncio
 import json
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 from aiohttp import web
 
 from ..controls import explanations
 from .clock import Clock
 from .errors import HostError
-from .listeners.base import ByHand, Invoker, Rewind
+from .listeners.base import ByHand, FireTimer, Invoker, Rewind
 from .listeners.http import HttpRoute, loaded_routes
 
 # The controls that the real host does not have: method and path, what they take and do.
@@ -18,7 +20,12 @@ ENDPOINTS = {
     "POST /_local/clock": '{"advance": seconds}: locks are renewed, timers are due and retries go on that much sooner',
     "POST /_local/event-hubs/rewind": '{"function": name, "partition": id, "sequence_number": the last one not to be'
     " read again, or -1}: the function reads that partition anew",
+    "POST /_local/timers/run": '{"function": name, "due": a scheduled time, or null for the latest, "wait": seconds}:'
+    " runs a timer as if that time were due, and responds when the run has ended or the seconds have passed",
 }
+STARTUP_SECONDS = 60.0
+"""How long a request waits for the app to be indexed."""
+_MAX_WAIT_SECONDS = 600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +70,9 @@ class Controls:
     by_hand: Mapping[str, ByHand] = field(default_factory=dict)
     # All functions of the app.
     functions: Collection[str] = ()
+    timers: Mapping[str, FireTimer] = field(default_factory=dict)
+    skipped: Mapping[str, str] = field(default_factory=dict)
+    """The reason why each of these functions is not triggered."""
 
 
 class WebServer:
@@ -75,11 +85,14 @@ class WebServer:
         self._prefix = "/"
         self._routes: list[HttpRoute] = []
         self._controls = Controls()
+        self._is_serving = False
+        self._startup_ended = asyncio.Event()
         application = web.Application(client_max_size=100 * 1024 * 1024)  # the real host's default limit
         application.router.add_get("/admin/host/status", self._answer_status)
         application.router.add_post("/admin/functions/{name}", self._run_by_hand)
         application.router.add_post("/_local/clock", self._advance_clock)
         application.router.add_post("/_local/event-hubs/rewind", self._rewind)
+        application.router.add_post("/_local/timers/run", self._run_timer)
         application.router.add_routes(explanations(ENDPOINTS, "/_local"))
         application.router.add_route("*", "/{path:.*}", self._answer_function)
         self._runner = web.AppRunner(application, access_log=None)
@@ -94,10 +107,22 @@ class WebServer:
         """Begins to answer the app's HTTP functions below the route prefix, and to take orders for the others."""
         self._routes = loaded_routes(routes, prefix)
         self._prefix, self._controls = f"/{prefix.lower()}/" if prefix else "/", controls
+        self._is_serving = True
+        self._startup_ended.set()
 
     async def stop(self) -> None:
         """Stops listening."""
+        self._startup_ended.set()
         await self._runner.cleanup()
+
+    async def _wait_for_app(self) -> None:
+        """Until the app is indexed, nobody knows whether a function exists, so 404 would be wrong."""
+        if not self._is_serving and self._status().state != "Error":
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._startup_ended.wait(), STARTUP_SECONDS)
+        if not self._is_serving:
+            body = json.dumps({"error": "the host has not loaded the app"})
+            raise web.HTTPServiceUnavailable(text=body, content_type="application/json", headers={"Retry-After": "1"})
 
     async def _answer_status(self, _request: web.Request) -> web.Response:
         return web.json_response(asdict(self._status()))
@@ -127,6 +152,7 @@ class WebServer:
 
     async def _run_by_hand(self, request: web.Request) -> web.Response:
         """As the real host's FunctionsController: the answer does not wait for the run."""
+        await self._wait_for_app()
         name = request.match_info["name"]
         try:
             content = await request.json()
@@ -142,7 +168,31 @@ class WebServer:
             return web.json_response({"error": f"the local host cannot run {name} by hand"}, status=501)
         return web.Response(status=404)
 
+    async def _run_timer(self, request: web.Request) -> web.Response:
+        await self._wait_for_app()
+        try:
+            content = await request.json()
+            name, wait = str(content["function"]), float(content.get("wait", 0))
+            due = datetime.fromisoformat(content["due"]) if content.get("due") else None
+            if not 0 <= wait <= _MAX_WAIT_SECONDS:
+                raise ValueError(f"wait must be 0 to {_MAX_WAIT_SECONDS:.0f} seconds")
+            if name not in self._controls.timers:
+                reason = self._controls.skipped.get(name, "the host has no timer with that name")
+                return web.json_response({"error": reason}, status=404)
+            run = self._controls.timers[name](due and due.replace(tzinfo=due.tzinfo or UTC))
+        except (ValueError, TypeError, KeyError, OverflowError) as error:
+            return web.json_response({"error": f"{error}; GET /_local describes the request"}, status=400)
+        await asyncio.wait([run.task], timeout=wait)
+        times = {"due": run.due and run.due.isoformat(), "earlier": run.earlier and run.earlier.isoformat()}
+        answer = {**times, "ended": run.task.done(), "invocationId": None, "error": None}
+        if run.task.done() and (run.task.cancelled() or run.task.exception()):
+            answer["error"] = "The worker stopped during the run"
+        elif run.task.done():
+            answer |= {"invocationId": run.task.result().invocation_id, "error": run.task.result().error}
+        return web.json_response(answer)
+
     async def _answer_function(self, request: web.Request) -> web.Response:
+        await self._wait_for_app()
         path = request.path
         if f"{path.lower()}/".startswith(self._prefix):
             below = "/" + path[len(self._prefix) :]

@@ -1,8 +1,9 @@
 """What every kind of trigger offers the host, and what the host offers it."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Protocol
 
 from .. import wire
@@ -48,6 +49,19 @@ type Rewind = Callable[[str, int], Awaitable[None]]
 
 type ByHand = Callable[[str | None], None]
 """Begins one run of a function outside its trigger's events, with the input somebody has posted."""
+
+
+@dataclass(frozen=True, slots=True)
+class TimerRun:
+    """A run that `send` has asked for. Both times are None for a timer without a schedule monitor."""
+
+    task: asyncio.Task[wire.Result]
+    due: datetime | None
+    earlier: datetime | None
+    """The scheduled time before `due`."""
+
+
+type FireTimer = Callable[[datetime | None], TimerRun]
 
 
 @dataclass(frozen=True, slots=True)

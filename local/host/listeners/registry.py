@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 
 from ..bindings import TriggeredFunction
 from ..errors import HostError
-from .base import ByHand, Listener, Rewind, Surroundings
+from .base import ByHand, FireTimer, Listener, Rewind, Surroundings
 from .cosmos import CosmosListener
 from .event_hubs import EventHubsListener
 from .service_bus import service_bus_listener
@@ -40,6 +40,10 @@ def listener_for(function: TriggeredFunction, surroundings: Surroundings) -> Lis
 def rewinds(listeners: Iterable[Listener]) -> dict[str, Rewind]:
     """What can be sent back to an earlier event, by the function's name."""
     return {each.name: each.rewind for each in listeners if isinstance(each, EventHubsListener)}
+
+
+def timers(listeners: Iterable[Listener]) -> dict[str, FireTimer]:
+    return {each.name: each.run_for for each in listeners if isinstance(each, TimerListener)}
 
 
 def runs_by_hand(listeners: Iterable[Listener]) -> dict[str, ByHand]:

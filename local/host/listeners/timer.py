@@ -6,6 +6,7 @@ stored before: its `Next` is the very time that is due now, except for runs on s
 
 import asyncio
 import logging
+from bisect import bisect_left
 from contextlib import suppress
 from datetime import datetime, timedelta
 
@@ -15,15 +16,17 @@ from ..bindings import TriggeredFunction
 from ..errors import HostError, WorkerLost
 from ..storage import hosts_container
 from ..timers.schedule import Schedule, parse_schedule
-from ..timers.status import ScheduleStatus, beginning, timer_info
+from ..timers.status import NEVER, ScheduleStatus, beginning, timer_info
 from ..timers.storage import ScheduleMonitor, SingletonLock
 from ..wire import NO_RETRIES, Result, RetryContext, TypedData
-from .base import Surroundings
+from .base import Surroundings, TimerRun
 from .retries import with_retries
 
 # Seconds between two tries when storage is away.
 PAUSE = 1.0
 TIME_ZONE = "WEBSITE_TIME_ZONE"
+_SECOND = timedelta(seconds=1)
+_LOOK_BACK_SECONDS = 8 * 366 * 24 * 60 * 60  # the longest time between two leap days
 
 _log = logging.getLogger(__name__)
 
@@ -47,7 +50,7 @@ class TimerListener:
         # Held while the function runs and its status is stored.
         self._turn = asyncio.Lock()
         self._listening: asyncio.Task[None] | None = None
-        self._by_hand: set[asyncio.Task[None]] = set()
+        self._by_hand: set[asyncio.Task[object]] = set()
 
     async def start(self) -> None:
         """Begins to wait for the lock, and then for what is due; storage that is not there yet is tried again."""
@@ -76,6 +79,28 @@ class TimerListener:
         task = asyncio.create_task(self._run_by_hand())
         self._by_hand.add(task)
         task.add_done_callback(self._by_hand.discard)
+
+    def run_for(self, due: datetime | None) -> TimerRun:
+        """Start a run that looks like the one scheduled for `due`, or for the latest scheduled time.
+
+        It is not retried, and the stored status does not change.
+        """
+        due = due or self._latest(self._clock.now())
+        info = self._info(ScheduleStatus(NEVER, due, NEVER))
+        task = asyncio.create_task(self._invoke(info, NO_RETRIES))
+        self._by_hand.add(task)
+        task.add_done_callback(self._by_hand.discard)
+        return TimerRun(task, due, self._latest(due - _SECOND)) if self._is_monitored else TimerRun(task, None, None)
+
+    def _latest(self, moment: datetime) -> datetime:
+        """The last scheduled time up to `moment`. For an interval, or a date that never comes, that is `moment`."""
+        moment = moment.replace(microsecond=0)
+
+        def is_due_within(seconds: int) -> bool:
+            return self._schedule.after(moment - seconds * _SECOND) <= moment
+
+        seconds = bisect_left(range(_LOOK_BACK_SECONDS), True, key=is_due_within)
+        return min(self._schedule.after(moment - seconds * _SECOND), moment)
 
     def _read_schedule(self, function: TriggeredFunction, surroundings: Surroundings) -> Schedule:
         zone = surroundings.settings.values.get(TIME_ZONE)
