@@ -76,6 +76,7 @@ class _Server:
         self._app_url: dict[str, str] = {}  # known once the host has started, and kept during a reload
         self._debug_port = debug_port(0 if options.free_ports else USUAL_PORT) if options.debug else None
         self._saved = asyncio.Event()
+        self._loading = options.state / "loading"  # `send` waits while this file exists
         self._console = Console(options)
         self._version = AsyncExitStack()  # the host, which runs one version of the app
         self._core_tools = AsyncExitStack()  # outlives a reload, because `func start` is running in its folder
@@ -84,6 +85,7 @@ class _Server:
     async def run(self) -> PartFailed:
         """Serve until a service exits. An app that cannot be loaded is an error only at the first start."""
         watching = asyncio.create_task(self._watch())
+        self._loading.touch()
         try:
             async with self._console, self._core_tools, self._version:
                 await self._load()
@@ -101,6 +103,7 @@ class _Server:
             await self._load()
         except _FAILURES as failure:
             await self._version.aclose()
+            self._end_loading()
             show(f"{failure}\nThe app is not running, and messages wait. Fix the error and save again.")
             if self._console.is_running:
                 show("The console stays open, with the last version of the app that it could import.")
@@ -136,9 +139,14 @@ class _Server:
         for section in function_listing(plan, entities, skipped, _route_prefix(options.app, settings)):
             show(section)
         address = f"Console    {self._console.url}\n" if plan.console else ""
+        self._end_loading()
         show(f"{address}Ready. Ctrl-C stops everything.")
         if options.host:
             await self._version.enter_async_context(following(options.state / "host.log", _show_app_output))
+
+    def _end_loading(self) -> None:
+        if not self._saved.is_set():  # otherwise another load follows
+            self._loading.unlink(missing_ok=True)
 
     @asynccontextmanager
     async def _restarting_console(self, plan: Plan) -> AsyncIterator[None]:
@@ -190,6 +198,7 @@ class _Server:
         async for changes in watchfiles.awatch(self._options.app, watch_filter=self._is_source):
             for _, path in changes:
                 _forget_bytecode(path)
+            self._loading.touch()
             self._saved.set()
 
     def _is_source(self, _change: watchfiles.Change, path: str) -> bool:

@@ -9,6 +9,7 @@ from http import HTTPStatus
 
 from aiohttp import ClientError, ClientSession, ClientTimeout
 
+from .dev_loading import is_loading
 from .services import Services
 from .settings_file import read_object
 
@@ -32,6 +33,8 @@ class State(Enum):
 async def ask_app(services: Services, host: Mapping[str, str]) -> tuple[State, str]:
     """Without a health route, find out only whether the host is running. `host` holds the settings of host.json."""
     target, endpoint = services.target, services.runtime.declarations.endpoints.get("health")
+    if target.is_dev and target.path and is_loading(target.path.parents[1]):
+        return State.UNKNOWN, "`dev` is loading the app. Run this command again in a few seconds."
     base = read_object(target.path).get("appurl") if target.path else None
     if not (isinstance(base, str) and re.fullmatch(r"https?://[^\s/@?#]+(/[^\s?#]*)?", base)):
         return State.UNKNOWN, "`dev` is not running a host." if target.is_dev else _NO_ADDRESS

@@ -3,7 +3,8 @@
 import logging
 import os
 import sys
-from contextlib import chdir
+from contextlib import chdir, suppress
+from importlib import import_module
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
@@ -46,6 +47,9 @@ async def index(app_dir: str) -> wire.Indexed | wire.IndexingFailed:
         answer = await library.function_load_request(_request(load))
         if answer.result.status != protos.StatusResult.Success:
             return _failure(answer.result)
+    if observer := os.environ.get("LOCAL_WORKER_OBSERVER"):  # `dev` names a module that records commits for `send`
+        with suppress(ImportError):  # the app runs without it, and `send` says that details are missing
+            import_module(observer).observe(app_dir, current_invocation_id)
     return wire.Indexed(tuple(_function(metadata) for metadata in functions), dict(loaded.capabilities))
 
 
