@@ -63,6 +63,7 @@ def read() -> Costs:
 def tables(costs: Costs) -> Iterator[tuple[Path, str]]:
     """Yield each README's path together with the Markdown table that belongs in it."""
     yield ROOT / "README.md", _table(costs, (Phase.NEW, Phase.REDELIVERED))
+    yield ROOT / "bench/README.md", _table(costs, (Phase.NEW, Phase.REDELIVERED))
     yield ROOT / "bench/README.md", _table(costs, (Phase.HOT, Phase.COLD))
 
 
