@@ -1,12 +1,14 @@
 """The host's output for a developer's terminal: the app's log lines and tracebacks, and the host's warnings."""
 
 import logging
+import re
 from datetime import timedelta
 
 from .faults import Faults
 
 STOP_GRACE = timedelta(seconds=1)
 """A reload does not wait for an invocation that is retrying the code being replaced. Its message is delivered again."""
+_LIBRARY_LOGGER = re.compile(r"(idempotency|idempotent_consumers|shared\.transports)\b")
 _AUTH_LEVEL_WARNING = "Auth level is not applied to non http function app."
 """The SDK logs this for every `FunctionApp` without an HTTP function, even if the app has set no level."""
 
@@ -23,8 +25,7 @@ class _Formatter(logging.Formatter):
     def _text(self, record: logging.LogRecord) -> str:
         """A traceback that the app itself logs is left as it is."""
         if log := getattr(record, "app_log", None):
-            is_from_library = log.logger.partition(".")[0] == "idempotency"
-            return self._faults.shortened(log.message) if is_from_library else str(log.message)
+            return self._faults.shortened(log.message) if _LIBRARY_LOGGER.match(log.logger) else str(log.message)
         if failed := getattr(record, "failed_invocation", None):
             name, result = failed
             if "Traceback (most recent call last):" not in result.stack_trace:

@@ -1,0 +1,194 @@
+"""Runs `dev` as a developer does to find and fix a fault: its log lines, its tracebacks and its console."""
+
+import html
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+import urllib.request
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.parse import urlencode
+
+import pytest
+
+from shared.operations.settings_file import read_object
+from shared.operations.target import DEV_SETTINGS
+from tests.distribution.terminal import TIMEOUT_SECONDS, Dev, Terminal
+
+ROOT = Path(__file__).parents[2]
+CLI = f"{sys.executable} -m shared.cli"
+APP = """
+import logging
+from datetime import timedelta
+
+import azure.functions as func
+from idempotent_consumers import Holding
+from idempotent_consumers.app import IdempotentApp
+
+app = IdempotentApp(database="demo")
+items = app.container("items", partition_key="/owner")
+
+
+@app.on_queue("orders", container=items, partition="owner", holding=Holding(seconds=3, longest=timedelta(seconds=1)))
+def order(message: dict, work) -> None:
+    logging.debug("root debug line")
+    logging.getLogger(__name__).debug("module debug line")
+    work.upsert({"id": "total", "cents": int(message["cents"])})
+
+
+@app.on_queue("refunds", container=items, partition="owner")
+async def refund(message: dict, work) -> None:
+    raise NotImplementedError("no refunds yet")
+
+
+@app.on_http("ratios/{owner}", container=items, partition="owner")
+async def ratio(message: dict, work) -> None:
+    work.upsert({"id": "ratio", "value": 1 / message["by"]})
+
+
+@app.route("plain", auth_level=func.AuthLevel.ANONYMOUS)
+def plain(req: func.HttpRequest) -> str:
+    return req.params["name"]
+"""
+ONCE_APP = """
+import logging
+
+import azure.functions as func
+from idempotent_consumers.app import IdempotentBlueprint
+
+blueprint = IdempotentBlueprint()
+
+
+@blueprint.queue_trigger("message", "mail", "AzureWebJobsStorage")
+@blueprint.once("mail", identity=lambda message: message.get_json()["id"])
+def mail(message: func.QueueMessage) -> None:
+    logging.info("an info line")
+    logging.warning("a warning line")
+    message.get_json()["to"]
+
+
+app = func.FunctionApp()
+app.register_functions(blueprint)
+"""
+
+
+@contextmanager
+def running(tmp_path, source, level):
+    (folder := tmp_path / "app").mkdir()
+    (folder / "function_app.py").write_text(source)
+    (folder / "host.json").write_text((ROOT / "host.json").read_text())
+    terminal, log = Terminal(folder, os.environ | {"PYTHONPATH": str(ROOT)}), tmp_path / "dev.log"
+    command = [sys.executable, "-m", "shared.cli", "dev", "--free-ports", "--log-level", level]
+    with log.open("w") as output:
+        process = subprocess.Popen(command, cwd=folder, env=terminal.environment, stdout=output, stderr=output)  # noqa: S603
+    try:
+        yield terminal, Dev(process, log)
+    finally:
+        process.send_signal(signal.SIGINT)
+        process.wait(TIMEOUT_SECONDS)
+
+
+class Browser:
+    def __init__(self, link):
+        self.origin = link.partition("/?")[0]
+        self._opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+        self._opener.open(link, timeout=TIMEOUT_SECONDS).close()
+
+    def open(self, path, **form):
+        data = urlencode(form).encode() if form else None
+        request = urllib.request.Request(self.origin + path, data, {"Origin": self.origin})  # noqa: S310
+        with self._opener.open(request, timeout=TIMEOUT_SECONDS) as response:
+            return response.read().decode()
+
+    def until(self, path, text):
+        deadline = time.monotonic() + TIMEOUT_SECONDS / 2
+        while text not in (page := self.open(path)):
+            assert time.monotonic() < deadline, page
+            time.sleep(0.2)
+        return page
+
+
+def status_of(url, data=None, **headers):
+    try:
+        with urllib.request.urlopen(urllib.request.Request(url, data, headers), timeout=TIMEOUT_SECONDS) as response:  # noqa: S310
+            return response.status
+    except HTTPError as error:
+        with error:
+            return error.code
+
+
+def field(name, page):
+    return html.unescape(re.search(f'name="{name}" value="([^"]*)"', page)[1])
+
+
+def test_a_fault_is_seen_fixed_and_resubmitted_in_one_console_tab(tmp_path):
+    with running(tmp_path, APP, "debug") as (terminal, dev):
+        banner, source = dev.until("Ready"), terminal.folder / "function_app.py"
+        api, link = (re.search(rf"{name} +(http\S+)", banner)[1] for name in ("HTTP", "Console"))
+        browser = Browser(link)
+        terminal.run(f"""echo '{{"owner": "a"}}' | {CLI} send refunds --id r1 --wait 0 || true""")
+        for id in ("o1", "o2"):
+            terminal.run(f"""echo '{{"owner": "a", "cents": "<{id}>"}}' | {CLI} send orders --id {id} --wait 120""", 1)
+        for key in "ab":
+            assert status_of(f"{api}/api/plain") == 500
+            headers = {"Idempotency-Key": key, "Content-Type": "application/json"}
+            assert status_of(f"{api}/api/ratios/a", b'{"by": 0}', **headers) >= 500
+        assert status_of(f"{api}/api/plain") == 500
+        output = dev.until(r"(?s)(ERROR plain failed: KeyError: 'name' \(function_app.py, line \d+\)\n.*){3}")
+        frames = re.findall(r'Traceback \(most recent call last\):\n +File "(?:.*)", line \d+, in (.+)', output)
+        assert sorted(frames) == ["order", "plain", "ratio", "refund"], output
+        assert "DEBUG root debug line\n" in output
+        assert "DEBUG module debug line\n" in output
+        debug_lines = re.findall(r"^\S+ DEBUG (.*)", output, re.MULTILINE)
+        assert [each for each in debug_lines if not each.endswith("debug line") and " RU, " not in each] == []
+
+        page = browser.until("/dead-letters/one?name=orders:1", "Traceback")
+        assert ("&lt;o1&gt;" in page, "<o1>" in page, "o2&gt;" in page) == (True, False, False)
+        assert "int() with base 10: '<o2>'" in terminal.run(f"{CLI} dead-letters show orders:2")
+        for path in ("/", "/history?id=r1"):
+            browser.until(path, "NotImplementedError: no refunds yet")
+
+        token = field("token", page)
+        plan = field("plan", browser.open("/dead-letters/resubmit", token=token, name="orders:1"))
+        source.write_text("import missing_module")
+        dev.until("The console stays open")
+        assert "orders:1" in browser.open("/dead-letters")
+
+        source.write_text(APP.replace('int(message["cents"])', "1").replace("refunds", "returns"))
+        deadline = time.monotonic() + TIMEOUT_SECONDS / 2
+        while "Ready" not in dev.log.read_text()[dev.position :] and time.monotonic() < deadline:
+            assert read_object(terminal.folder / DEV_SETTINGS)["appurl"] == api
+            browser.open("/style.css")
+            time.sleep(0.05)
+        assert f"Console    {link}\n" in dev.until("Ready")
+        assert "returns" in browser.open("/")
+        browser.open("/do", token=token, plan=plan, why="Fixed.")
+        dev.until(r'\d orders: processed "o1"')
+        with pytest.raises(HTTPError, match="409") as refused:
+            browser.open("/do", token=token, plan=plan, why="Again.")
+        refused.value.close()
+        assert status_of(f"{api}/api/plain") == 500
+        dev.until(r"plain failed: KeyError.*\n +Traceback")
+
+        assert status_of(browser.origin) == status_of(link, Host="example.invalid") == 403
+        assert "Overview" in Browser(link).open("/")
+        files = [each for each in (terminal.folder / DEV_SETTINGS).parent.rglob("*") if each.is_file()]
+        secrets = (link.partition("=")[2], token)
+        assert [each for each in files for secret in secrets if secret.encode() in each.read_bytes()] == []
+
+
+def test_an_app_with_only_a_once_function_at_the_warning_level(tmp_path):
+    with running(tmp_path, ONCE_APP, "warning") as (terminal, dev):
+        browser = Browser(re.search(r"Console +(\S+)", dev.until("Ready"))[1])
+        terminal.run(f"""echo '{{"id": "m1", "to": "ann"}}' | {CLI} send mail""")
+        dev.until("WARNING a warning line")
+        terminal.run(f"""echo '{{"id": "m2"}}' | {CLI} send mail || true""")
+        dev.until(r"(?s)(ERROR mail failed: KeyError: 'to'.*){2}")
+        browser.until("/history?id=m2", "KeyError: &#39;to&#39;")
+        output = dev.log.read_text()
+        assert re.findall(r'File ".*/(.+)", line \d+, in (.+)', output) == [("function_app.py", "mail")]
+        assert [each for each in ("an info line", "processed", "succeeded", "Auth level") if each in output] == []
