@@ -22,13 +22,13 @@ def plain_function_plan(app: object) -> dict[str, object]:
     """Return the members of the plan that `dev` needs for plain functions."""
     described = declaring(app)
     return {
-        "functions": _bindings(app),
+        "functions": plain_bindings(app),
         "sources": [each.source for each in declarations_of(described).consumers.values()],
         "console": described is app,
     }
 
 
-def _bindings(app: object) -> dict[str, list[dict[str, Any]]]:
+def plain_bindings(app: object) -> dict[str, list[dict[str, Any]]]:
     """Return the bindings of each plain function by its name, in the format that the host receives."""
     functions = [each._function for each in getattr(app, "_function_builders", ()) if each not in GENERATED]
     return {each.get_function_name(): [json.loads(text) for text in each.get_raw_bindings()] for each in functions}

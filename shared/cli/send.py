@@ -1,33 +1,40 @@
-"""The `send` command sends one or more copies of a message to a queue, topic or event hub."""
+"""The `send` command sends one or more copies of a message to a queue, topic or event hub, or fires a timer."""
 
 import asyncio
 import dataclasses
 import hashlib
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import nullcontext
 from typing import Any, BinaryIO
 from uuid import uuid4
 
 import click
 from click.core import ParameterSource
 
+from ..app import DeclarationError
 from ..idempotency import Outgoing
 from ..operations.audit import Subject
+from ..operations.dev_commits import Recording
 from ..operations.dev_deliveries import DevDeliveries, Result
 from ..operations.dev_entities import STORAGE_QUEUE, DevEntities, DevEntity
+from ..operations.dev_loading import is_loading, wait_until_loaded
+from ..operations.errors import Gaps, InvalidRequest
 from ..operations.sending import destination_of, ids_to_explain, send_copies, send_to_function, unknown_entity
 from ..operations.target import DEV_SETTINGS
 from .invocation import ExitCode, Invocation, common_options
 from .operating import Operator, operator_command, why_option
-from .output import Output
+from .send_results import exit_code_of, show_results
+from .send_timer import containers_of, fire, timers_of
 
 _MAX_BODY_BYTES = 1024 * 1024
 """The largest event size that Event Hubs Standard allows. Service Bus Standard allows only 256 KB."""
+_MESSAGE_OPTIONS = frozenset(each.name for each in dataclasses.fields(Outgoing))
 
 
-def _body(_context: click.Context, _parameter: click.Parameter, file: BinaryIO) -> bytes:
+def _message(file: BinaryIO, fields: Mapping[str, Any]) -> Outgoing:
     if len(body := file.read(_MAX_BODY_BYTES + 1)) > _MAX_BODY_BYTES:
-        raise click.BadParameter(f"{file.name} is larger than 1 MiB.")
-    return body
+        raise click.BadParameter(f"{file.name} is larger than 1 MiB.", param_hint="'[FILE]'")
+    return Outgoing(body=body, due=None, **fields)
 
 
 def _properties(_context: click.Context, _parameter: click.Parameter, pairs: tuple[str, ...]) -> dict[str, str]:
@@ -38,8 +45,13 @@ def _properties(_context: click.Context, _parameter: click.Parameter, pairs: tup
 
 @click.command("send")
 @click.argument("entity")
-@click.argument("file", type=click.File("rb"), default="-", callback=_body)
-@click.option("--id", "message_id", default=lambda: str(uuid4()), help="The message id. Default: a new GUID.")
+@click.argument("file", type=click.File("rb"), default="-")
+@click.option(
+    "--id",
+    "message_id",
+    default=lambda: str(uuid4()),
+    help="The message id. Default: a new GUID. For a timer, a past scheduled time. Default: the latest.",
+)
 @click.option("--times", type=click.IntRange(1, 1000), default=1, help="The number of copies, all with that id.")
 @click.option("--subject", help="The subject, which subscriptions can filter on.")
 @click.option("--session", "session_id", help="The session id.")
@@ -69,7 +81,7 @@ def command(
     invocation: Invocation,
     /,
     entity: str,
-    file: bytes,
+    file: BinaryIO,
     times: int,
     wait: int,
     bypass_detection: bool,
@@ -78,21 +90,41 @@ def command(
 ) -> ExitCode | None:
     """Send FILE or standard input, unchanged and up to 1 MiB, to a queue, topic or event hub.
 
-    If the app is running under the `dev` command, the outcome of each copy at each consumer is printed. The exit code
-    is then 1 if a copy was rejected or is still pending. ENTITY can then also be a function with one of the SDK's own
-    triggers, or the entity that it reads, including a Storage queue.
+    If the app is running under the `dev` command, the outcome of each copy at each consumer is printed, with the
+    documents that it wrote and the messages that it published. The exit code is then 1 if a copy was rejected or is
+    still pending. ENTITY can then also be a function with one of the SDK's own triggers, or the entity that it reads,
+    including a Storage queue.
+
+    Under `dev`, ENTITY can also be a timer's function or consumer. The timer is fired for its latest scheduled time,
+    and no input is read. The exit code is 1 if a run fails.
     """
-    message, other_names = Outgoing(body=file, due=None, **fields), set[str]()
+    if not (invocation.settings_option or invocation.from_env_option) and is_loading(invocation.folder):
+        invocation.output.note("Waiting for dev to load the app ...")
+        wait_until_loaded(invocation.folder)
+    entities = None
     if invocation.target.is_dev:
         entities = DevEntities(invocation.folder / DEV_SETTINGS, invocation.target.settings)
         if found := entities.find(entity):
             if why is not None:
                 invocation.output.note("Ignoring --why: a local message to a plain function is not audited.")
-            return asyncio.run(_to_function(invocation, found, message, times, bypass_detection))
-        if (other_names := entities.names) and not entities.consumed:
-            raise unknown_entity(entity, other_names)
-    options = {"times": times, "wait": wait, "bypass_detection": bypass_detection, "other_names": other_names}
-    return _to_consumers(entity=entity, message=message, why=why, **options)
+            return asyncio.run(_to_function(invocation, found, _message(file, fields), times, bypass_detection))
+    with invocation.exported_settings():
+        app = invocation.load_app()
+    try:
+        timers, containers = timers_of(app), containers_of(app)
+    except (DeclarationError, TypeError) as error:
+        raise InvalidRequest(f"Cannot use the app: {error}") from error
+    if entity in timers and not (entities and entity in entities.consumed):
+        id = fields["message_id"] if _given({"message_id"}) else None
+        ignored = _given(_MESSAGE_OPTIONS - {"message_id"} | {"file", "bypass_detection", "why"})
+        run = fire(invocation, entity, timers[entity], containers, id=id, times=times, wait=wait, ignored=ignored)
+        return asyncio.run(run)
+    other_names = entities.names if entities else set()
+    if entities and (other_names or timers) and not entities.consumed:
+        raise unknown_entity(entity, other_names, timers)
+    options = {"times": times, "wait": wait, "bypass_detection": bypass_detection, "why": why}
+    names = {"other_names": other_names, "timers": timers, "containers": containers}
+    return _to_consumers(entity=entity, message=_message(file, fields), **options, **names)
 
 
 async def _to_function(
@@ -101,20 +133,20 @@ async def _to_function(
     out, dev = invocation.output, DevDeliveries(invocation.folder / DEV_SETTINGS)
     out.line(f"Target: {invocation.target.name}, {entity.kind} {entity.name}")
     has_id = entity.kind != STORAGE_QUEUE
-    if not has_id and (ignored := _given_message_options()):
+    if not has_id and (ignored := _given(_MESSAGE_OPTIONS)):
         out.note(f"Ignoring {', '.join(ignored)}: a Storage queue message has only a body.")
-    copies = await _show(
-        out, message, send_to_function(entity, message, times=times, dev=dev, bypass_detection=bypass_detection)
-    )
+    sending = send_to_function(entity, message, times=times, dev=dev, bypass_detection=bypass_detection)
+    copies = await show_results(invocation, sending, message.message_id)
     message_id = message.message_id if has_id else None
     out.json({"target": str(invocation.target), "message_id": message_id, "copies": copies, "notes": []})
     return ExitCode.OK
 
 
-def _given_message_options() -> list[str]:
-    context, names = click.get_current_context(), {each.name for each in dataclasses.fields(Outgoing)}
+def _given(names: Collection[str]) -> list[str]:
+    """Return those of these parameters that the command line has, as the user writes them."""
+    context = click.get_current_context()
     return [
-        each.opts[0]
+        each.opts[0] if isinstance(each, click.Option) else each.human_readable_name
         for each in context.command.params
         if each.name in names and context.get_parameter_source(each.name) is ParameterSource.COMMANDLINE
     ]
@@ -130,12 +162,14 @@ async def _to_consumers(
     wait: int,
     bypass_detection: bool,
     other_names: Collection[str],
+    timers: Collection[str],
+    containers: Mapping[str, str],
     why: str | None,
 ) -> ExitCode:
     invocation = operator.invocation
     dev = DevDeliveries(invocation.folder / DEV_SETTINGS) if wait and invocation.target.is_dev else None
     services = operator.services
-    destination = await destination_of(services, entity, message, other_names)
+    destination = await destination_of(services, entity, message, other_names, timers)
     operator.show_target()
     parameters = {"times": times, "sha256": hashlib.sha256(message.body).hexdigest()}
     async with operator.recording("Sent", Subject(destination.name, message.message_id), parameters, why):
@@ -149,20 +183,19 @@ async def _to_consumers(
             bypass_detection=bypass_detection,
             advice=services.target.advice,
         )
-        copies = await _show(operator.out, message, sending)
+        recording = Recording(invocation.folder, containers)
+        with recording if dev else nullcontext():
+            copies = await show_results(invocation, _with_commits(sending, recording), message.message_id)
     for id in ids_to_explain(services, destination, message):
         operator.out.line(f"History: {invocation.command_line(['explain', id])}")
-    operator.finish({"message_id": message.message_id, "copies": copies})
-    unfinished = any(result.outcome in ("rejected", "pending") for results in copies for result in results)
-    return ExitCode.ATTENTION if unfinished else ExitCode.OK
+    gaps = Gaps()
+    for note in recording.notes:
+        gaps.note(note)
+    operator.finish({"message_id": message.message_id, "copies": copies}, gaps)
+    return exit_code_of(copies)
 
 
-async def _show(out: Output, message: Outgoing, sending: AsyncIterator[list[Result]]) -> list[list[Result]]:
-    copies = []
+async def _with_commits(sending: AsyncIterator[list[Result]], recording: Recording) -> AsyncIterator[list[Result]]:
     async for results in sending:
-        copies.append(results)
-        for each in results:
-            event = f", event {each.message_id}" if each.message_id not in (None, message.message_id) else ""
-            consumer = f" (consumer {each.consumer}{event})" if each.consumer else ""
-            out.line(f"Copy {len(copies)}: {each.outcome}{consumer}. {each.detail}".rstrip())
-    return copies
+        await recording.read()
+        yield recording.with_commits(results)

@@ -3,7 +3,7 @@
 import asyncio
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,33 @@ _POLL_SECONDS = 0.1
 
 
 @dataclass(frozen=True, slots=True)
+class Written:
+    container: str
+    partition: str
+    id: str
+    content: Mapping[str, Any] | None
+    """None if the document was deleted."""
+
+
+@dataclass(frozen=True, slots=True)
+class Published:
+    destination: str
+    subject: str | None
+    message_id: str
+    delay_seconds: float | None
+    body: str | bytes
+    """Text if it is valid UTF-8."""
+
+
+@dataclass(frozen=True, slots=True)
+class Commit:
+    """What one message's handler has committed, whatever has happened to it since."""
+
+    documents: Sequence[Written]
+    published: Sequence[Published]
+
+
+@dataclass(frozen=True, slots=True)
 class Result:
     """What happened to one copy of a sent message, either at the broker or at one consumer."""
 
@@ -26,6 +53,29 @@ class Result:
     detail: str = ""
     message_id: str | None = None
     """The id of what the consumer received. For an event, this is the event's own id."""
+    commit: Commit | None = None
+    """None if this copy committed nothing, or if its commit was not recorded."""
+    attempt_id: str | None = field(default=None, repr=False)
+
+
+class Results:
+    """Collects outcomes from the fields of the library's log records."""
+
+    def __init__(self) -> None:
+        self.ended: list[Result] = []
+        self._errors: dict[str | None, str] = {}
+
+    def add(self, fields: Mapping[str, str]) -> None:
+        name = fields["consumer"]
+        if fields.get("event") == "DeliveryEnded" and fields["outcome"] not in ("failed", "busy"):
+            detail = ": ".join(fields[each] for each in ("reason", "description") if each in fields)
+            id, attempt_id = fields.get("messageId"), fields.get("attemptId")
+            self.ended.append(Result(fields["outcome"], name, detail, id, attempt_id=attempt_id))
+        elif "error" in fields:
+            self._errors[name] = f"Retrying after {fields['error'].rstrip('.')}. "
+
+    def pending(self, consumer: str | None) -> Result:
+        return Result("pending", consumer, f"{self._errors.get(consumer, '')}See the output of dev.")
 
 
 class DevDeliveries:
@@ -60,24 +110,15 @@ class DevDeliveries:
 
     async def results(self, correlation_id: str | None, consumers: Sequence[str], seconds: float) -> list[Result]:
         """Wait up to `seconds` for each consumer to finish the message with this correlation id."""
-        waiting = dict.fromkeys(consumers, "")
-        results = []
+        waiting, results = list(consumers), Results()
         deadline = asyncio.get_running_loop().time() + seconds
         while waiting and asyncio.get_running_loop().time() < deadline:
             await asyncio.sleep(_POLL_SECONDS)
             for fields in await asyncio.to_thread(self._new_records):
-                if (
-                    fields.get("correlationId") != correlation_id
-                    or (name := fields.get("consumer", "")) not in consumers
-                ):
-                    continue
-                if fields.get("event") == "DeliveryEnded" and fields["outcome"] not in ("failed", "busy"):
-                    detail = ": ".join(fields[each] for each in ("reason", "description") if each in fields)
-                    results.append(Result(fields["outcome"], name, detail, fields.get("messageId")))
-                    waiting.pop(name, None)
-                elif name in waiting and "error" in fields:
-                    waiting[name] = f"Retrying after {fields['error'].rstrip('.')}. "
-        return results + [Result("pending", name, f"{why}See the output of dev.") for name, why in waiting.items()]
+                if fields.get("correlationId") == correlation_id and fields.get("consumer") in consumers:
+                    results.add(fields)
+            waiting = [name for name in waiting if all(each.consumer != name for each in results.ended)]
+        return [*results.ended, *map(results.pending, waiting)]
 
     def _new_records(self) -> list[dict[str, str]]:
         with self._log.open("rb") as log:

@@ -28,11 +28,11 @@ _DROPPED = "Service Bus has seen this id in its duplicate detection window. --by
 
 
 async def destination_of(
-    services: Services, entity: str, message: Outgoing, other_names: Collection[str] = ()
+    services: Services, entity: str, message: Outgoing, other_names: Collection[str] = (), timers: Collection[str] = ()
 ) -> Destination:
-    """Check the request without sending anything. The error for an unknown entity also suggests `other_names`."""
+    """Check the request without sending anything. The error for an unknown entity also suggests the other names."""
     advice = "" if services.target.is_dev else " To send to a plain function, start `idempotent-consumers dev`."
-    destination = _destination(services.runtime, entity, message, other_names, advice)
+    destination = _destination(services.runtime, entity, message, other_names, advice, timers)
     is_hub, clients = destination.kind is DestinationKind.EVENT_HUB, services.runtime.clients
     async with services.calling(Service.EVENT_HUBS if is_hub else Service.SERVICE_BUS):
         clients.settings(EventHubsSettings if is_hub else ServiceBusSettings)
@@ -112,20 +112,26 @@ def ids_to_explain(services: Services, destination: Destination, message: Outgoi
     return list(dict.fromkeys(ids)) if readers else [message.message_id]
 
 
-def unknown_entity(entity: str, known: Collection[str]) -> InvalidRequest:
+def unknown_entity(entity: str, known: Collection[str], timers: Collection[str] = ()) -> InvalidRequest:
     names = ", ".join(sorted(known)) or "none"
-    return InvalidRequest(f"{entity!r} is not one of the app's queues, topics or event hubs: {names}.")
+    also = f" Its timers, which `send` fires under `dev`: {', '.join(sorted(timers))}." if timers else ""
+    return InvalidRequest(f"{entity!r} is not one of the app's queues, topics or event hubs: {names}.{also}")
 
 
 def _destination(
-    runtime: Runtime, entity: str, message: Outgoing, other_names: Collection[str] = (), advice: str = ""
+    runtime: Runtime,
+    entity: str,
+    message: Outgoing,
+    other_names: Collection[str] = (),
+    advice: str = "",
+    timers: Collection[str] = (),
 ) -> Destination:
     topology = runtime.topology
     try:
         destination = topology.destination(_declared_name(runtime, entity))
     except LookupError as error:
         known = {*topology.queues, *topology.topics, *topology.event_hubs, *other_names}
-        raise InvalidRequest(f"{unknown_entity(entity, known)}{advice}") from error
+        raise InvalidRequest(f"{unknown_entity(entity, known, timers)}{advice}") from error
     if destination.requires_session and not message.session_id:
         raise InvalidRequest(f"{entity} requires sessions. Pass --session ID.")
     return destination

@@ -9,15 +9,15 @@ from azure.servicebus import ServiceBusMessage
 from pydantic import BaseModel
 
 from shared.app import IdempotentApp
+from shared.cli.invocation import Invocation
 from shared.cli.output import Output
-from shared.cli.send import _show
+from shared.cli.send_results import show_results
 from shared.console.forms import edit_of
 from shared.idempotency import (
     ApplicationProperty,
     BodyField,
     Delivery,
     Header,
-    Outgoing,
     Reason,
     Replace,
     UnitOfWork,
@@ -220,8 +220,7 @@ async def test_send_names_each_event(tmp_path, capsys):
     async def sending():
         yield await dev.results("c", ["jobs"], 30)
 
-    unset = dict.fromkeys(("subject", "content_type", "session_id", "partition_key", "correlation_id", "due"))
-    await _show(Output(as_json=False), Outgoing(message_id="m", body=b"", properties={}, **unset), sending())
+    await show_results(Invocation("ops", Output()), sending(), "m")
     assert capsys.readouterr().out.splitlines() == [
         "Copy 1: processed (consumer jobs, event e1).",
         "Copy 1: processed (consumer jobs).",

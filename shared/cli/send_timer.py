@@ -1,0 +1,89 @@
+"""The part of the `send` command that fires a timer under `dev`."""
+
+from collections.abc import Collection, Mapping
+
+from ..app import declarations_of
+from ..app.declarations import Trigger
+from ..operations.dev_commits import Recording
+from ..operations.dev_timers import Timer, TimerRuns, scheduled_time
+from ..operations.errors import InvalidRequest
+from ..operations.target import DEV_SETTINGS
+from .dev_functions import declaring, plain_bindings
+from .invocation import ExitCode, Invocation
+from .send_results import exit_code_of, show_results
+
+
+def timers_of(app: object) -> dict[str, Timer]:
+    """Return the app's timers by function and by consumer name, except for names that also have another meaning."""
+    declarations = declarations_of(declaring(app))
+    timers = {
+        function: Timer(function)
+        for function, bindings in plain_bindings(app).items()
+        if any(each["type"] == "timerTrigger" for each in bindings)
+    }
+    for each in declarations.consumers.values():
+        if each.trigger is Trigger.TIMER:
+            timer = Timer(each.function_name, each.name, catches_up=each.options.get("due") is not None)
+            timers = {each.name: timer, **timers, each.function_name: timer}
+    topology = declarations.topology
+    entities = {*topology.queues, *topology.topics, *topology.event_hubs}
+    return {name: timer for name, timer in timers.items() if name not in entities}
+
+
+def containers_of(app: object) -> dict[str, str]:
+    """Return the name of each consumer's container."""
+    return {name: each.container.name for name, each in declarations_of(declaring(app)).consumers.items()}
+
+
+async def fire(
+    invocation: Invocation,
+    name: str,
+    timer: Timer,
+    containers: Mapping[str, str],
+    *,
+    id: str | None,
+    times: int,
+    wait: int,
+    ignored: Collection[str],
+) -> ExitCode:
+    out, target = invocation.output, invocation.target
+    if not target.is_dev:
+        raise InvalidRequest(
+            f"{name} is a timer. `send` fires a timer only under `dev`, and the target is {target.name}. Start "
+            f"`{invocation.program} dev`, and run this command without --settings or --from-env."
+        )
+    due = scheduled_time(id) if id is not None and not timer.catches_up else None
+    runs = TimerRuns(invocation.folder / DEV_SETTINGS, timer, due)
+    out.line(f"Target: {target.name}, timer {timer.function}")
+    if ignored:
+        out.note(f"Ignoring {', '.join(ignored)}: a timer's run has no message, and is not audited.")
+    with Recording(invocation.folder, containers) as recording:
+        copies = await show_results(invocation, runs.fire(times, wait, recording), None)
+    is_scheduled = runs.due is not None and not timer.catches_up
+    if id is not None and not is_scheduled:
+        cause = "its due= function chooses the occurrences" if timer.catches_up else "it has no schedule monitor"
+        out.note(f"Ignoring --id: this timer takes no scheduled time from the host, because {cause}.")
+    notes = list(recording.notes)
+    outcomes = {each.outcome for each in copies[0]}
+    if outcomes == {"duplicate"} or (timer.catches_up and outcomes == {"succeeded"}):
+        notes.append(_how_to_run_again(invocation, name, timer, runs.earlier if is_scheduled else None))
+    for note in notes:
+        out.line(f"Note: {note}")
+    if timer.consumer and (ids := [each.message_id for each in copies[0] if each.message_id]):
+        out.line(f"History: {invocation.command_line(['explain', ids[-1]])}")
+    due_text = runs.due if is_scheduled else None
+    out.json({"target": str(target), "timer": timer.function, "due": due_text, "copies": copies, "notes": notes})
+    return exit_code_of(copies)
+
+
+def _how_to_run_again(invocation: Invocation, name: str, timer: Timer, earlier: str | None) -> str:
+    restart = "restart `dev` without --data, which empties the database"
+    rule = "Each scheduled time is processed once" if timer.consumer else "Each id is processed once"
+    rule += ", even if the code has changed."
+    if timer.catches_up:
+        return f"{rule} To run the code again, make due= yield a new occurrence, or {restart}."
+    if earlier is None:
+        return f"{rule} To run the code again, wait for the next one, or {restart}."
+    choice = "pass another time" if timer.consumer else "pass another time if identity= uses the scheduled time"
+    command = invocation.command_line(["send", name, "--id", earlier])
+    return f"{rule} To run the code again, {restart}, or {choice}: {command}"
