@@ -174,7 +174,8 @@ class _Server:
         self._host_port = urlsplit(host.url).port or 0
         show(f"HTTP       {host.url}")
         if self._debug_port:
-            show(f"Debugger   127.0.0.1:{self._debug_port} (debugpy; in VS Code, press F5 to attach)")
+            first = "" if self._debug_port == USUAL_PORT else "put this port in .vscode/launch.json and "
+            show(f"Debugger   127.0.0.1:{self._debug_port} (in VS Code, {first}press F5)")
         return {**(await host.status()).skipped, **unconnected}
 
     async def _prepare_core_tools(self, settings: dict[str, str]) -> None:

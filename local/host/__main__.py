@@ -43,7 +43,11 @@ async def _run(arguments: argparse.Namespace) -> int:
         asyncio.get_running_loop().add_signal_handler(number, stopping.set)
     grace = interactive.STOP_GRACE if arguments.interactive else None
     host = FunctionsHost(
-        arguments.app, settings_file=not arguments.no_settings_file, stop_grace=grace, traced=arguments.trace
+        arguments.app,
+        settings_file=not arguments.no_settings_file,
+        stop_grace=grace,
+        traced=arguments.trace,
+        debug_port=arguments.debug_port,
     )
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(message)s", stream=sys.stderr)
     level = "Information" if arguments.log_level == "info" else arguments.log_level

@@ -23,7 +23,7 @@ from .host_json import HostJson
 from .listeners import sdk_tuning
 from .listeners.base import Listener, Surroundings
 from .listeners.http import HttpRoute
-from .listeners.registry import HTTP_TRIGGER, rewinds, runs_by_hand
+from .listeners.registry import HTTP_TRIGGER, rewinds, runs_by_hand, timers
 from .outputs import OutputWriter
 from .selection import Selection, select
 from .settlement.registry import SettlementRegistry
@@ -55,10 +55,11 @@ class FunctionsHost:
         settings_file: bool = True,
         stop_grace: timedelta | None = None,
         traced: Collection[str] = (),
+        debug_port: int | None = None,
     ) -> None:
         """Reads host.json and the settings; `settings` win over the environment, which wins over the file.
 
-        Each successful invocation of a function in `traced` is logged.
+        Each successful invocation of a function in `traced` is logged. A debugger can attach on `debug_port`.
         Raises HostError when host.json or local.settings.json cannot be used.
         """
         self._app_dir = app_dir.resolve()
@@ -66,6 +67,9 @@ class FunctionsHost:
         self._settings = AppSettings.read(self._app_dir, given, {}) if settings_file else AppSettings(given)
         self._stop_grace = stop_grace
         self._host_json = HostJson.read(self._app_dir, self._settings.values)
+        if debug_port:
+            self._host_json = self._host_json.for_debugging()
+        self._debug_port = debug_port
         self._clock = Clock()
         self._traced = traced
         self._selection = Selection()
@@ -149,7 +153,7 @@ class FunctionsHost:
         settlement_port = await settlement.start()
         self._parts.push_async_callback(settlement.stop)
         self._worker = WorkerProcess(
-            self._app_dir, self._settings.values, settlement_port, self._host_json.function_timeout
+            self._app_dir, self._settings.values, settlement_port, self._host_json.function_timeout, self._debug_port
         )
         outputs = OutputWriter(self._worker, self._settings, self._host_json.queues, self._traced)
         web = WebServer(outputs, self._clock, self.status)
@@ -191,7 +195,8 @@ class FunctionsHost:
         self._parts.push_async_callback(_stop_all, listeners, self._stop_grace)
         await asyncio.gather(*(each.start() for each in selection.enabled(selection.listeners)))
         names = [each.name for each in indexed.functions]
-        web.serve(http, self._host_json.route_prefix, Controls(rewinds(listeners), runs_by_hand(listeners), names))
+        controls = Controls(rewinds(listeners), runs_by_hand(listeners), names, timers(listeners), selection.skipped)
+        web.serve(http, self._host_json.route_prefix, controls)
 
 
 async def _stop_all(listeners: list[Listener], grace: timedelta | None) -> None:

@@ -3,7 +3,7 @@
 import logging
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from pathlib import Path
 from types import MappingProxyType
@@ -27,6 +27,7 @@ _LEVELS = {
     "none": logging.CRITICAL + 1,
 }
 _DEFAULT_TIMEOUT = timedelta(minutes=30)
+_A_CENTURY = timedelta(days=36_500)
 _SHORTEST_TIMEOUT = timedelta(seconds=1)
 # The real host compares the parsed value with minus one day, so both spellings turn the timeout off.
 _UNLIMITED = ("-1", "-1.00:00:00")
@@ -91,6 +92,11 @@ class HostJson:
             function_timeout=_function_timeout(content.get("functionTimeout")),
             queues=QueuesOptions.read(subsection(extensions, "queues")),
         )
+
+    def for_debugging(self) -> "HostJson":
+        """Remove the limits that a stop at a breakpoint would exceed. Nothing renews a prefetched message's lock."""
+        service_bus = replace(self.service_bus, max_auto_lock_renewal=_A_CENTURY, prefetch_count=0)
+        return replace(self, service_bus=service_bus, function_timeout=None)
 
 
 def log_level(name: str) -> int:

@@ -37,12 +37,18 @@ class WorkerProcess:
     """The worker of one app: started, watched, and started again whenever it dies."""
 
     def __init__(
-        self, app_dir: Path, environment: Mapping[str, str], settlement_port: int, timeout: timedelta | None = None
+        self,
+        app_dir: Path,
+        environment: Mapping[str, str],
+        settlement_port: int,
+        timeout: timedelta | None = None,
+        debug_port: int | None = None,
     ) -> None:
         self._app_dir = app_dir
         self._environment = dict(environment)
         self._settlement_port = settlement_port
         self._timeout = timeout
+        self._debug_port = debug_port
         # While a worker is being killed for a timeout, this is the error with which its invocations will fail.
         self._timeout_error: str | None = None
         self._process: Process | None = None
@@ -182,6 +188,7 @@ class WorkerProcess:
                 **self._environment,
                 **dict.fromkeys(("FUNCTIONS_APPLICATION_DIRECTORY", "AzureWebJobsScriptRoot"), str(self._app_dir)),
                 "LOCAL_HOST_PACKAGE": str(__package__),
+                "LOCAL_DEBUG_PORT": str(self._debug_port or ""),
             },
             process_group=0,  # Ctrl-C is for the host, which then stops the worker in its own time
         )

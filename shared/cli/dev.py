@@ -40,7 +40,7 @@ def command(
 
     Prints one line for each message received, and reloads the app when a file is saved.
     """
-    _check(invocation, host=not no_host)
+    _check(invocation, host=not no_host, debug=debug)
     if TYPE_CHECKING or __package__ == "shared.cli":  # `local` is a top-level package in a clone, but not in the wheel
         from local import dev
     else:
@@ -63,9 +63,14 @@ def command(
     )
 
 
-def _check(invocation: Invocation, *, host: bool) -> None:
+def _check(invocation: Invocation, *, host: bool, debug: bool) -> None:
     if sys.platform == "win32":
         raise InvalidRequest("dev needs Linux or macOS. On Windows, use WSL or a dev container.")
+    if debug and not host:
+        raise InvalidRequest(
+            "--debug attaches to the worker that dev starts, and --no-host starts none. Leave out one of them. "
+            "With --no-host, debug `func start` as you would for any function app."
+        )
     if host and sys.version_info < _WORKER_PYTHON:
         raise InvalidRequest(
             "dev needs Python 3.13 for its host. With this Python, use `dev --no-host` and func start."
@@ -80,4 +85,5 @@ def _check(invocation: Invocation, *, host: bool) -> None:
 
 
 def _python(module: str) -> tuple[str, ...]:
-    return (sys.executable, "-m", f"{__package__}.{module}")
+    """These commands import the app too, but only the worker may stop at a breakpoint."""
+    return ("env", "PYTHONBREAKPOINT=0", sys.executable, "-m", f"{__package__}.{module}")

@@ -16,6 +16,12 @@ from collections.abc import Callable
 from .. import wire
 
 
+class _Thread(threading.Thread):
+    """debugpy does not suspend a thread with these marks, so a worker at a breakpoint still ends with its host."""
+
+    pydev_do_not_trace = is_pydev_daemon_thread = True
+
+
 class Channel:
     """Frames to and from the host process."""
 
@@ -25,8 +31,8 @@ class Channel:
 
     def start(self, loop: asyncio.AbstractEventLoop, on_invoke: Callable[[wire.Invoke], None]) -> None:
         """Begins to read and write; each request is handed to `on_invoke` on the loop."""
-        threading.Thread(target=self._read, args=(loop, on_invoke), name="host-reader", daemon=True).start()
-        threading.Thread(target=self._write, name="host-writer", daemon=True).start()
+        _Thread(target=self._read, args=(loop, on_invoke), name="host-reader", daemon=True).start()
+        _Thread(target=self._write, name="host-writer", daemon=True).start()
 
     def send(self, frame: wire.Frame) -> None:
         """Queues a frame; callable from any thread, never blocks."""

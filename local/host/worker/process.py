@@ -9,8 +9,11 @@ import sys
 from pathlib import Path
 
 from .. import wire
+from ..errors import HostError
 from . import debug_logging, runtime
 from .channel import Channel
+from .debugging import breakpoints
+from .debugging.debugger import Debugger
 
 try:
     from uvloop import new_event_loop  # the loop of the deployed worker
@@ -23,10 +26,13 @@ EXITED_BY_FUNCTION = 1
 
 def main() -> None:
     """Serves the app in the current directory until the host closes the socket on standard input."""
-    asyncio.run(_serve(_take_standard_input(), str(Path.cwd())), loop_factory=new_event_loop)
+    debug_port = os.environ.pop("LOCAL_DEBUG_PORT", "")
+    # uvloop reads the system's clock directly, so its timers would run on at a breakpoint.
+    loop_factory = asyncio.SelectorEventLoop if debug_port else new_event_loop
+    asyncio.run(_serve(_take_standard_input(), str(Path.cwd()), debug_port), loop_factory=loop_factory)
 
 
-async def _serve(connection: socket.socket, app_dir: str) -> None:
+async def _serve(connection: socket.socket, app_dir: str, debug_port: str) -> None:
     channel = Channel(connection)
     logging.getLogger().addHandler(handler := _LogHandler(channel))
     logging.getLogger().setLevel(logging.INFO)
@@ -40,11 +46,24 @@ async def _serve(connection: socket.socket, app_dir: str) -> None:
 
     channel.start(asyncio.get_running_loop(), on_invoke)
     gc.disable()  # imports create many objects and little garbage
-    indexed = await runtime.index(app_dir)
+    indexed = await _index(app_dir, debug_port)
     gc.freeze()
     gc.enable()
     channel.send(indexed)
     await asyncio.Event().wait()
+
+
+async def _index(app_dir: str, debug_port: str) -> wire.Indexed | wire.IndexingFailed:
+    if not debug_port:
+        breakpoints.install(breakpoints.skip)
+        return await runtime.index(app_dir)
+    try:
+        debugger = Debugger(int(debug_port))
+    except HostError as error:
+        return wire.IndexingFailed(str(error), "")
+    indexed = await runtime.index(app_dir)
+    debugger.app_loaded()
+    return indexed
 
 
 async def _run(request: wire.Invoke, channel: Channel) -> None:

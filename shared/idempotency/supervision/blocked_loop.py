@@ -69,7 +69,9 @@ class _Watch:
                 self._loop.call_soon_threadsafe(self._answer)
                 earlier = None
                 while not self._answered.wait(_SAMPLE_SECONDS) and self._loop.is_running():
-                    if (line := self._blocking_line()) and line == earlier:
+                    # The clock decides, not the number of samples, because a debugger may have stopped it.
+                    is_late = time.monotonic() - self._answered_at >= 2 * _SAMPLE_SECONDS
+                    if (line := self._blocking_line()) and line == earlier and is_late:
                         warn_once(_WARNING, line)
                     earlier = line
                 if not self._answered.is_set():
