@@ -8,6 +8,7 @@ import click
 from ..app import DeclarationError, declarations_of
 from ..operations import scaffold
 from ..operations.errors import InvalidRequest
+from ..operations.launch_configuration import LAUNCH_FILE, has_configuration, launch_file, launch_step
 from ..operations.refresh import origin_file, refresh_templates, template_warnings
 from ..operations.scaffold import APP_FILE, write_missing
 from ..operations.text import shell_words
@@ -56,7 +57,7 @@ def command(
         return
     # An existing app that is deployed in some other way keeps choosing its own versions.
     pins = {CONSTRAINTS: constraints()} if "host.json" in files else {}
-    created = write_missing(folder, {**files, **vendored, **pins})
+    created = write_missing(folder, {**files, **vendored, **pins, **launch_file(folder)})
     created += write_missing(folder, origin_file(folder) if infra else {})
     steps = [*scaffold.manual_steps(folder, files), *template_warnings(folder, f"{program} init --refresh")]
     if not infra and (advice := scaffold.unreachable_source(source, program)):
@@ -66,12 +67,16 @@ def command(
         created += write_missing(folder, {FILE_NAME: topology or "{}\n"})
     if step and not (topology and FILE_NAME in created):
         steps.append(step)
+    if not (can_attach := has_configuration(folder)):
+        steps.append(launch_step(program))
 
     output = invocation.output
     output.json({"folder": folder.resolve(), "source": source, "created": created, "manual_steps": steps})
     output.line(f"Created in {folder.resolve()}: {_top_level(created)}" if created else "No file had to be created.")
     if infra and "requirements.txt" in created and source.startswith("file:"):
         output.line(f"The requirements point to {source}. Other machines need a URL that they can reach.")
+    if can_attach and LAUNCH_FILE not in created:
+        output.line(f"{LAUNCH_FILE} already has a configuration that attaches to `{program} dev --debug`.")
     if steps:
         output.text("\nYour existing files were not changed. Left to do:")
     for step in steps:

@@ -120,9 +120,9 @@ def existing(cli):
     Path("dist", WHEEL).write_bytes(b"PK\xff")
 
 
-def test_an_existing_app_gets_only_the_wheel_and_no_advice_that_affects_its_functions(cli, existing):
+def test_an_existing_app_gets_the_wheel_a_launch_file_and_no_advice_that_affects_its_functions(cli, existing):
     result = cli("init", "--source", f"dist/{WHEEL}")[1]
-    assert result["created"] == [f"vendor/{WHEEL}"]
+    assert result["created"] == [f"vendor/{WHEEL}", ".vscode/launch.json"]
     assert Path("vendor", WHEEL).read_bytes() == b"PK\xff"
     requirement, ignore, code = result["manual_steps"]
     assert requirement == f"Add to requirements.txt: ./vendor/{WHEEL}[app]"
@@ -147,14 +147,17 @@ def test_an_app_without_declarations_needs_no_topology_file(cli, existing):
 
 def test_without_templates_a_queue_is_assumed_to_have_azures_ten_deliveries(cli, existing):
     Path("function_app.py").write_text(CONSUMER)
-    assert cli("init", "--source", "https://example.invalid/x.whl")[1]["created"] == ["topology.json"]
+    assert cli("init", "--source", "https://example.invalid/x.whl")[1]["created"] == [
+        ".vscode/launch.json",
+        "topology.json",
+    ]
     assert json.loads(Path("topology.json").read_text())["queues"]["orders"]["maxDeliveryCount"] == 10
 
 
 def test_an_app_of_the_first_programming_model_gets_no_function_app_file(cli, existing):
     """The worker would load that file and ignore every function.json."""
     Path("function_app.py").unlink()
-    assert cli("init", "--source", "https://example.invalid/x.whl")[1]["created"] == []
+    assert cli("init", "--source", "https://example.invalid/x.whl")[1]["created"] == [".vscode/launch.json"]
 
 
 def test_a_new_project_can_do_without_the_templates(cli):
