@@ -13,6 +13,7 @@ from .invocation import Invocation, common_options
 _WORKER_PYTHON = (3, 13)
 """The oldest Python version that Microsoft's worker library, azure-functions-runtime, supports."""
 _SETTINGS = {"IDEMPOTENCY_LOG_TRACEBACKS": "true", "IDEMPOTENCY_LOG_EVERY_EVENT": "true"}
+_RECORDING = {"LOCAL_WORKER_OBSERVER": f"{__package__.rpartition('.')[0]}.operations.dev_recorder"}
 
 
 @click.command("dev")
@@ -53,7 +54,7 @@ def command(
             settings_file=folder / DEV_SETTINGS,
             describe=(*_python("dev_plan"), invocation.program),
             console=(*_python("__main__"), "console"),
-            settings=_SETTINGS,
+            settings=_SETTINGS if no_host else _SETTINGS | _RECORDING,
             host=not no_host,
             free_ports=free_ports,
             data=data,
