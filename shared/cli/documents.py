@@ -1,5 +1,6 @@
 """The `documents` command lists and shows an app's business documents, and writes them to local services."""
 
+import sys
 from typing import BinaryIO
 
 import click
@@ -51,8 +52,8 @@ async def _list(operator: Operator, container: str, partition: str | None, body:
         out.line(f"No documents in {container}{'' if partition is None else f', partition {partition}'}.")
     is_complete = not (listing.has_more or gaps.notes)
     if listing.has_more:
-        advice = ["Raise --limit."] * (limit < MAX_RESULTS) + ["Name a partition to see fewer."] * (partition is None)
-        gaps.note(" ".join([f"There are more documents than the {limit:,} shown.", *advice]))
+        advice = f"--limit allows up to {MAX_RESULTS:,}." if limit < MAX_RESULTS else "No list can be longer."
+        gaps.note(f"There are more documents than the {limit:,} shown. {advice}")
     if found and not body:
         gaps.note("--body shows the fields, which may contain personal data.")
     listed = found if body else [{"partition": each.partition, "id": each.id} for each in found]
@@ -71,7 +72,8 @@ async def _get(operator: Operator, container: str, partition: str, id: str) -> E
     partition = documents.checked_partition(services, container, partition)
     document = await documents.read_document(services, container, partition, documents.checked_id(id))
     if document:
-        operator.out.text(documents.as_text(document))
+        is_unicode = (sys.stdout.encoding or "utf").lower().startswith("utf")  # A pipe on Windows is not.
+        operator.out.text(documents.as_text(document, ensure_ascii=not is_unicode))
     else:  # Standard output may be redirected to a file that is meant to hold the document.
         operator.out.note(f"No document {id!r} in {container}, partition {partition}. To see what is there, run:")
         operator.out.note(f"  {operator.invocation.command_line(documents.list_arguments(container, partition))}")

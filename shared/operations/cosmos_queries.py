@@ -155,16 +155,12 @@ class CosmosQueries:
 
     async def scan(self, container: str, partition: str | None) -> AsyncGenerator[Stored]:
         """Yield the documents of a partition or a whole container. Most of the library's own are left out."""
-        key = self._key(container)
-        scope = None if partition is None else key.value(partition)
+        scope = None if partition is None else self._key(container).value(partition)
         query = self._stream(container, *cosmos_sql.by_fields({}), partition_key=scope, page_size=_SCAN_PAGE)
         async with aclosing(query) as rows:
             async for row in rows:
-                try:
-                    found = Stored(container, key.of(row), row)
-                except ValueError:  # Other code wrote it without a valid partition key, so no handler can read it.
-                    continue
-                if not has_expired(row, row["_ts"], datetime.now(UTC).timestamp()):
+                found = self._located(container, row)
+                if found and not has_expired(row, row["_ts"], datetime.now(UTC).timestamp()):
                     yield found
 
     async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
@@ -208,11 +204,14 @@ class CosmosQueries:
         names = dict.fromkeys(("id", "_ts", *(level.names[0] for level in key.levels), *fields))
         selected = ", ".join(f"c[{json.dumps(name)}]" for name in names) if fields else "*"
         scope = {} if partition is None else {"partition_key": key.value(partition)}
-        found = []
-        for row in await self._rows(container, selected, where, values, limit, **scope):
-            with suppress(ValueError):  # Skip documents that other code wrote without a valid partition key.
-                found.append(Stored(container, key.of(row), row))
-        return found
+        rows = await self._rows(container, selected, where, values, limit, **scope)
+        return [found for row in rows if (found := self._located(container, row))]
+
+    def _located(self, container: str, row: Mapping[str, Any]) -> Stored | None:
+        """Return None for a document that other code wrote without a valid partition key. No handler can read it."""
+        with suppress(ValueError):
+            return Stored(container, self._key(container).of(row), row)
+        return None
 
     async def _rows(
         self, container: str, selected: str, where: str, values: Mapping[str, Any], limit: int, **scope: Any

@@ -119,17 +119,23 @@ def list_arguments(container: str, partition: str | None = None) -> tuple[str, .
     return ("documents", "list", *(("--",) if any(name.startswith("-") for name in names) else ()), *names)
 
 
-def as_text(document: object, indent: int | None = 2) -> str:
-    """Format a document as JSON that is safe to print: unprintable characters become JSON escapes."""
-    text = json.dumps(document, indent=indent, ensure_ascii=False)
-    return "".join(each if each.isprintable() or each == "\n" else json.dumps(each)[1:-1] for each in text)
+def as_text(document: object, *, ensure_ascii: bool = False) -> str:
+    """Format a document as JSON that is safe to print."""
+    return "\n".join(map(_printable, json.dumps(document, indent=2, ensure_ascii=ensure_ascii).split("\n")))
 
 
 def preview(document: dict[str, Any], key: PartitionKey) -> str:
     """Format the start of a document on one line, without the fields that a list shows in columns of their own."""
     shown = {"id", *(level.names[0] for level in key.levels if len(level.names) == 1)}
-    text = as_text({name: value for name, value in document.items() if name not in shown}, indent=None)
-    return text if len(text) <= _PREVIEW_LENGTH else text[:_PREVIEW_LENGTH] + "..."
+    text = json.dumps({name: value for name, value in document.items() if name not in shown}, ensure_ascii=False)
+    return _printable(text if len(text) <= _PREVIEW_LENGTH else text[:_PREVIEW_LENGTH] + "...")
+
+
+def _printable(line: str) -> str:
+    """Escape unprintable characters as JSON does. Python's own escapes, such as `\\xa0`, would make it invalid."""
+    if line.isprintable():
+        return line
+    return "".join(each if each.isprintable() else json.dumps(each)[1:-1] for each in line)
 
 
 def _as_handler_sees(document: Document) -> dict[str, Any] | None:

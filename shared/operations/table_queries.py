@@ -124,7 +124,6 @@ class Queries(CosmosQueries):
         return found
 
     async def _scan(self, table: str, where: str, **values: Any) -> AsyncGenerator[list[Stored]]:
-        key = self._key(table)
         async with self._calling():
             store = self._runtime.table(table)
         query = store.requests.pages("scan", f"{SCHEMA} eq {VERSION} and ( {where} )", parameters=values)
@@ -137,6 +136,6 @@ class Queries(CosmosQueries):
                         for row in rows
                         if (document := row.document(store.clock.now()))
                     ]
-                yield [Stored(table, key.of(body), body) for body in bodies]
+                yield [found for body in bodies if (found := self._located(table, body))]
                 if not following:
                     return

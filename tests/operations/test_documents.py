@@ -4,6 +4,7 @@ import io
 import json
 import shlex
 import socket
+from dataclasses import replace
 
 import pytest
 
@@ -220,3 +221,24 @@ async def test_a_container_whose_name_is_a_setting_has_both_names(hotel):
         assert (await cli("documents", "get", name, "c1", "first")).json == VALID
         assert (await cli.json("documents", "list", name))["count"] == 1
     assert "Use one of: %Customers%, %Accounts%." in (await cli("documents", "list", "OnceKeys")).err
+
+
+async def test_a_row_without_the_partition_key_does_not_stop_a_list(hotel):
+    await put(hotel.cli, "accounts", VALID)
+    earlier = replace(hotel.services.runtime.table("accounts"), partition_property="tenant")
+    await earlier.commit("t1", [Create("old", {"id": "old"})])
+    assert await listed(hotel, "accounts") == [VALID]
+
+
+async def test_put_names_a_table_that_does_not_exist(hotel):
+    await hotel.services.runtime.table("accounts").table.delete_table()
+    ran = await put(hotel.cli, "accounts", VALID)
+    assert (ran.code, "accounts" in ran.err) == (2, True), ran
+
+
+async def test_get_prints_valid_json_to_a_pipe_that_is_not_unicode(hotel, monkeypatch):
+    document = VALID | {"name": "Zoë 😀"}
+    await put(hotel.cli, "customers", document)
+    monkeypatch.setattr("tests.terminal.StringIO", type("Pipe", (io.StringIO,), {"encoding": "cp1252"}))
+    ran = await hotel.cli("documents", "get", "customers", "c1", "first")
+    assert (ran.out.isascii(), ran.json) == (True, document)
