@@ -18,9 +18,8 @@ STARTER, OUTBOX = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
 def documented(words):
-    """Return the one shell command in the tutorial that contains `words`."""
-    [line] = [line for line in "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines() if words in line]
-    return line
+    """Return the first command in the tutorial that contains `words`."""
+    return next(line for line in re.findall(r"(?m)^\$ (.*)", PAGE) if words in line)
 
 
 @pytest.fixture
@@ -35,7 +34,7 @@ def test_from_an_empty_folder_to_a_resubmitted_message(shop):
     assert "2 passed" in shop.run(documented("pytest"))
     with shop.dev("--data", "../data") as dev:
         assert "Services   azurite, cosmos, host, monitor, service-bus\n" in dev.until(r"Console +http://.*\nReady")
-        assert re.search("Copy 1: processed.*\nCopy 2: dropped", shop.run(documented("--times")))
+        assert re.search("Copy 1: processed.*\n  Wrote total .*500.*\nCopy 2: dropped", shop.run(documented("--times")))
         assert "Copy 1: duplicate" in shop.run(documented("--bypass"))
         assert re.fullmatch(r".*\n\S+ orders: processed .*\n\S+ orders: duplicate", dev.until("orders: duplicate"))
         assert "processed" in shop.run(documented("explain")).lower()

@@ -27,7 +27,9 @@ class Reader(ExitStack):
     def __init__(self, home, environment, steps, wait):
         super().__init__()
         self._home, self._steps, self._wait = home, steps, wait
-        self._terminal = Terminal(home, environment | {"OPS_COLUMNS": "100", "COLUMNS": "80"})
+        self._terminal = Terminal(
+            home, environment | {"OPS_COLUMNS": "100", "COLUMNS": "80", "PYTHONDONTWRITEBYTECODE": ""}
+        )
         self._files, self._unsaved = {}, {}
         self._dev, self._host = None, _HOST
         self._running = self.enter_context(ExitStack())
