@@ -11,7 +11,7 @@ from uuid import uuid4
 import click
 from click.core import ParameterSource
 
-from ..app import DeclarationError
+from ..app import DeclarationError, declarations_of
 from ..idempotency import Outgoing
 from ..operations.audit import Subject
 from ..operations.dev_commits import Recording
@@ -19,12 +19,13 @@ from ..operations.dev_deliveries import DevDeliveries, Result
 from ..operations.dev_entities import STORAGE_QUEUE, DevEntities, DevEntity
 from ..operations.dev_loading import is_loading, wait_until_loaded
 from ..operations.errors import Gaps, InvalidRequest
-from ..operations.sending import destination_of, ids_to_explain, send_copies, send_to_function, unknown_entity
+from ..operations.sending import check_name, destination_of, ids_to_explain, send_copies, send_to_function
 from ..operations.target import DEV_SETTINGS
+from .dev_functions import declaring
 from .invocation import ExitCode, Invocation, common_options
 from .operating import Operator, operator_command, why_option
 from .send_results import exit_code_of, show_results
-from .send_timer import containers_of, fire, timers_of
+from .send_timer import fire, timers_of
 
 _MAX_BODY_BYTES = 1024 * 1024
 """The largest event size that Event Hubs Standard allows. Service Bus Standard allows only 256 KB."""
@@ -111,20 +112,20 @@ def command(
     with invocation.exported_settings():
         app = invocation.load_app()
     try:
-        timers, containers = timers_of(app), containers_of(app)
+        declarations = declarations_of(declaring(app))
     except (DeclarationError, TypeError) as error:
         raise InvalidRequest(f"Cannot use the app: {error}") from error
+    timers = timers_of(app, declarations)
+    containers = {name: each.container.name for name, each in declarations.consumers.items()}
     if entity in timers and not (entities and entity in entities.consumed):
         id = fields["message_id"] if _given({"message_id"}) else None
         ignored = _given(_MESSAGE_OPTIONS - {"message_id"} | {"file", "bypass_detection", "why"})
         run = fire(invocation, entity, timers[entity], containers, id=id, times=times, wait=wait, ignored=ignored)
         return asyncio.run(run)
-    other_names = entities.names if entities else set()
-    if entities and (other_names or timers) and not entities.consumed:
-        raise unknown_entity(entity, other_names, timers)
+    # Before the input is read, because a mistyped timer name must not wait for a body.
+    check_name(declarations, invocation.target, entity, entities.names if entities else (), timers)
     options = {"times": times, "wait": wait, "bypass_detection": bypass_detection, "why": why}
-    names = {"other_names": other_names, "timers": timers, "containers": containers}
-    return _to_consumers(entity=entity, message=_message(file, fields), **options, **names)
+    return _to_consumers(entity=entity, message=_message(file, fields), containers=containers, **options)
 
 
 async def _to_function(
@@ -161,15 +162,13 @@ async def _to_consumers(
     times: int,
     wait: int,
     bypass_detection: bool,
-    other_names: Collection[str],
-    timers: Collection[str],
     containers: Mapping[str, str],
     why: str | None,
 ) -> ExitCode:
     invocation = operator.invocation
     dev = DevDeliveries(invocation.folder / DEV_SETTINGS) if wait and invocation.target.is_dev else None
     services = operator.services
-    destination = await destination_of(services, entity, message, other_names, timers)
+    destination = await destination_of(services, entity, message)
     operator.show_target()
     parameters = {"times": times, "sha256": hashlib.sha256(message.body).hexdigest()}
     async with operator.recording("Sent", Subject(destination.name, message.message_id), parameters, why):

@@ -2,20 +2,19 @@
 
 from collections.abc import Collection, Mapping
 
-from ..app import declarations_of
+from ..app import Declarations
 from ..app.declarations import Trigger
 from ..operations.dev_commits import Recording
 from ..operations.dev_timers import Timer, TimerRuns, scheduled_time
 from ..operations.errors import InvalidRequest
 from ..operations.target import DEV_SETTINGS
-from .dev_functions import declaring, plain_bindings
+from .dev_functions import plain_bindings
 from .invocation import ExitCode, Invocation
 from .send_results import exit_code_of, show_results
 
 
-def timers_of(app: object) -> dict[str, Timer]:
+def timers_of(app: object, declarations: Declarations) -> dict[str, Timer]:
     """Return the app's timers by function and by consumer name, except for names that also have another meaning."""
-    declarations = declarations_of(declaring(app))
     timers = {
         function: Timer(function)
         for function, bindings in plain_bindings(app).items()
@@ -28,11 +27,6 @@ def timers_of(app: object) -> dict[str, Timer]:
     topology = declarations.topology
     entities = {*topology.queues, *topology.topics, *topology.event_hubs}
     return {name: timer for name, timer in timers.items() if name not in entities}
-
-
-def containers_of(app: object) -> dict[str, str]:
-    """Return the name of each consumer's container."""
-    return {name: each.container.name for name, each in declarations_of(declaring(app)).consumers.items()}
 
 
 async def fire(

@@ -8,8 +8,9 @@ from functools import partial
 from typing import Any
 from uuid import uuid4
 
-from ..app import Runtime, Service
+from ..app import Declarations, Runtime, Service, SettingsError
 from ..app.declarations import SOURCE_KINDS
+from ..app.names import resolve
 from ..app.settings import EventHubsSettings, ServiceBusSettings
 from ..idempotency import Destination, DestinationKind, IdempotentConsumer, Outgoing, TransientFailure
 from ..relay.brokers import Brokers
@@ -22,17 +23,32 @@ from .errors import InvalidRequest, ServiceUnavailable
 from .identification import deliveries_when_sent, entity_of, key_of
 from .services import Services
 from .storage_queue_sender import StorageQueueSender
+from .target import Target
 
 _SEND_SECONDS = 30.0
 _DROPPED = "Service Bus has seen this id in its duplicate detection window. --bypass-detection delivers it to the app."
 
 
-async def destination_of(
-    services: Services, entity: str, message: Outgoing, other_names: Collection[str] = (), timers: Collection[str] = ()
-) -> Destination:
-    """Check the request without sending anything. The error for an unknown entity also suggests the other names."""
-    advice = "" if services.target.is_dev else " To send to a plain function, start `idempotent-consumers dev`."
-    destination = _destination(services.runtime, entity, message, other_names, advice, timers)
+def check_name(
+    declarations: Declarations, target: Target, entity: str, other_names: Collection[str], timers: Collection[str]
+) -> None:
+    """Raise `InvalidRequest` unless the app declares the entity. The error also suggests the other names."""
+    topology = declarations.topology
+    names = {*topology.queues, *topology.topics, *topology.event_hubs}
+    if _declared_name(declarations, target.settings, entity) in names:
+        return
+    known = ", ".join(sorted({*names, *other_names})) or "none"
+    text = f"{entity!r} is not one of the app's queues, topics or event hubs: {known}."
+    if timers:
+        text += f" Its timers, which `send` fires under `dev`: {', '.join(sorted(timers))}."
+    if not target.is_dev:
+        text += " To send to a plain function, start `idempotent-consumers dev`."
+    raise InvalidRequest(text)
+
+
+async def destination_of(services: Services, entity: str, message: Outgoing) -> Destination:
+    """Check the request without sending anything. The entity must have passed `check_name`."""
+    destination = _destination(services.runtime, entity, message)
     is_hub, clients = destination.kind is DestinationKind.EVENT_HUB, services.runtime.clients
     async with services.calling(Service.EVENT_HUBS if is_hub else Service.SERVICE_BUS):
         clients.settings(EventHubsSettings if is_hub else ServiceBusSettings)
@@ -112,40 +128,22 @@ def ids_to_explain(services: Services, destination: Destination, message: Outgoi
     return list(dict.fromkeys(ids)) if readers else [message.message_id]
 
 
-def unknown_entity(entity: str, known: Collection[str], timers: Collection[str] = ()) -> InvalidRequest:
-    names = ", ".join(sorted(known)) or "none"
-    also = f" Its timers, which `send` fires under `dev`: {', '.join(sorted(timers))}." if timers else ""
-    return InvalidRequest(f"{entity!r} is not one of the app's queues, topics or event hubs: {names}.{also}")
-
-
-def _destination(
-    runtime: Runtime,
-    entity: str,
-    message: Outgoing,
-    other_names: Collection[str] = (),
-    advice: str = "",
-    timers: Collection[str] = (),
-) -> Destination:
-    topology = runtime.topology
-    try:
-        destination = topology.destination(_declared_name(runtime, entity))
-    except LookupError as error:
-        known = {*topology.queues, *topology.topics, *topology.event_hubs, *other_names}
-        raise InvalidRequest(f"{unknown_entity(entity, known, timers)}{advice}") from error
+def _destination(runtime: Runtime, entity: str, message: Outgoing) -> Destination:
+    destination = runtime.topology.destination(_declared_name(runtime.declarations, runtime.environment, entity))
     if destination.requires_session and not message.session_id:
         raise InvalidRequest(f"{entity} requires sessions. Pass --session ID.")
     return destination
 
 
-def _declared_name(runtime: Runtime, entity: str) -> str:
+def _declared_name(declarations: Declarations, settings: Mapping[str, str], entity: str) -> str:
     """Accept the value of a name such as `%OrdersQueue%`, or the name of a function that reads the entity."""
-    topology = runtime.topology
+    topology = declarations.topology
     names = (*topology.queues, *topology.topics, *topology.event_hubs)
     for name in () if entity in names else names:
-        with suppress(TransientFailure):
-            if runtime.clients.resolve(name) == entity:
+        with suppress(SettingsError):
+            if resolve(name, settings) == entity:
                 return name
-    readers = {each.function_name: each.source for each in runtime.declarations.consumers.values()}
+    readers = {each.function_name: each.source for each in declarations.consumers.values()}
     return readers[entity] if entity not in names and readers.get(entity) in names else entity
 
 
