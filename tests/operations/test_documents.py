@@ -11,6 +11,7 @@ import pytest
 from shared.idempotency import Create, Duplicate, Processed
 from shared.operations import documents, seeding
 from shared.operations.errors import Gaps, InvalidRequest
+from shared.operations.services import Services
 from shared.operations.target import Target
 from tests.terminal import Terminal, run
 
@@ -28,6 +29,15 @@ async def put(cli, container, content, *options):
 
 async def listed(hotel, *arguments):
     return [each["document"] for each in (await hotel.cli.json("documents", "list", *arguments))["documents"]]
+
+
+async def create_entity(hotel, container):
+    """Deliver the creating message as a new worker would, which has no markers in its cache."""
+    services = Services.of(hotel.services.app, hotel.services.target)
+    try:
+        return await replace(hotel, services=services).deliver(ORDER, "m", f"create-{container}")
+    finally:
+        await services.close()
 
 
 @both_stores
@@ -90,12 +100,9 @@ async def test_mistakes_in_arguments_name_the_remedy(hotel):
 async def test_an_entity_keeps_its_marker_when_it_is_replaced_or_put_over_its_tombstone(hotel, container):
     entity = {"id": "c1", "customer": "c1", "cents": 7}
 
-    async def copy():
-        return await hotel.deliver(ORDER, "m", f"create-{container}")
-
-    assert isinstance(await copy(), Processed)
+    assert isinstance(await create_entity(hotel, container), Processed)
     assert "0 created, 1 replaced" in (await put(hotel.cli, container, entity)).out
-    assert isinstance(await copy(), Duplicate)
+    assert isinstance(await create_entity(hotel, container), Duplicate)
     assert "ttl must be at least" in (await put(hotel.cli, container, entity | {"ttl": 5})).err
     assert await listed(hotel, container) == [entity]
 
@@ -104,7 +111,7 @@ async def test_an_entity_keeps_its_marker_when_it_is_replaced_or_put_over_its_to
     assert (await hotel.cli("documents", "get", container, "c1", "c1")).code == 1
     assert "its ttl is less than" in (await put(hotel.cli, container, entity | {"ttl": 5})).err
     assert "1 created, 0 replaced" in (await put(hotel.cli, container, entity)).out
-    assert isinstance(await copy(), Duplicate)
+    assert isinstance(await create_entity(hotel, container), Duplicate)
     assert await listed(hotel, container) == [entity]
 
 
@@ -112,12 +119,12 @@ async def test_an_entity_that_a_handler_creates_during_a_put_keeps_its_marker(ho
     commit = seeding._commit
 
     async def after_the_handler(*arguments):
-        await hotel.deliver(ORDER, "m", "create-customers")
+        await create_entity(hotel, "customers")
         return await commit(*arguments)
 
     monkeypatch.setattr(seeding, "_commit", after_the_handler)
     await seeding.put_documents(hotel.services, "customers", b'{"id": "c1", "customer": "c1"}')
-    assert isinstance(await hotel.deliver(ORDER, "m", "create-customers"), Duplicate)
+    assert isinstance(await create_entity(hotel, "customers"), Duplicate)
     assert await listed(hotel, "customers") == [{"id": "c1", "customer": "c1"}]
 
 
