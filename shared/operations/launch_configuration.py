@@ -47,7 +47,7 @@ def _attaches(configuration: object) -> bool:
         case {"preLaunchTask": _}:
             return False
         case {"type": "debugpy" | "python", "request": "attach", "connect": {"port": port}}:
-            return bool(port == _PORT)
+            return str(port) == str(_PORT)
         case {"type": "debugpy" | "python", "request": "attach", "port": port}:
-            return bool(port == _PORT)
+            return str(port) == str(_PORT)
     return False

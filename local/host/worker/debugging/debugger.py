@@ -4,6 +4,7 @@ debugpy has no public hook for a suspended thread or a lost client, so this modu
 """
 
 import importlib
+import logging
 import os
 import socket
 import sys
@@ -35,6 +36,7 @@ class Debugger:
         # Servers close idle connections during a stop, so aiohttp's pool must first bind the real clock.
         importlib.import_module("aiohttp.connector")
         time.monotonic = self._clock.monotonic
+        logging.getLogger("opentelemetry.sdk.metrics._internal.export").addFilter(_is_not_a_collection_timeout)
         breakpoints.install(self._break)
 
     def app_loaded(self) -> None:
@@ -78,6 +80,11 @@ def _listen(port: int) -> Any:
         raise HostError(f"The debugger's port {port} is in use. Stop the program that listens on it.") from error
     debugpy.listen((_LOOPBACK, port), in_process_debug_adapter=True)
     return debugpy
+
+
+def _is_not_a_collection_timeout(record: logging.LogRecord) -> bool:
+    """OpenTelemetry times the collection of metrics by the calendar. After a stop, it simply collects them again."""
+    return not str(record.msg).startswith("Metric collection timed out")
 
 
 def _hide_worker_frames(engine: Any) -> None:
