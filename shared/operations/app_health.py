@@ -50,7 +50,7 @@ async def ask_app(services: Services, host: Mapping[str, str]) -> tuple[State, s
                 body += more
     except (ClientError, TimeoutError, ValueError):
         if not target.is_deployed:
-            cause = " `dev` is reloading it, or its output says why it cannot." if target.is_dev else ""
+            cause = " The output of `dev` says why." if target.is_dev else ""
             return State.FAILED, f"The app is not running: {url} did not respond.{cause}"
         return State.UNKNOWN, f"{url} did not respond. The app is down, or this machine has no network access to it."
     return _judged(url, status, body, has_route=endpoint is not None)

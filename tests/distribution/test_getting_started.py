@@ -66,7 +66,7 @@ def test_a_message_survives_a_handler_bug_and_a_syntax_error(shop):
         assert "already running" in shop.run("idempotent-consumers dev", exit_code=1)
         sent = shop.run(documented("--times") + " --wait 1", exit_code=1)
         assert re.search("Copy 1: pending.*\nCopy 2: dropped", sent)
-        assert "in add_order" in dev.until("KeyError: 'amount'")
+        assert "in add_order" in dev.until(r"\n +KeyError: 'amount'")
         source.write_text(STARTER + "def (")
         assert "SyntaxError" in dev.until("messages wait")
         source.write_text(STARTER)
