@@ -12,7 +12,11 @@ from .pending import change_command, list_command, report, subject
 command = click.Group(
     "effects",
     [
-        list_command("effects", "No external calls need attention."),
+        list_command(
+            "effects",
+            "List messages that made an external call but did not commit.",
+            "No external calls need attention.",
+        ),
         change_command("lift", effects.lift, "allowed to run again"),
         change_command("close", effects.close, "closed"),
     ],
@@ -51,13 +55,14 @@ async def _resolve(
 @change_options
 @operator_command
 async def _relist(operator: Operator, dry_run: bool, why: str | None) -> ExitCode:
-    """Restore calls that version 0.1.0 omitted from `effects list`.
+    """Find the calls that version 0.1.0 left out of `effects list`.
 
-    A message can be rejected after one of its external calls, such as a payment, has completed, because a later call
-    was refused. Version 0.1.0 did not list the completed call, and let its record expire.
+    Suppose that a handler charged a card, and its next external call was refused. The message was rejected, so the
+    customer has paid for nothing. Version 0.1.0 did not show such a charge in `effects list`, and stored it in a record
+    that expires. This command adds those calls to the list and keeps their records. It makes no external call.
 
-    Run this once after upgrading; it is safe to repeat. It reads every deduplication marker in the containers whose
-    consumers make external calls. The exit code is 1 if a marker was skipped because it changed during the scan.
+    Run it once, when no instance runs 0.1.0 any more. It is safe to repeat. It reads every deduplication marker in the
+    containers whose consumers make external calls. Exit code 1 if it skipped a marker that changed during the scan.
     """
     audit = await operator.begin_change(why, dry_run=dry_run)
     gaps, items = Gaps(), []

@@ -19,7 +19,7 @@ COMMANDS = {
     "explain": "Show the history of a message.",
     "documents": "List or get documents, or put them into local services.",
     "dead-letters": "List, show, resubmit or discard dead-lettered messages.",
-    "parked": "The same for failed event hub and webhook events.",
+    "parked": "List, show, resubmit or discard failed hub and webhook events.",
     "sessions": "List or unblock blocked sessions.",
     "effects": "List or resolve in-doubt external calls.",
     "outbox": "List, send or discard unsent outbox messages.",

@@ -13,7 +13,11 @@ from .pending import change_command, list_command
 command = click.Group(
     "outbox",
     [
-        list_command("outbox", "No late or parked outbox messages."),
+        list_command(
+            "outbox",
+            "List published messages that are late, refused or parked.",
+            "No late or parked outbox messages.",
+        ),
         change_command("send", outbox.send, "queued for sending"),
         change_command("give-up", outbox.give_up, "parked"),
         change_command("discard", outbox.discard, "discarded"),

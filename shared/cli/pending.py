@@ -15,14 +15,14 @@ from .invocation import ExitCode
 from .operating import Operator, change_options, limit_option, limited, operator_command
 
 
-def list_command(group: str, if_none: str) -> click.Command:
+def list_command(group: str, summary: str, if_none: str) -> click.Command:
     """Build the `list` subcommand of the command `group`. It prints `if_none` when there is nothing to list."""
+    details = "They are listed oldest first, each with its next step. Exit code 1 if there are any."
 
-    @click.command("list")
+    @click.command("list", help=f"{summary}\n\n{details}")
     @limit_option
     @operator_command
     async def command(operator: Operator, limit: int | None) -> ExitCode:
-        """List the items that need attention, oldest first. Exit code 1 if there are any."""
         gaps, out, listed = Gaps(), operator.out, []
         items = sorted(await PENDING[group](operator.services), key=lambda item: item.since)
         for item in await with_next_steps(operator.services, group, limited(operator, items, limit, gaps), gaps):
