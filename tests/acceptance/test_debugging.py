@@ -77,6 +77,8 @@ def test_messages_commit_once_after_a_long_stop(tmp_path):
         with closing(Editor(port)) as editor:
             assert (editor.stopped(), editor.evaluate("len(_key) > 0")) == ("charge", "True")
             time.sleep(LONGER_THAN_EVERY_LIMIT)
+            # The copy may or may not reach the claim before its next renewal, so check the allowance directly.
+            assert float(editor.evaluate("CLAIMS.skew.total_seconds()")) >= LONGER_THAN_EVERY_LIMIT
             editor.resume()
             eventually(lambda: len(re.findall("processed|duplicate", dev.log.read_text())) == 3)
             editor.request("disconnect")
