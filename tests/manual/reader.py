@@ -12,6 +12,7 @@ from .transcript import Command, DevOutput, Save, contains_lines, matches
 
 _HOME, _HOST = "/home/you", "127.0.0.1:7071"
 _DEV = "idempotent-consumers dev"
+_DEV_SECONDS = 60
 _NEEDS_DEV = re.compile(r"\bcurl\b|idempotent-consumers (?!init|topology)")
 _ONLY_READS = re.compile(r"idempotent-consumers (status|explain|doctor|[\w-]+ (list|get|show))\b")
 _READY = r"Ready\. .*\n|messages wait.*\n"
@@ -48,7 +49,8 @@ class Reader(ExitStack):
                     self._files[name] = self._unsaved[name] = earlier + text
                 case DevOutput(text):
                     self._changing_files(self._save)
-                    if not contains_lines(text, real := self._until(self._dev_output, contains_lines, text)):
+                    real = self._until(self._dev_output, contains_lines, text, _DEV_SECONDS)
+                    if not contains_lines(text, real):
                         yield step, real
                 case Command(line, output):
                     self._changing_files(self._save)
@@ -73,7 +75,7 @@ class Reader(ExitStack):
         if _NEEDS_DEV.search(line) and not self._dev and not self._shows(_DEV):
             self._start_dev()
         if _ONLY_READS.match(line):
-            return self._until(lambda: self._run(line, shown), matches, shown)
+            return self._until(lambda: self._run(line, shown), matches, shown, self._wait)
         return self._changing_files(lambda: self._run(line, shown))
 
     def _run(self, line, shown):
@@ -115,8 +117,8 @@ class Reader(ExitStack):
         patterns = ("*.py", "[!.]*/*.py", "host.json", "topology.json", "local.settings.json")
         return {file: file.stat().st_mtime_ns for each in patterns for file in self._terminal.folder.glob(each)}
 
-    def _until(self, read, agrees, shown):
-        deadline = time.monotonic() + self._wait
+    def _until(self, read, agrees, shown, seconds):
+        deadline = time.monotonic() + seconds
         while not agrees(shown, real := read()) and time.monotonic() < deadline:
             time.sleep(0.5)
         return real
