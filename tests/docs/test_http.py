@@ -48,6 +48,12 @@ async def test_a_declared_caller_survives_key_rotation(harness):
     ] * 2
 
 
+async def test_a_key_that_is_reused_in_another_language_returns_422(harness):
+    for language, status in [("de", 202), ("de", 202), ("fr", 422)]:
+        headers = {"X-Client-Id": "a", "Accept-Language": language}
+        assert (await harness.request("POST", STATEMENTS, idempotency_key="k", headers=headers)).status_code == status
+
+
 @pytest.mark.parametrize(
     ("first", "second", "status"),
     [
@@ -73,8 +79,9 @@ async def test_concurrent_puts_overwrite_nothing(harness):
     assert [each.status_code for each in responses] == [201, 200, 428]
 
 
-def test_the_page_lists_every_problem_and_credential():
+def test_the_manual_lists_every_problem_and_credential():
     page = path_of("http.md").read_text()
     printed = re.findall(r"^\| (\d{3}) \| `([\w-]+)` \|", page, re.MULTILINE)
     assert sorted(printed) == sorted((str(each.status), each.type.rpartition(":")[2]) for each in Problem)
-    assert all(f"`{name}`" in re.sub("[-_]", "", page) for name in CREDENTIAL_PARAMETERS)
+    limits = path_of("reference/limits.md").read_text()
+    assert all(f"`{name}`" in re.sub("[-_]", "", limits) for name in CREDENTIAL_PARAMETERS)
