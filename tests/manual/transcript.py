@@ -21,7 +21,7 @@ _VARYING = re.compile(
     | (?:\d{4}-\d\d-\d\d[T ])?\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|\+00:00)?    # a time
     | (?:Mon|Tue|Wed|Thu|Fri|Sat|Sun),\ \d\d\ \w{3}\ \d{4}                   # an HTTP date
     | (?<=127\.0\.0\.1:)\d+ | (?<=localhost:)\d+ | (?<=token=)[\w-]+
-    | \b\d+(?:\.\d+)?\ ?(?:s|min)(?:\ \d+\ s)?(?=\ ago|\ =|$)                # an age, or the time that pytest took
+    | \b\d+(?:\.\d+)?\ ?(?:s|min)(?:\ \d+\ s)?(?=\ ago|\ =|\)|$)             # an age, or the time that pytest took
     """,
     re.VERBOSE | re.MULTILINE,
 )
