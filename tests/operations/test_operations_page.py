@@ -1,4 +1,4 @@
-"""Compares the tables and commands in docs/operations.md with the code."""
+"""Compares the tables and commands in docs/operations.md with the code. tests/manual runs its examples."""
 
 import re
 import shlex
@@ -6,16 +6,14 @@ from pathlib import Path
 
 import click
 import pytest
-from azure.servicebus import ServiceBusMessage
 
 from shared.cli.group import group
 from shared.idempotency import Reason
 from shared.operations.remedies import REMEDIES
-from tests.hotel import booking
 from tests.infra.tree import INFRA
 
 PAGE = (Path(__file__).parents[2] / "docs/operations.md").read_text()
-_OURS = "dead-letters|parked|effects|outbox|sessions|explain|audit"
+_OURS = "dead-letters|parked|effects|outbox|sessions|explain|audit|documents"
 COMMANDS = re.findall(rf"`((?:{_OURS}) [^`]+)`", PAGE)
 
 
@@ -25,37 +23,28 @@ def test_every_reason_has_a_row() -> None:
 
 
 @pytest.mark.parametrize("line", sorted(set(COMMANDS)))
-def test_every_documented_command_parses(line: str) -> None:
+def test_every_documented_command_parses_and_a_change_has_a_reason(line: str) -> None:
     command, words = group, shlex.split(line.replace("--body FILE", "--body -"))
     while isinstance(command, click.Group):
         _, command, words = command.resolve_command(click.Context(command), words)
-    assert command.make_context(command.name, words).command.callback
+    if words:  # The prose also mentions commands by name alone.
+        given = command.make_context(command.name, words).params
+        assert "why" not in given or given["why"]
 
 
 def test_the_documented_next_steps_match_those_that_status_suggests() -> None:
     """In the page's table of dead-letter reasons, the last column has the command to run next."""
-    rows = re.findall(r"^\| `(\w+)` \|.*\| (?:`dead-letters ([^`]+)`|—) \|$", PAGE, flags=re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)` \|.*\| `dead-letters ([^`]+) --why REASON` \|$", PAGE, flags=re.MULTILINE)
     assert {reason: tuple(re.sub(r" NAME| --reason \w+", "", step).split()) for reason, step in rows} == {
         reason: step.arguments for reason, step in REMEDIES.items()
     }
 
 
 def test_the_alert_table_lists_exactly_the_alerts_in_bicep() -> None:
-    names = "".join(re.findall(r"^\|([^|]*)", PAGE.partition("## Alerts")[2], flags=re.MULTILINE))
+    section = PAGE.partition("## Alerts")[2].partition("\n## ")[0]
+    names = "".join(re.findall(r"^\|([^|]*)", section, flags=re.MULTILINE))
     rows = set(re.findall(r"`([\w-]+)(?:<\w+>)?`", names))
     bicep = "".join(path.read_text() for path in INFRA.glob("modules/*alerts.bicep"))
     in_lists = re.findall(r"^    name: '([\w-]+)'\n    description:", bicep, flags=re.MULTILINE)
     alone = re.findall(r"^  name: '([\w-]+)", bicep, flags=re.MULTILINE)
     assert rows == {*in_lists, *alone}
-
-
-async def test_the_first_example_runs(hotel, tmp_path, monkeypatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    await hotel.dead_letter(ServiceBusMessage(booking("1", nights="two"), message_id="m"))
-    codes, file = [], tmp_path / "booking.json"
-    for line in re.findall(r"```sh\n(.*?)```", PAGE, flags=re.DOTALL)[0].splitlines():
-        if line.startswith("#"):
-            file.write_text(file.read_text().replace('"two"', "2"))
-        else:
-            codes.append((await hotel.cli(*shlex.split(line)[1:])).code)
-    assert (codes, hotel.counts()) == ([1, 0, 0, 0, 0], (1, 0))

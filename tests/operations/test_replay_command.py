@@ -4,7 +4,6 @@ import io
 import json
 import os
 import re
-import shlex
 import subprocess
 import sys
 import zlib
@@ -144,12 +143,15 @@ def test_oversized_input_is_refused_within_one_gibibyte(write, tmp_path):
         assert cause in failure["cause"]
 
 
+async def test_a_dry_run_names_a_missing_message_and_a_replay_processes_it(hotel, write):
+    replay = "replay", "bookings", write("a.jsonl", entry("b-17", room="12", nights=2))
+    runs = [await hotel.cli(*replay, "--dry-run"), await hotel.cli(*replay, "--journal", "replay.journal")]
+    assert ([ran.code for ran in runs], await hotel.nights("12")) == ([1, 0], 2)
+    assert "a.jsonl:1: Missing (message b-17): Not previously processed." in runs[0].err
+
+
 PAGE = (ROOT / "docs/replay.md").read_text()
 
 
-async def test_the_documented_example_runs(hotel, write):
-    write("bookings.jsonl", re.search(r"```json\n(.*?)```", PAGE, re.DOTALL)[1])
-    runs = [await hotel.cli(*shlex.split(line)) for line in re.findall(r"^idempotent-consumers (.*)", PAGE, re.M)]
-    assert ([ran.code for ran in runs], await hotel.nights("12")) == ([1, 0], 2)
-    assert re.search(r"`(bookings.jsonl:1.*?)`", PAGE)[1] in runs[0].err
+def test_the_guide_names_every_field_of_an_entry():
     assert all(f"`{name}`" in PAGE for name in (*FIELDS, *IGNORED))
