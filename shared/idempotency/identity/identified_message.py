@@ -79,7 +79,7 @@ class IdentifiedMessage:
             case Verdict.DUPLICATE:
                 return Duplicate(marker.result, marker.processed_at)
             case Verdict.WAIT:
-                raise Contended("The message is claimed by another worker.")
+                raise Contended("The message is claimed by another worker, or by an earlier try that may not be over.")
             case Verdict.REFUSE if marker.claim and marker.claim.refusal:
                 raise marker.claim.refusal
             case Verdict.FINGERPRINT_MISMATCH:

@@ -33,6 +33,16 @@ async def test_an_in_doubt_call_keeps_its_lease_unless_keys_are_honoured(honoure
     assert ending(await consumer.consume(delivery(attempt=2), patience=0)) == end
 
 
+@virtual_time
+async def test_a_retry_that_waits_for_its_own_claim_does_not_blame_only_another_worker():
+    bench = EffectBench()
+    consumer = charging(bench, bench.call("ch", before=[TimeoutError()]))
+    with pytest.raises(TimeoutError):
+        await consumer.consume(delivery(), patience=0)
+    outcome = await consumer.consume(delivery(attempt=2), patience=0)
+    assert "or by an earlier try" in outcome.description
+
+
 @pytest.mark.parametrize("caught", [(), (TransientFailure,)])
 @virtual_time
 async def test_a_call_that_timed_out_gets_time_to_arrive_before_the_look_up(caught):
