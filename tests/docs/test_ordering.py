@@ -10,12 +10,11 @@ from shared.testing import Harness
 from .pages import load
 
 
-@pytest.mark.parametrize(("source", "id", "field"), [("odometers", "odometer", "km"), ("owners", "owner", "name")])
+@pytest.mark.parametrize(("source", "id", "field"), [("odometers", "odometer", "km"), ("parts", "part-p", "wear")])
 async def test_the_newest_version_wins(source, id, field):
     harness = Harness(load("ordering.md").app)
-    await asyncio.gather(
-        *(harness.send(source, {"vin": "v", "revision": n, field: n}, message_id=f"m{n}") for n in (2, 3, 3, 1))
-    )
+    messages = [{"vin": "v", "part": "p", "revision": n, field: n} for n in (2, 3, 3, 1)]
+    await asyncio.gather(*(harness.send(source, each, message_id=f"m{each['revision']}") for each in messages))
     assert (await harness.get("vehicles", "v", id))[field] == 3
 
 

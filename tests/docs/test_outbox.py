@@ -11,23 +11,27 @@ from tests.relaying import ScriptedSender, background
 
 from .pages import load
 
-BOOKING = {"id": "b1", "room": 12}
+BOOKING = {"room": "12", "night": "2027-05-01", "guest": "ann"}
 
 
 async def test_concurrent_copies_publish_once():
     app = load("outbox.md").app
     harness = Harness(app)
     await asyncio.gather(*(harness.send("bookings", BOOKING, message_id="m1") for _ in range(3)))
+    await harness.advance(timedelta(minutes=1))
     (event,), (email,) = harness.published("booking-events"), harness.published("emails")
-    assert (event.message_id, email.reply_to, email.time_to_live) == ("b1/booked", "receipts", timedelta(hours=1))
+    assert (event.subject, email.message_id) == ("Booked", "12/2027-05-01/confirmed")
+    assert (email.reply_to, email.time_to_live) == ("receipts", timedelta(hours=1))
+    assert (await harness.get("guests", "ann", "nights"))["count"] == 1
     await verify(app, [("bookings", BOOKING)], schedules=20)
 
 
 async def test_only_the_email_is_sent_without_the_relay():
     senders = {"booking-events": ScriptedSender(), "emails": ScriptedSender()}
-    adapters = Adapters(store=lambda _: MemoryStore("bookingId"), sender=lambda to: senders[to.name])
+    adapters = Adapters(store=lambda each: MemoryStore(each.name.removesuffix("s")), sender=lambda to: senders[to.name])
     runtime = Runtime(load("outbox.md").app, {}, adapters)
-    await runtime.consumers["bookings"].consumer.consume(delivery(BOOKING))
+    for name in ("bookings", "booking-events/confirmations"):
+        await runtime.consumers[name].consumer.consume(delivery(BOOKING))
     await background()
     await runtime.close()
     assert [len(sender.taken) for sender in senders.values()] == [0, 1]

@@ -13,12 +13,12 @@ from .pages import load
 @pytest.mark.parametrize(
     ("name", "ids"),
     [
-        ("hourly", ["reading-2026-03-01-12", "reading-2026-03-04-12"]),
-        ("daily", ["last", *(f"report-2026-03-0{day}" for day in "1234")]),
+        ("hourly", ["reading-2026-03-03-12", "reading-2026-03-06-12"]),
+        ("daily", ["last", *(f"report-2026-03-0{day}T00:00:00+00:00" for day in "123456")]),
     ],
 )
 async def test_two_instances_run_before_and_after_downtime(name, ids):
-    harness = Harness(load("timers.md").app, now=datetime(2026, 3, 1, 12, tzinfo=UTC))
+    harness = Harness(load("timers.md").app, now=datetime(2026, 3, 3, 12, tzinfo=UTC))
     for _ in range(2):
         await asyncio.gather(harness.run_timer(name), harness.run_timer(name))
         await harness.advance(timedelta(days=3))
