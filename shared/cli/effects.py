@@ -14,8 +14,8 @@ command = click.Group(
     [
         list_command(
             "effects",
-            "List messages that made an external call but did not commit.",
             "No external calls need attention.",
+            "List messages that made an external call but did not commit.",
         ),
         change_command("lift", effects.lift, "allowed to run again"),
         change_command("close", effects.close, "closed"),

@@ -15,8 +15,8 @@ command = click.Group(
     [
         list_command(
             "outbox",
-            "List published messages that are late, refused or parked.",
             "No late or parked outbox messages.",
+            "List published messages that are late, refused or parked.",
         ),
         change_command("send", outbox.send, "queued for sending"),
         change_command("give-up", outbox.give_up, "parked"),

@@ -15,7 +15,7 @@ from .invocation import ExitCode
 from .operating import Operator, change_options, limit_option, limited, operator_command
 
 
-def list_command(group: str, summary: str, if_none: str) -> click.Command:
+def list_command(group: str, if_none: str, summary: str = "List the items that need attention.") -> click.Command:
     """Build the `list` subcommand of the command `group`. It prints `if_none` when there is nothing to list."""
     details = "They are listed oldest first, each with its next step. Exit code 1 if there are any."
 

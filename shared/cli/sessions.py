@@ -8,7 +8,7 @@ from .pending import change_command, list_command
 command = click.Group(
     "sessions",
     [
-        list_command("sessions", "List blocked sessions, and the message that each waits for.", "No blocked sessions."),
+        list_command("sessions", "No blocked sessions.", "List blocked sessions, and the message that each waits for."),
         change_command("unblock", sessions.unblock, "no longer awaited"),
     ],
     help="Sessions that are blocked behind a failed message.",
