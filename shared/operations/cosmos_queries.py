@@ -98,6 +98,9 @@ class CosmosQueries:
         markers = (each for stored in newest for each in stored.by_marker())
         return [each for each in markers if (marker := each.marker) and marker.message_id == message_id]
 
+    async def holds_more_than(self, container: str, count: int) -> bool:
+        return len(await self._rows(container, "c.id", "true", {}, count + 1)) > count
+
     async def newest(self, container: str, partition: str, limit: int) -> list[Stored]:
         """Read the id, type, marker and TTL of a partition's newest documents.
 

@@ -10,6 +10,7 @@ from typing import Any
 import aiohttp
 
 from ..idempotency import Destination, DestinationKind
+from .causes import cause_of
 from .errors import ServiceUnavailable
 from .settings_file import read_object
 
@@ -68,7 +69,7 @@ class Results:
     def add(self, fields: Mapping[str, str]) -> None:
         name = fields["consumer"]
         if fields.get("event") == "DeliveryEnded" and fields["outcome"] not in ("failed", "busy"):
-            detail = ": ".join(fields[each] for each in ("reason", "description") if each in fields)
+            detail = ": ".join(cause_of(fields[each]) for each in ("reason", "description") if each in fields)
             id, attempt_id = fields.get("messageId"), fields.get("attemptId")
             self.ended.append(Result(fields["outcome"], name, detail, id, attempt_id=attempt_id))
         elif "error" in fields:

@@ -176,10 +176,10 @@ class MarkerSearch:
         found = list(chain(*await gather(self._queries.by_message_id(name, id, _MAX_DOCUMENTS) for name in indexed)))
         if scan and others and not found:
             found += chain(*await gather(self._queries.by_message_id(name, id, _MAX_UNINDEXED) for name in others))
-            if not found:
+            if not found and (large := [n for n in others if await self._queries.holds_more_than(n, _MAX_UNINDEXED)]):
                 self._gaps.note(
                     f"HTTP keys and CloudEvent ids were searched in the newest {_MAX_UNINDEXED:,} documents of"
-                    f" {', '.join(others)}. For older ones, pass --source or index {MESSAGE_ID_PATH}."
+                    f" {', '.join(large)}. For older ones, pass --source or index {MESSAGE_ID_PATH}."
                 )
         return found
 

@@ -163,8 +163,8 @@ class Services:
         for cause in causes(error):
             status = getattr(cause, "status_code", None)
             if isinstance(cause, SettingsError):
-                problem = f"Cannot connect to {_NAMES[service]} with {self.target.name}. {first_line(cause)}."
-                return InvalidRequest(problem + self.target.advice)
+                problem = f"Cannot connect to {_NAMES[service]} with {self.target.name}."
+                return InvalidRequest(f"{problem}{self.target.advice} {first_line(cause)}.")
             if isinstance(cause, _DENIED) or status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
                 return InvalidRequest(f"{name} denied access. {check}, your sign-in and your roles.")
             if isinstance(cause, ServiceBusAuthenticationError) and "client-error" in str(cause):

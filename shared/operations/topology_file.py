@@ -89,7 +89,7 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
         wanted = _with_more_deliveries(declarations) if has_templates(folder) else declarations.topology
         changes = _complete_content(content, wanted)
     content["deployment"] = deployment_section(declarations, kept)
-    changes += [f"update deployment.{key}" for key, value in content["deployment"].items() if written.get(key) != value]
+    changes += _deployment_changes(written, content["deployment"])
     bound = [name for name in binding_settings(app) if has_templates(folder) and not templates_set(folder, name)]
     binding_updates = [f"add deployment.appSettings.{name}" for name in add_settings(content["deployment"], bound)]
     keys, key_updates = compare_keys(declarations, written), []
@@ -151,6 +151,14 @@ def _declarations_with_file(app: object, path: Path) -> Declarations:
     except (DeclarationError, ValueError) as error:
         raise InvalidRequest(" ".join(str(error).split())) from error
     return declarations
+
+
+def _deployment_changes(written: dict[str, Any], wanted: dict[str, Any]) -> Iterator[str]:
+    for key, value in wanted.items():
+        if key == "appSettings" and (new := [name for name in value if name not in written.get(key, ())]):
+            yield from (f"add deployment.appSettings.{name}" for name in new)
+        elif written.get(key) != value:
+            yield f"update deployment.{key}"
 
 
 def _add_missing(content: dict[str, Any], wanted: dict[str, Any], prefix: str = "") -> Iterator[str]:

@@ -40,7 +40,7 @@ def app(cli):
 def test_check_fails_until_the_file_is_updated(cli):
     code, result = cli("topology", "--check")
     assert (code, FILE.exists()) == (1, False)
-    assert "add queues.deposits" in result["changes"]
+    assert {"add queues.deposits", "add deployment.appSettings.MailUrl"} <= set(result["changes"])
     assert cli("topology")[0] == cli("topology", "--check")[0] == 0
     assert json.loads(FILE.read_text())["deployment"]["appSettings"] == {"MailUrl": {"variable": "MAIL_URL"}}
 

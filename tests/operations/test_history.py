@@ -193,6 +193,13 @@ async def test_a_correlation_id_finds_the_whole_history(hotel):
     assert await labels(hotel, "checkout-1") == ["effect charge", "Refused", "Discarded"]
 
 
+async def test_an_incomplete_search_is_reported_only_for_a_container_that_is_too_large(hotel, monkeypatch):
+    await reject(hotel, booking("7", fault="Declined"))
+    assert "searched in the newest" not in str(await hotel.cli("explain", "unknown"))
+    monkeypatch.setattr("shared.operations.markers._MAX_UNINDEXED", 0)
+    assert "searched in the newest" in str(await hotel.cli("explain", "unknown"))
+
+
 async def test_messages_are_selected_by_cause(hotel):
     await hotel.park(booking("1"), "a", description="KeyError in f, line 3; failed in 3 invocations.")
     other = await hotel.park(booking("2"), "b", description="ValueError in g, line 9; failed in 4 invocations.")
