@@ -128,6 +128,9 @@ async def test_a_rewound_partition_is_read_again_and_no_other(events: EventStage
 
 async def test_what_cannot_be_rewound_is_refused(events: EventStage) -> None:
     """The answer says what is wrong and what to post."""
+    for partition in "01":  # The host names only the partitions that it has begun to read.
+        await events.send("plain", event(), partition=partition)
+        await events.sees("plain", 1, partition)
     for function, partition, number, words in (
         ("nobody", "0", -1, "no function nobody"),
         ("plain", "7", -1, "does not read partition 7 now (it reads: 0, 1)"),
