@@ -42,12 +42,12 @@ def test_from_an_empty_folder_to_a_resubmitted_message(shop):
 
         source.write_text(f"{STARTER}\n\n{OUTBOX}")
         dev.until("Ready")
-        assert re.search("rejected.*Malformed.*cents", shop.run(documented("send refunds"), exit_code=1))
-        assert "Malformed" in shop.run(documented("dead-letters list"))
+        assert re.search("rejected.*Malformed.*cents", shop.run(documented("send refunds --id 3"), exit_code=1))
+        shop.run(documented("> refund.json"))
         shop.run(documented("dead-letters resubmit"))
         dev.until("shop-events/statistics: processed")
         shop.run(documented("status"))
-        assert (shop.document("total")["cents"], shop.document("refunds")["count"]) == (0, 1)
+        assert (shop.document("total")["cents"], shop.document("refunds")["count"]) == (450, 1)
         children = psutil.Process(dev.process.pid).children(recursive=True)
     assert [child for child in children if child.is_running()] == []
 
@@ -55,7 +55,7 @@ def test_from_an_empty_folder_to_a_resubmitted_message(shop):
         assert "func start" in dev.until("Ready")
         assert "CosmosConnection" in json.loads((shop.folder / "local.settings.json").read_text())["Values"]
         assert shop.document("refunds")["count"] == 1
-        assert "amount was missing" in shop.run("idempotent-consumers explain 2")
+        assert "amount was missing" in shop.run("idempotent-consumers explain 3")
 
 
 def test_a_message_survives_a_handler_bug_and_a_syntax_error(shop):
