@@ -2,11 +2,16 @@
 
 import re
 import sys
+from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import ModuleType
+
+import pytest
 
 ROOT = Path(__file__).parents[2]
 _BLOCK = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_FILE = re.compile(r'^```python title="(\w+)\.py"\n(.*?)^```$', re.MULTILINE | re.DOTALL)
 
 
 def path_of(page: str) -> Path:
@@ -25,13 +30,34 @@ def source_of(page: str) -> str:
     return source
 
 
+def files_of(page: str) -> dict[str, str]:
+    """Return the source of each Python file that the page shows with a title, by module name."""
+    return dict(_FILE.findall(path_of(page).read_text(encoding="utf-8")))
+
+
+@contextmanager
+def importable(files: dict[str, str]):
+    """Let these modules be imported afresh, and forget them afterwards."""
+    with TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(folder)
+        for name, source in files.items():
+            Path(folder, f"{name}.py").write_text(source, encoding="utf-8")
+            patch.delitem(sys.modules, name, raising=False)
+        try:
+            yield
+        finally:
+            for name in files:
+                sys.modules.pop(name, None)
+
+
 def load(page: str) -> ModuleType:
     """Run the page's Python blocks as a new module, and return that module."""
     module = ModuleType("docs_" + re.sub(r"\W", "_", page))
     module.__file__ = str(path_of(page))
     # Register the module, because dataclasses and pydantic look it up to resolve annotations.
     sys.modules[module.__name__] = module
-    exec(compile(source_of(page), module.__file__, "exec"), vars(module))  # noqa: S102
+    with importable(files_of(page)):
+        exec(compile(source_of(page), module.__file__, "exec"), vars(module))  # noqa: S102
     return module
 
 

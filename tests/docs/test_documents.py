@@ -27,3 +27,12 @@ async def test_concurrent_purchases_on_a_hierarchical_key_count_once():
     assert await harness.get("members", ("acme", 1), "card") == card
     assert len(harness.published("statements")) == 6
     await verify(app, [("purchases", each) for each in purchases[:3]], schedules=20)
+
+
+async def test_a_confirmed_hold_keeps_its_room():
+    harness = Harness(load("documents.md").app)
+    await harness.seed("bookings", "h", {"id": "hotel", "rooms": 1})
+    for queue in ("holds", "confirmations"):
+        await harness.send(queue, {"hotel_id": "h", "guest": "a"})
+    await harness.advance(timedelta(seconds=901))
+    assert (await harness.send("holds", {"hotel_id": "h", "guest": "b"})).description == "No room is free."

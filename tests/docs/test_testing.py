@@ -1,28 +1,40 @@
-"""Checks that the failure report in docs/testing.md is the real output of `verify`."""
+"""Checks that the tests in docs/testing.md find the mistakes that the page says they find."""
+
+from importlib import import_module
 
 import pytest
 
-from .pages import path_of, source_of
+from .pages import files_of, importable, source_of
+
+REVISIONS = 'not current or current["revision"] < message["revision"]'
 
 
-async def test_documented_write_skew_report_matches_the_real_output():
-    page = {"__name__": __name__}
-    exec(source_of("testing.md").replace(", for_update=True", ""), page)  # noqa: S102
-    with pytest.raises(AssertionError) as raised:
-        await page["test_survives_crashes_and_races"]()
-    shown = path_of("testing.md").read_text(encoding="utf-8").split("```text\n")[1].split("```")[0]
-    assert str(raised.value).startswith(shown)
+def documented(module, app):
+    """Import one of the page's test files, with this source as its function_app.py."""
+    with importable(files_of("testing.md") | {"function_app": app}):
+        return import_module(module)
+
+
+async def test_the_documented_race_is_found_and_a_guard_removes_it():
+    app = source_of("testing.md")
+    with pytest.raises(AssertionError, match="matches no serial order"):
+        await documented("test_races", app).test_concurrent_withdrawals()
+    guarded = app.replace("work.get(id)", "work.get(id, for_update=True)")
+    await documented("test_races", guarded).test_concurrent_withdrawals()
 
 
 @pytest.mark.parametrize(
     ("correct", "wrong"),
-    [
-        ('not current or current["revision"] < message["revision"]', "True"),
-        ('work.effect("mail", mailer.value.send, request=message)', "mailer.value.send()"),
-    ],
+    [(REVISIONS, "True"), ('work.effect("mail", mailer.value.send, request=message)', "mailer.value.send()")],
 )
 async def test_the_documented_invariant_finds_both_mistakes(correct, wrong):
-    page = {"__name__": __name__}
-    exec(source_of("testing.md").replace(correct, wrong), page)  # noqa: S102
+    tests = documented("test_limits", source_of("testing.md").replace(correct, wrong))
     with pytest.raises(AssertionError, match="The invariant does not hold"):
-        await page["test_the_newest_limit_wins_and_each_change_is_mailed_once"]()
+        await tests.test_the_newest_limit_wins_and_each_change_is_mailed_once()
+
+
+async def test_a_lost_revision_passes_without_the_invariant():
+    tests = documented("test_limits", source_of("testing.md").replace(REVISIONS, "True"))
+    messages = [("limits", {"owner": "ada", "revision": number}) for number in (1, 2)]
+    result = await tests.verify(tests.app, messages, dependencies={tests.mailer: tests.AsyncMock()}, schedules=20)
+    assert result.outcomes["Processed"] > 0
