@@ -1,4 +1,4 @@
-"""Stores the results of `peers.py` in `cost.json` and writes them into the README tables."""
+"""Stores the results of `peers.py` in `cost.json` and writes them into the tables of bench/README.md."""
 
 import json
 import re
@@ -62,7 +62,6 @@ def read() -> Costs:
 
 def tables(costs: Costs) -> Iterator[tuple[Path, str]]:
     """Yield each README's path together with the Markdown table that belongs in it."""
-    yield ROOT / "README.md", _table(costs, (Phase.NEW, Phase.REDELIVERED))
     yield ROOT / "bench/README.md", _table(costs, (Phase.NEW, Phase.REDELIVERED))
     yield ROOT / "bench/README.md", _table(costs, (Phase.HOT, Phase.COLD))
 

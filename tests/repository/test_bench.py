@@ -14,6 +14,12 @@ def test_the_readme_tables_match_cost_json() -> None:
         assert table in file.read_text(), file
 
 
+def test_the_main_readme_quotes_cost_json() -> None:
+    text, costs = " ".join(Path(cost.ROOT, "README.md").read_text().split()), cost.read()
+    for name in ("this library, default telemetry", "by hand: transactional batch", "this library, once"):
+        assert f"{costs[name]['new'].cpu_ratio:.1f} times" in text, name
+
+
 def test_make_bench_runs_every_benchmark_module() -> None:
     files = Path(cost.ROOT, "bench").glob("[!_]*.py")
     assert {file.stem for file in files if "ArgumentParser(" in file.read_text()} == set(MEASUREMENTS)
