@@ -40,7 +40,7 @@ class Controlled(Protocol):
         """What happened so far, by kind and name of the entities."""
 
     def extend(self, topology: Mapping[str, Any]) -> list[str]:
-        """Add new entities and apply changed rules. Returns the entities whose other settings differ, which stay."""
+        """Add new entities, and apply rules and delivery counts. Returns the entities whose other settings differ."""
 
     def drop_connections(self) -> int:
         """Cut every AMQP connection. Returns how many there were."""

@@ -27,7 +27,7 @@ class Broker(Container, Protocol):
         """Do what the clock has made due."""
 
     def extend(self, topology: Mapping[str, Any]) -> list[str]:
-        """Add new entities and apply changed rules. Returns the entities whose other settings differ, which stay."""
+        """Add new entities, and apply rules and delivery counts. Returns the entities whose other settings differ."""
 
     def statistics(self) -> Mapping[str, Any]:
         """What happened so far, by kind and name of the entities."""
@@ -111,7 +111,7 @@ class Service(ABC):
         return self._broker.statistics()
 
     def extend(self, topology: Mapping[str, Any]) -> list[str]:
-        """Add new entities and apply changed rules. Returns the entities whose other settings differ, which stay."""
+        """Add new entities, and apply rules and delivery counts. Returns the entities whose other settings differ."""
         return self._broker.extend(topology)
 
     def drop_connections(self) -> int:

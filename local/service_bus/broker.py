@@ -39,7 +39,7 @@ class Broker:
         return Topology(queues, {name: topic.settings for name, topic in self._topics.items()})
 
     def extend(self, topology: Mapping[str, Any]) -> list[str]:
-        """Add new entities and apply changed rules. Returns the entities whose other settings differ, which stay."""
+        """Add new entities, and apply rules and delivery counts. Returns the entities whose other settings differ."""
         wanted = parse_topology(topology)
         self._create(wanted)
         existing = {**self.topology.queues, **self.topology.topics}
@@ -69,6 +69,8 @@ class Broker:
             if name.lower() not in self._destinations:
                 self._destinations[name.lower()] = self._queues[name] = Queue(queue, self._clock)
                 self._add(self._queues[name], None)
+            if name in self._queues:
+                self._queues[name].allow_deliveries(queue.max_delivery_count)
         for name, topic in topology.topics.items():
             if name.lower() not in self._destinations:
                 self._destinations[name.lower()] = self._topics[name] = Topic(topic, self._clock)
@@ -76,6 +78,7 @@ class Broker:
             if name in self._topics:
                 self._topics[name].subscribe(topic.subscriptions)
                 self._topics[name].apply_rules(topic.subscriptions)
+                self._topics[name].apply_delivery_counts(topic.subscriptions)
                 for subscription in self._topics[name].subscriptions.values():
                     if subscription.queue.settings.name.lower() not in self._nodes:
                         self._add(subscription.queue, subscription.rules)

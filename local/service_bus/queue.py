@@ -53,6 +53,9 @@ class Queue:
         self._agenda: Agenda[int | str] = Agenda()  # by sequence number, or by session
         self._sessions = Sessions(self._store, self._extend_session, self._give_back, lambda: self.on_available())
 
+    def allow_deliveries(self, count: int | None) -> None:
+        self.settings = replace(self.settings, max_delivery_count=count)
+
     def send(self, submissions: Sequence[Submission]) -> list[int]:
         """Take messages in, all of them. Returns their sequence numbers; a duplicate gets one, and is dropped.
 

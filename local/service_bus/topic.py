@@ -60,6 +60,13 @@ class Topic:
             changed = {name: replace(before, filters=wanted.filters)}
             self.settings = replace(self.settings, subscriptions={**self.settings.subscriptions, **changed})
 
+    def apply_delivery_counts(self, subscriptions: Mapping[str, SubscriptionSettings]) -> None:
+        for name, wanted in subscriptions.items():
+            queue = self.subscriptions[name].queue
+            queue.allow_deliveries(wanted.queue.max_delivery_count)
+            changed = {name: replace(self.settings.subscriptions[name], queue=queue.settings)}
+            self.settings = replace(self.settings, subscriptions={**self.settings.subscriptions, **changed})
+
     def send(self, submissions: Sequence[Submission]) -> list[int]:
         """Take messages in, all of them. Returns their sequence numbers; a duplicate gets one, and is dropped."""
         self.catch_up()

@@ -54,4 +54,21 @@ async def test_changed_rules_apply_and_dead_letters_stay():
         await sender.send_messages([ServiceBusMessage(each, subject=each) for each in "abcde"])
         assert [str(each) for each in await receiver.peek_messages(9, sequence_number=1)] == ["a", "c", "e"]
         assert [str(each) for each in await dead.peek_messages(9)] == ["failed"]
-        assert broker.extend(diary(changed, maxDeliveryCount=3)) == ["events"]
+        assert broker.extend(diary(changed, lockDuration="PT2M")) == ["events"]
+
+
+async def test_a_changed_delivery_count_applies_to_waiting_messages():
+    def allowing(count):
+        settings = {"maxDeliveryCount": count}
+        return {"queues": {"loans": settings}, "topics": {"events": {"subscriptions": {"diary": settings}}}}
+
+    async with (
+        ServiceBus.serving(allowing(1)) as broker,
+        ServiceBusClient.from_connection_string(broker.connection_string) as client,
+    ):
+        for sender in (client.get_queue_sender("loans"), client.get_topic_sender("events")):
+            await sender.send_messages(ServiceBusMessage("waiting"))
+        assert broker.extend(allowing(2)) == []
+        for receiver in (client.get_queue_receiver("loans"), client.get_subscription_receiver("events", "diary")):
+            await receiver.abandon_message(*await receiver.receive_messages(max_wait_time=30))
+            assert [str(each) for each in await receiver.peek_messages(9, sequence_number=1)] == ["waiting"]
