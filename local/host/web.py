@@ -179,7 +179,9 @@ class WebServer:
             if name not in self._controls.timers:
                 reason = self._controls.skipped.get(name, "the host has no timer with that name")
                 return web.json_response({"error": reason}, status=404)
-            run = self._controls.timers[name](due and due.replace(tzinfo=due.tzinfo or UTC))
+            run = self._controls.timers[name](due and due.replace(tzinfo=due.tzinfo or UTC).astimezone(UTC))
+        except HostError as error:
+            return web.json_response({"error": str(error)}, status=400)
         except (ValueError, TypeError, KeyError, OverflowError) as error:
             return web.json_response({"error": f"{error}; GET /_local describes the request"}, status=400)
         await asyncio.wait([run.task], timeout=wait)

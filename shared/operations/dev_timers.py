@@ -94,5 +94,5 @@ class TimerRuns:
         except (aiohttp.ClientError, TimeoutError) as error:
             raise ServiceUnavailable("The app is not running, or has stopped. Check the output of dev.") from error
         if not response.ok:
-            raise InvalidRequest(f"Cannot fire {self._timer.function}: {answer['error']}. Check the output of dev.")
+            raise InvalidRequest(f"Cannot fire {self._timer.function}: {answer['error']}.")
         return answer

@@ -100,6 +100,7 @@ def test_commits_and_timers(tmp_path):
         _, first, wrote, second, _ = send("yearly --times 2 --wait 200").splitlines()
         assert (first[:16], first.endswith(LATEST), second[:16]) == ("Run 1: processed", True, "Run 2: duplicate")
         assert wrote.endswith('"edition":1}')
+        assert "are 2024-01-01T00:00:00Z and 2025-01-01T00:00:00Z." in send("yearly --id 2024-06-01", exit_code=2)
         caught_up = json.loads(send("backlog --times 2 --json --wait 200"))["copies"]
         assert [[each["outcome"] for each in run] for run in caught_up] == [["processed"] * 2, ["succeeded"]]
         once = send("send_mail --times 2 --subject s --wait 200")

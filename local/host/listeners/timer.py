@@ -83,8 +83,11 @@ class TimerListener:
     def run_for(self, due: datetime | None) -> TimerRun:
         """Start a run that looks like the one scheduled for `due`, or for the latest scheduled time.
 
-        It is not retried, and the stored status does not change.
+        It is not retried, and the stored status does not change. Raises HostError if `due` is not a scheduled time.
         """
+        if due and self._is_monitored and (latest := self._latest(due)) != due:
+            nearest = f"{latest:%Y-%m-%dT%H:%M:%SZ} and {self._schedule.after(due):%Y-%m-%dT%H:%M:%SZ}"
+            raise HostError(f"{due:%Y-%m-%dT%H:%M:%SZ} is not on its schedule. The nearest times are {nearest}")
         due = due or self._latest(self._clock.now())
         info = self._info(ScheduleStatus(NEVER, due, NEVER))
         task = asyncio.create_task(self._invoke(info, NO_RETRIES))
