@@ -35,7 +35,8 @@ class Container:
     def store(self) -> SearchedStore:
         """Lets a handler read any partition of this container, as in `await accounts.store.read(partition, id)`.
 
-        That returns a `Document` or None. The reads are outside the handler's transaction.
+        That returns None or a `Document`, whose `body` has the fields. The reads are outside the handler's transaction.
+        To query across partitions, use a `CosmosClient` of your own.
         """
         return current_scope().stores[self.name]
 

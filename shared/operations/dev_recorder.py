@@ -91,4 +91,4 @@ def _business_content(write: Operation) -> Iterator[dict[str, Any] | None]:
         yield None
     elif matches(write.body, {}):
         whole = Document(write.id, write.body, "", ttl_of(write)).whole
-        yield {name: value for name, value in whole.items() if name != FIELD}
+        yield {name: value for name, value in whole.items() if name != FIELD and (name, value) != ("ttl", None)}

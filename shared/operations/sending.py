@@ -89,7 +89,8 @@ async def send_copies(
             elif consumers := _receivers(runtime, destination, before, after):
                 yield await dev.results(copy.correlation_id, consumers, wait)
             else:
-                yield [Result("sent", detail="No consumer of this app receives it. Subscriptions may need --subject.")]
+                hint = " Subscriptions may need --subject." if destination.kind is DestinationKind.TOPIC else ""
+                yield [Result("sent", detail=f"No consumer of this app receives it.{hint}")]
     finally:
         await sender.close()
 

@@ -45,7 +45,8 @@ class Harness:
     """Runs the functions of an app or blueprint in memory, with virtual time and no Azure services.
 
     To process messages concurrently, pass several `send` calls to `asyncio.gather`. Their handlers then take turns at
-    every database read or write. An exception in a handler is raised to the test at once.
+    every database read or write. An unexpected exception in a handler is raised to the test at once, and a
+    transient failure once its retries are used up.
     """
 
     def __init__(

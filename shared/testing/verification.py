@@ -149,7 +149,10 @@ def _input(given: object) -> Input:
             return given
         case (str(source), body):
             return Message(source, body)
-    raise TypeError(f"Each message must be (source, body), a Message, a Request or a Tick, not {type(given).__name__}.")
+    raise TypeError(
+        f"Each message must be a pair (source, body), a Message, a Request or a Tick, not this {type(given).__name__}."
+        " For a subject, an id or properties, use Message."
+    )
 
 
 def _address(sandbox: Sandbox, label: str, sent: Input, now: datetime) -> Iterator[tuple[str, Envelope]]:

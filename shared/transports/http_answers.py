@@ -18,6 +18,7 @@ from urllib.parse import quote, unquote
 import azure.functions as func
 
 from ..idempotency import Json, Reason, Rejection, TransientFailure
+from ..idempotency.identity.keys import NO_ID
 
 ANSWER_SECONDS = 25.0
 """The time limit in seconds for responding to a request.
@@ -181,6 +182,8 @@ def rejected(reason: Reason, description: str) -> func.HttpResponse:
     """
     if reason is Reason.FINGERPRINT_MISMATCH:
         description = "Use a new key for a new request. To retry, send the original request unchanged."
+    elif description == NO_ID:
+        description = "Send a new key with each new request, and the same key with its retries."
     return refused(OF_REASON[reason], description)
 
 

@@ -101,7 +101,11 @@ class Documents:
         return found
 
     def create(self, document: object) -> None:
-        """Stage a new document: a dict, dataclass or pydantic model. If it exists, the handler runs again."""
+        """Stage a new document: a dict, dataclass or pydantic model.
+
+        If it exists, the handler runs again. If the handler still creates it, the message is rejected as
+        `AlreadyExists`.
+        """
         id, body = _body_of(document)
         if id in self._staged and self._current(id) is not None:
             raise ValueError(f"Document {id!r} is staged already: replace it instead of creating it twice.")

@@ -16,6 +16,7 @@ from .placeholders import MISSING, is_placeholder, is_word_in
 type KeyPart = str | int | bytes | UUID
 """One part of an identity. The number 7 and the string "7" are different."""
 
+NO_ID = "The message has no id. Set one in the producer, or declare identity=."
 _VERSION = b"1"
 _MAX_DECIMAL_BITS = 512
 """Larger integers are shown in hexadecimal, because Python refuses to print very long integers in decimal."""
@@ -57,7 +58,7 @@ class DeduplicationKey:
         """
         parts = identity if isinstance(identity, (tuple, list)) else (identity,)
         if all(part in (None, "", b"") for part in parts):
-            raise NoStableKey("The message has no id. Set one in the producer, or declare identity=.")
+            raise NoStableKey(NO_ID)
         try:
             return cls(consumer, source, tuple(_part(part, n, parts, legacy) for n, part in enumerate(parts, 1)))
         except UnicodeEncodeError:

@@ -19,10 +19,13 @@ _MAX_CORRELATION_ID_LENGTH = 128
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """The incoming message that a handler is processing. Handlers find it at `work.origin`."""
+    """The incoming message that a handler is processing. Handlers find it at `work.origin`.
+
+    `origin.key.digest` is a string that is the same for every copy of the message, so it can serve as a new id.
+    """
 
     key: DeduplicationKey
-    """The deduplication key, which is the same for every delivery."""
+    """The deduplication key, which is the same for every delivery. `key.digest` is its hash, as a string."""
     partition: str
     """The marker's partition. The same key in another partition is another message."""
     delivery: Delivery
