@@ -6,6 +6,7 @@ Two commands share them: `dead-letters` for Service Bus messages, and `parked` f
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -13,10 +14,12 @@ from typing import Any, BinaryIO
 import click
 
 from ..operations.causes import cause_of, where_to_look
+from ..operations.dead_letters import DeadLetters
 from ..operations.dev_tracebacks import read_tracebacks
 from ..operations.edits import Edit
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages import FailedMessages, Selection, displayed, open_by_name
+from ..operations.pending import Step
 from ..operations.remedies import next_step
 from ..operations.resubmission import Discard, Resubmission, Result
 from ..operations.selection import find_selected
@@ -135,12 +138,24 @@ async def _show(operator: Operator, name: str, body: bool, properties: bool, sav
         out.text(f"\n{traceback}\n")
     if properties:
         result["properties"] = values
+    if save_body:
+        out.line(f"Saved the body to {save_body}.")
     if not message.failed.state:
-        result["next_step"] = operator.show_step(await next_step(operator.services, source, message.failed))
+        step = await next_step(operator.services, source, message.failed)
+        result["next_step"] = operator.show_step(_after_saving(step, source.command) if save_body else step)
     if body:
         result["body"] = message.delivery.body
         out.text(message.delivery.body.decode(errors="backslashreplace"))
     operator.finish(result)
+
+
+def _after_saving(step: Step, command: str) -> Step:
+    """Leave out the advice to save the body."""
+    saving = f"`{command} show NAME --save-body FILE`"
+    advice = step.advice.replace(f" To get a file to edit, run {saving}.", "").replace(
+        f"save it with {saving} and ", ""
+    )
+    return Step(advice, step.arguments, step.otherwise and _after_saving(step.otherwise, command))
 
 
 @click.command("resubmit")
@@ -223,6 +238,8 @@ def _selection(filters: dict[str, Any], *, everything: bool) -> Selection:
 async def _run(operator: Operator, work: Resubmission | Discard, selection: Selection) -> ExitCode:
     """Resubmit or discard the selected messages with a progress bar. Print the results even after an interruption."""
     results, gaps = list[Result](), Gaps()
+    if isinstance(work.source, DeadLetters):
+        selection = replace(selection, names=frozenset(map(work.source.canonical, selection.names)))
     messages = await find_selected(operator.services, work.source, selection, gaps)
     if missing := ", ".join(sorted(selection.names - {message.name for message in messages})):
         gaps.errors.append(InvalidRequest(f"Not found: {missing}. `{work.source.command} list` shows the names."))

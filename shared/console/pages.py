@@ -6,14 +6,14 @@ Message bodies and header values stay hidden until the operator asks for them.
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import chain
 
 from aiohttp import web
 
-from ..operations import originals, outbox, status, traffic
+from ..operations import once_queues, originals, outbox, status, traffic
 from ..operations.audit import find_actions
 from ..operations.causes import where_to_look
 from ..operations.dev_tracebacks import read_tracebacks
@@ -113,7 +113,12 @@ class Pages:
     async def _messages(self, request: web.Request) -> web.Response:
         filters, gaps = filters_of(request.query), Gaps()
         found = await matching(status.SOURCES[section_of(request)](self._services), filters, gaps)
-        consumers = {*self._services.consumers, *(each.consumer for each in found), filters["consumer"]}
+        consumers = {
+            *self._services.consumers,
+            *self._once_names(request),
+            *(each.consumer for each in found),
+            filters["consumer"],
+        }
         values = {
             "gaps": gaps,
             "filters": filters,
@@ -143,10 +148,15 @@ class Pages:
             "show_headers": bool(asked.get("headers")),
             "body": EditableBody.of(delivery.body) if "body" in asked else None,
             "consumers": sorted(self._services.consumers),
+            "needs_successor": message.consumer not in {*self._services.consumers, *self._once_names(request)},
             "draft": draft,
             "tracebacks": await read_tracebacks(self._services.target),
         }
         return self._render(request, "message.html", values)
+
+    def _once_names(self, request: web.Request) -> Iterable[str]:
+        is_parked = section_of(request) == "parked"
+        return self._services.runtime.declarations.once if is_parked else once_queues.by_name(self._services)
 
     async def _pending(self, request: web.Request) -> web.Response:
         section, gaps = section_of(request), Gaps()

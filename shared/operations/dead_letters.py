@@ -3,8 +3,8 @@
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
-from contextlib import aclosing, suppress
-from dataclasses import dataclass, replace
+from contextlib import AsyncExitStack, aclosing, suppress
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import batched, chain
@@ -19,10 +19,12 @@ from ..app import Declared, Service
 from ..idempotency import Delivery, IdempotentConsumer, Reason
 from ..transports.resubmission import as_first_sent, producer_properties
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
+from . import once_queues
 from .encoded_messages import Content, content_of, keeping_content
-from .errors import Gaps, InvalidRequest, ServiceUnavailable, gather
+from .errors import Gaps, InvalidRequest, ServiceUnavailable, choices, gather
 from .failed_messages import FailedMessage, OpenMessage, Selection, SessionGap
 from .identification import aliases_of, deliveries_of, partition_of
+from .live.sources import Source, connected
 from .services import Services
 
 _PAGE = 250
@@ -52,16 +54,17 @@ type _Page = Sequence[ServiceBusReceivedMessage]
 class _Entity:
     name: str
     subscription: str | None = None
+    once: Source | None = field(default=None, compare=False, kw_only=True)
+    """Set if a `once` function reads the entity."""
 
     def __str__(self) -> str:
         return f"{self.name}/{self.subscription}" if self.subscription else self.name
 
 
 class DeadLetters:
-    """Reads the dead-letter queue of every queue and subscription in the topology. Implements `FailedMessages`.
+    """Reads the dead-letter queue of every entity that is in the topology or that a `once` function reads.
 
-    To read a queue or subscription outside the topology, pass its path (`queue` or `topic/subscription`) as the
-    consumer name.
+    To read another queue or subscription, pass its path (`queue` or `topic/subscription`) as the consumer name.
     """
 
     command = "dead-letters"
@@ -76,16 +79,30 @@ class DeadLetters:
                 self._entities[name] = _Entity(declared.queue)
             elif isinstance(declared, SubscriptionConsumer):
                 self._entities[name] = _Entity(declared.topic, declared.subscription)
+        self._other_names: dict[str, list[str]] = {}
+        for name, source in once_queues.by_name(services).items():
+            self._entities[name] = _Entity(source.entity, source.group or None, once=source)
+            for other in once_queues.other_names(services, source) - services.consumers.keys():
+                self._other_names.setdefault(other, []).append(name)
         topology = services.topology
         subscriptions = [_Entity(name, each) for name, topic in topology.topics.items() for each in topic.subscriptions]
         for entity in (*map(_Entity, topology.queues), *subscriptions):
             if entity not in self._entities.values():
                 self._entities[f"/{entity}" if str(entity) in services.consumers else str(entity)] = entity
 
+    def canonical(self, name: str) -> str:
+        """Return a message's name as it is listed, if `name` begins with the name of its function or entity."""
+        consumer, _, number = name.rpartition(":")
+        first, *others = self._meant_by(consumer)
+        return name if others or not consumer else f"{first}:{number}"
+
     async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
         """Find the matching messages. Queues are read concurrently, because opening each AMQP link takes a second."""
+        selection = replace(selection, names=frozenset(map(self.canonical, selection.names)))
         named = {name.rpartition(":")[0] for name in selection.names if _sequence_number(name)}
-        consumers = [selection.consumer] if selection.consumer else named if selection.names else self._entities
+        consumers = named if selection.names else set(self._entities)
+        if selection.consumer:
+            consumers, selection = set(self._meant_by(selection.consumer)), replace(selection, consumer=None)
         reads = [self._find(each, selection) for each in sorted(consumers) if self._has_queue(each)]
         return list(chain(*await gather(gaps.collect(read) if gaps else read for read in reads)))
 
@@ -143,15 +160,19 @@ class DeadLetters:
                             self._samples[failed.name] = message
         return found
 
+    def _meant_by(self, name: str) -> Sequence[str]:
+        return [name] if name in self._entities else self._other_names.get(name, [name])
+
     def _has_queue(self, consumer: str) -> bool:
-        return consumer in self._entities or consumer not in self._services.consumers
+        is_declared = consumer in self._services.consumers or consumer in self._services.runtime.declarations.once
+        return consumer in self._entities or not is_declared
 
     def _queue(self, consumer: str) -> "_Queue":
         if consumer in self._entities:
             return _Queue(self._services, consumer, self._entities[consumer])
         entity = _Entity(*consumer.rsplit("/", 1))
         if not entity.name or entity in self._entities.values():
-            raise InvalidRequest(f"Unknown consumer {consumer!r}. Use one of: {', '.join(self._entities)}.")
+            raise InvalidRequest(f"Unknown consumer {consumer!r}. {choices(self._entities)}")
         return _Queue(self._services, consumer, entity)
 
 
@@ -162,6 +183,8 @@ class _Queue:
         self._services = services
         self._consumer = consumer
         self._entity = entity
+        self._broker = services
+        self._opened = AsyncExitStack()
         self._receiver: ServiceBusReceiver | None = None
         self._locked: dict[int, ServiceBusReceivedMessage] = {}
 
@@ -204,6 +227,11 @@ class _Queue:
         received = _delivery(getattr(declared, "source", self._entity.name), message, content)
         properties = producer_properties(received.properties)
         delivery = replace(as_first_sent(received), properties=properties)
+        broker_properties, key = _broker_properties(message), None
+        if source := self._entity.once:
+            metadata = {"sequence_number": message.sequence_number, **broker_properties}
+            delivery = replace(delivery, message_id=received.message_id)  # A plain function sees only this id.
+            key = once_queues.key_of(self._services, source, delivery, **metadata)
         return OpenMessage(
             failed=FailedMessage(
                 name=f"{self._consumer}:{message.sequence_number}",
@@ -214,17 +242,18 @@ class _Queue:
                 message_id=delivery.message_id,
                 since=_utc(message.enqueued_time_utc),
                 body_bytes=len(delivery.body),
-                aliases=aliases_of(declared, delivery),
+                aliases=frozenset({key.text, key.digest}) if key else aliases_of(declared, delivery),
                 gap=_session_gap(declared, delivery, reason),
             ),
             delivery=delivery,
             remove=remove,
-            broker_properties=_broker_properties(message),
+            broker_properties=broker_properties,
             delivery_count=message.delivery_count,
             was_resubmitted=len(properties) < len(received.properties),
             encoded_properties={name: content.encoded_properties[name] for name in properties},
             lost=content.lost,
             encoded=content.encoded if content.lost else b"",
+            key=key.digest if key else None,
         )
 
     async def aclose(self) -> None:
@@ -234,9 +263,10 @@ class _Queue:
                 for messages in batched(self._locked.values(), _PAGE):
                     await gather(map(self._release, messages))
         finally:
-            if self._receiver:
-                with keeping_content():
-                    await self._receiver.close()
+            async with self._opened:
+                if self._receiver:
+                    with keeping_content():
+                        await self._receiver.close()
 
     async def _release(self, message: ServiceBusReceivedMessage) -> None:
         try:
@@ -246,14 +276,16 @@ class _Queue:
                 raise
 
     async def _call(self, method: str, *arguments: object, **options: object) -> Any:
-        async with self._services.calling(Service.SERVICE_BUS, str(self._entity), timeout=None):
+        if self._entity.once and self._broker is self._services:
+            self._broker = await self._opened.enter_async_context(connected(self._services, self._entity.once))
+        async with self._broker.calling(Service.SERVICE_BUS, str(self._entity), timeout=None):
             self._receiver = self._receiver or self._connect()
             request = partial(getattr(self._receiver, method), *arguments, **options)
             with keeping_content():
                 return await self._services.throttle.call(request)
 
     def _connect(self) -> ServiceBusReceiver:
-        client, entity, dead = self._services.service_bus(), self._entity, ServiceBusSubQueue.DEAD_LETTER
+        client, entity, dead = self._broker.service_bus(), self._entity, ServiceBusSubQueue.DEAD_LETTER
         if entity.subscription:
             return client.get_subscription_receiver(entity.name, entity.subscription, sub_queue=dead)
         return client.get_queue_receiver(entity.name, sub_queue=dead)

@@ -20,6 +20,12 @@ def first_line(error: BaseException) -> str:
     return str(error).strip().partition("\n")[0].rstrip(". \r") or type(error).__name__
 
 
+def choices(consumers: Iterable[str]) -> str:
+    """The sentence that follows "Unknown consumer"."""
+    names = ", ".join(consumers)
+    return f"Use one of: {names}." if names else "This app has none to which this applies."
+
+
 class Gaps:
     """Collects the reasons why a report is incomplete, so that one failed service does not hide the other results."""
 

@@ -80,6 +80,8 @@ class OpenMessage:
     """The sections of a dead-lettered message that could not be decoded, and that `delivery` therefore lacks."""
     encoded: bytes = field(default=b"", repr=False)
     """The whole AMQP message, if any section is `lost`."""
+    key: str | None = field(default=None, repr=False)
+    """The digest of the key of a `once` function's dead-lettered message, if it can be computed."""
 
     def details(self) -> dict[str, Any]:
         """Return metadata for display, without the body and property values, which may contain personal data."""

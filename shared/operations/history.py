@@ -17,7 +17,7 @@ from .dead_letters import DeadLetters
 from .duplicates import duplicate_deliveries
 from .errors import Gaps, InvalidRequest
 from .failed_messages import FailedMessage, OpenMessage
-from .identification import search_terms
+from .identification import terms_of
 from .insights import NoTelemetry
 from .live.message_state import attempts_of
 from .marker_events import MarkerEvents
@@ -113,7 +113,7 @@ async def _records(services: Services, ids: Collection[str], found: Sequence[Pro
     }
 
     def matches(message: OpenMessage) -> bool:
-        return not terms.isdisjoint(search_terms(services.consumers.get(message.failed.consumer), message.delivery))
+        return not terms.isdisjoint(terms_of(services.consumers.get(message.failed.consumer), message))
 
     async def actions() -> list[Action]:
         return await find_actions(services, terms, max_rows=_MAX_AUDIT_ROWS, gaps=gaps) if services.has_storage else []

@@ -16,6 +16,7 @@ from ..transports.cloud_events import deliveries_in, in_binary
 from ..transports.event_hubs import StreamConsumer
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..transports.webhooks import WebhookConsumer, parked_deliveries
+from .failed_messages import OpenMessage
 
 
 def entity_of(declared: Declared) -> str | None:
@@ -130,6 +131,11 @@ def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
             partition = _partition_in_body(consumer.store.partition_property, delivery.body)
         terms |= {delivery.message_id, partition}
     return {term for term in terms if term}
+
+
+def terms_of(declared: Declared | None, message: OpenMessage) -> set[str]:
+    """Like `search_terms`, with the key of a `once` function's dead-lettered message."""
+    return search_terms(declared, message.delivery) | (message.failed.aliases if message.key else set())
 
 
 def _partition_in_body(definition: str, body: bytes) -> str | None:

@@ -24,6 +24,7 @@ from ..relay.sender import Sender
 from . import once_keys
 from .errors import InvalidRequest
 from .failed_messages import FailedMessage, FailedMessages, OpenMessage, peek
+from .live.sources import setting_name
 from .pending import WHY, Step
 from .prediction import Advice, Prediction
 from .services import Services
@@ -96,7 +97,7 @@ async def _sender(services: Services, function: Protected) -> AsyncIterator[Send
     trigger, settings = _queue_trigger(function) or {}, services.target.settings
     service = Service.STORAGE if trigger["type"] == "queueTrigger" else Service.SERVICE_BUS
     queue, connection = trigger["queueName"], trigger.get("connection") or ""
-    connection = _setting_name(connection or ("Storage" if service is Service.STORAGE else "ServiceBus"), settings)
+    connection = setting_name(connection or ("Storage" if service is Service.STORAGE else "ServiceBus"), settings)
     async with services.calling(service, queue, connection=connection), AsyncExitStack() as opened:
         if service is Service.STORAGE:
             client = await _queue_client(opened, settings, connection, resolve(queue, settings).lower())
@@ -108,12 +109,6 @@ async def _sender(services: Services, function: Protected) -> AsyncIterator[Send
             sender = clients.brokers.sender(Destination(queue, DestinationKind.QUEUE))
         opened.push_async_callback(sender.close)
         yield sender
-
-
-def _setting_name(connection: str, settings: Mapping[str, str]) -> str:
-    """Like the host, prefer the setting with the prefix `AzureWebJobs`."""
-    names = {name.partition("__")[0].casefold() for name in settings}
-    return f"AzureWebJobs{connection}" if f"azurewebjobs{connection}".casefold() in names else connection
 
 
 def _uses_base64(function: Protected, settings: Mapping[str, str]) -> bool:

@@ -3,7 +3,7 @@
 import hashlib
 import json
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Protocol
@@ -18,7 +18,7 @@ from ..relay.amqp import typed
 from ..relay.service_bus import message_of
 from ..transports.event_hubs import StreamConsumer
 from ..transports.resubmission import sent_again
-from ..transports.service_bus import QueueConsumer, Subscribed, SubscriptionConsumer
+from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from .encoded_messages import verbatim
 from .errors import InvalidRequest
 from .failed_messages import OpenMessage
@@ -62,10 +62,18 @@ class Redelivery(Protocol):
 def redelivery_to(services: Services, declared: Declared) -> Redelivery:
     match declared:
         case QueueConsumer() | SubscriptionConsumer():
-            return _ServiceBus(services, declared)
+            entity = declared.queue if isinstance(declared, QueueConsumer) else declared.topic
+            outgoing = partial(_outgoing, entity=entity, consumer=declared.consumer.name)
+            is_queue, sessions = isinstance(declared, QueueConsumer), bool(declared.session_lock)
+            return _ServiceBus(services, entity, outgoing, is_queue=is_queue, sessions=sessions)
         case StreamConsumer():
             return _EventHub(services, declared)
     return _InProcess(services, declared)
+
+
+def redelivery_to_queue(services: Services, queue: str, *, sessions: bool) -> Redelivery:
+    """For a plain function. Each copy is sent under the id that it has, and without added properties."""
+    return _ServiceBus(services, queue, lambda copy: _as_it_is(copy.delivery), is_queue=True, sessions=sessions)
 
 
 def runs_in_process(declared: Declared) -> bool:
@@ -74,16 +82,20 @@ def runs_in_process(declared: Declared) -> bool:
 
 
 class _ServiceBus:
-    def __init__(self, services: Services, declared: Subscribed[Any]) -> None:
+    def __init__(
+        self, services: Services, entity: str, outgoing: Callable[[Copy], Outgoing], *, is_queue: bool, sessions: bool
+    ) -> None:
         self._services = services
-        self._declared = declared
-        self._entity = declared.queue if isinstance(declared, QueueConsumer) else declared.topic
+        self._entity = entity
+        self._outgoing = outgoing
+        self._is_queue = is_queue
+        self._sessions = sessions
         self._calling = partial(services.calling, Service.SERVICE_BUS, self._entity, timeout=None)
         self._sender: ServiceBusSender | None = None
 
     async def check(self, copy: Copy) -> None:
         self._message(copy)
-        if self._declared.session_lock and not copy.delivery.session_id:
+        if self._sessions and not copy.delivery.session_id:
             raise ValueError(f"{self._entity} requires a session id.")
         if copy.has_grown:
             async with self._calling():
@@ -118,7 +130,7 @@ class _ServiceBus:
             await self._send(messages[half:])
 
     def _message(self, copy: Copy) -> ServiceBusMessage:
-        outgoing, original = _outgoing(copy, self._entity, self._declared.consumer.name), copy.original
+        outgoing, original = self._outgoing(copy), copy.original
         before = {name: _sendable(value) for name, value in original.delivery.properties.items()}
         unchanged = {
             name: encoded
@@ -137,7 +149,7 @@ class _ServiceBus:
 
     def _link(self) -> ServiceBusSender:
         client = self._services.service_bus()
-        connect = client.get_queue_sender if isinstance(self._declared, QueueConsumer) else client.get_topic_sender
+        connect = client.get_queue_sender if self._is_queue else client.get_topic_sender
         self._sender = self._sender or connect(self._entity)
         return self._sender
 
@@ -206,23 +218,31 @@ class _InProcess:
         return None
 
 
-def _outgoing(copy: Copy, entity: str, consumer: str) -> Outgoing:
-    """Build the message to send to the broker.
+def copy_id(copy: Copy, consumer: str) -> str:
+    """Return a new id, so that duplicate detection does not mistake the copy for the original.
 
-    It gets a new id, so that duplicate detection does not mistake it for the original. The id is a hash, so repeated
-    attempts to send the same copy have the same id.
+    The id is a hash, so repeated attempts to send the same copy have the same id.
     """
     failed, message = copy.original.failed, as_broker_message(copy.delivery)
     identity = [failed.name, failed.since.isoformat(), message.source, message.message_id, consumer]
     edited = [message.partition_key, message.subject, sorted(message.properties.items())]
     digest = hashlib.sha256(json.dumps([*identity, *edited], default=repr).encode() + message.body).hexdigest()
-    properties = {name: _sendable(value) for name, value in message.properties.items()}
+    return f"resubmitted-{digest[:40]}"
+
+
+def _outgoing(copy: Copy, entity: str, consumer: str) -> Outgoing:
+    message = as_broker_message(copy.delivery)
+    properties = {**message.properties, **sent_again(message, entity, consumer)}
+    return _as_it_is(replace(message, message_id=copy_id(copy, consumer), properties=properties))
+
+
+def _as_it_is(message: Delivery) -> Outgoing:
     return Outgoing(
-        message_id=f"resubmitted-{digest[:40]}",
+        message_id=message.message_id or "",
         body=message.body,
         subject=message.subject,
         content_type=message.content_type,
-        properties={**properties, **sent_again(message, entity, consumer)},
+        properties={name: _sendable(value) for name, value in message.properties.items()},
         session_id=message.session_id,
         partition_key=message.partition_key,
         correlation_id=message.correlation_id,

@@ -23,7 +23,7 @@ from ..idempotency import (
 )
 from ..idempotency.errors import Unwanted
 from ..idempotency.markers.placement import marker_in
-from . import once_keys, once_resubmission
+from . import once_dead_letters, once_keys, once_queues, once_resubmission
 from .edits import identity_options, options_for
 from .errors import InvalidRequest, ServiceUnavailable
 from .failed_messages import FailedMessage, FailedMessages, peek
@@ -72,6 +72,8 @@ _OUT_OF_ORDER = (
 
 async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
     """Suggest a command for this message, or for all messages with its failure reason if they usually share a cause."""
+    if source.command == "dead-letters" and (queue := once_queues.by_name(services).get(message.consumer)):
+        return once_dead_letters.next_step(queue, message)
     if message.consumer in services.runtime.declarations.once:
         return await _once_step(services, source, message)
     remedy = REMEDIES.get(message.reason, _OTHER)

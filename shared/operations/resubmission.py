@@ -6,7 +6,7 @@ it at once: either the broker drops the second copy, or the consumer finds the d
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from datetime import UTC
@@ -17,16 +17,18 @@ from itertools import groupby
 from ..app import Declared, Service
 from ..idempotency.markers.marker import Marker
 from ..idempotency.ordering.sessions import REPLACES
-from . import once_keys, once_resubmission
+from . import once_keys, once_queues, once_resubmission
 from .audit import Audit, Subject
 from .edits import Edit, diff, processed_before_edit
 from .encoded_messages import BODY
-from .errors import InvalidRequest, first_line, gather
+from .errors import InvalidRequest, choices, first_line, gather
 from .failed_messages import FailedMessage, FailedMessages, OpenMessage
-from .identification import deliveries_of, search_terms
+from .identification import deliveries_of, search_terms, terms_of
+from .live.sources import Source, connected
+from .once_dead_letters import OnceQueue
 from .originals import snapshot
 from .prediction import Advice, Prediction, predict
-from .redelivery import Copy, Redelivery, redelivery_to, runs_in_process
+from .redelivery import Copy, Redelivery, redelivery_to, redelivery_to_queue, runs_in_process
 from .services import Services
 from .sessions import SessionOrder
 
@@ -91,8 +93,12 @@ class Resubmission:
 
     async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
         """Resubmit each consumer's messages in order. Raises `InvalidRequest` or `ServiceUnavailable`."""
-        self._validate(messages)
+        queues = once_queues.by_name(self.services) if self.source.command == "dead-letters" else {}
+        self._validate(messages, queues)
         for consumer, group in groupby(messages, key=lambda message: message.consumer):
+            if consumer in queues:
+                await self._resubmit_to_once_queue(queues[consumer], list(group), report)
+                continue
             if consumer in self.services.runtime.declarations.once:
                 await _in_batches(self.source, list(group), self._resubmit_once, report, lock=False)
                 continue
@@ -106,15 +112,15 @@ class Resubmission:
                 resubmit = partial(self._resubmit, declared, redelivery, SessionOrder(declared))
                 await _in_batches(self.source, list(group), resubmit, report, lock=self.audit is not None)
 
-    def _validate(self, messages: Sequence[FailedMessage]) -> None:
+    def _validate(self, messages: Sequence[FailedMessage], once_entities: Collection[str]) -> None:
         consumers = self.services.consumers
         if self.edit.is_for_one_message and len(messages) != 1:
             raise InvalidRequest(f"A new body or id applies to one message, but {len(messages)} are selected.")
+        once = {*self.services.runtime.declarations.once, *once_entities}
         if self.to and self.to not in consumers:
-            raise InvalidRequest(f"Unknown consumer {self.to!r}. Use one of: {', '.join(consumers)}.")
-        if self.to and any(
-            message.consumer in (*consumers, *self.services.runtime.declarations.once) for message in messages
-        ):
+            problem = "A `once` function cannot be a successor" if self.to in once else f"Unknown consumer {self.to!r}"
+            raise InvalidRequest(f"{problem}. {choices(consumers)}")
+        if self.to and any(message.consumer in (*consumers, *once) for message in messages):
             raise InvalidRequest("--to applies only to messages whose consumer no longer exists.")
         for name in sorted({self.to or message.consumer for message in messages} & consumers.keys()):
             if runs_in_process(consumers[name]):
@@ -134,6 +140,25 @@ class Resubmission:
                     earlier = await processed_before_edit(declared, copy.original.delivery)
                     checked[index] = _with_warning(prediction, earlier)
             planned = [(copies[index], prediction) for index, prediction in await order.plan(deliveries, checked)]
+        return await self._results(declared, redelivery, planned)
+
+    async def _resubmit_to_once_queue(self, source: Source, messages: Sequence[FailedMessage], report: Report) -> None:
+        async with (
+            connected(self.services, source) as broker,
+            aclosing(redelivery_to_queue(broker, source.entity, sessions=source.sessions)) as redelivery,
+        ):
+            queue = OnceQueue(self.services, broker, source)
+
+            async def resubmit(batch: Sequence[OpenMessage]) -> list[Result]:
+                plans = [await queue.plan(each, self.edit, beyond_retention=self.beyond_retention) for each in batch]
+                checked = [(copy, await self._checked(redelivery, copy, prediction)) for copy, prediction in plans]
+                return await self._results(None, redelivery, checked)
+
+            await _in_batches(self.source, messages, resubmit, report, lock=self.audit is not None)
+
+    async def _results(
+        self, declared: Declared | None, redelivery: Redelivery, planned: Sequence[tuple[Copy, Prediction]]
+    ) -> list[Result]:
         failures = await self._carry_out(self.audit, declared, redelivery, planned) if self.audit else {}
         return [
             Result(
@@ -189,7 +214,11 @@ class Resubmission:
         return prediction
 
     async def _carry_out(
-        self, audit: Audit, declared: Declared, redelivery: Redelivery, planned: Sequence[tuple[Copy, Prediction]]
+        self,
+        audit: Audit,
+        declared: Declared | None,
+        redelivery: Redelivery,
+        planned: Sequence[tuple[Copy, Prediction]],
     ) -> dict[str, str]:
         """Write the audit records, send the copies, and remove the originals from the failed messages.
 
@@ -208,9 +237,9 @@ class Resubmission:
                 await gather(copy.original.remove(action) for copy in copies if copy.name not in failures)
         return failures
 
-    def _subject(self, declared: Declared, copy: Copy) -> Subject:
+    def _subject(self, declared: Declared | None, copy: Copy) -> Subject:
         original = copy.original
-        terms = search_terms(declared, original.delivery)
+        terms = terms_of(declared, original)
         if not self.edit:
             return Subject(copy.name, original.failed.message_id, terms)
         kept = snapshot(original) | {"diff": diff(original.delivery, copy.delivery)}
@@ -235,7 +264,7 @@ class Discard:
         if self.audit:
             declared = self.services.consumers.get(batch[0].failed.consumer)
             subjects = [
-                Subject(each.failed.name, each.failed.message_id, search_terms(declared, each.delivery), snapshot(each))
+                Subject(each.failed.name, each.failed.message_id, terms_of(declared, each), snapshot(each))
                 for each in batch
             ]
             async with self.audit.recording(DISCARDED, subjects):

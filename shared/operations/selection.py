@@ -4,11 +4,13 @@ from collections.abc import Sequence
 
 from azure.servicebus.exceptions import MessagingEntityNotFoundError, ServiceBusAuthenticationError
 
+from ..app import SettingsError
 from ..app.declarations import Trigger
 from ..idempotency import Reason
-from .errors import Gaps, InvalidRequest
+from . import once_queues
+from .errors import Gaps, InvalidRequest, choices
 from .failed_messages import FailedMessage, FailedMessages, Selection
-from .services import Services
+from .services import Services, causes
 
 _REASONS = (*map(str, Reason), "MaxDeliveryCountExceeded", "TTLExpiredException")
 """The reasons of this library and of Service Bus. Other code can dead-letter a message with any text."""
@@ -27,22 +29,28 @@ async def find_selected(
     declarations = services.runtime.declarations
     commands = {name: _COMMANDS.get(each.trigger) for name, each in declarations.consumers.items()}
     commands |= dict.fromkeys(declarations.once, "parked")
+    queues = once_queues.by_name(services) if source.command == "dead-letters" else {}
+    commands |= dict.fromkeys(queues, source.command)
+    other_names = {name for each in queues.values() for name in once_queues.other_names(services, each)}
     named = {selection.consumer} if selection.consumer else {name.rpartition(":")[0] for name in selection.names}
     subscriptions = (
         f"{name}/{each}" for name, topic in services.topology.topics.items() for each in topic.subscriptions
     )
     entities = {*services.topology.queues, *subscriptions} if source.command == "dead-letters" else ()
-    unknown = sorted(name for name in named - {"", *commands} if name.lstrip("/") not in entities)
+    unknown = sorted(name for name in named - {"", *commands, *other_names} if name.lstrip("/") not in entities)
     try:
         found = await source.find(selection, gaps if partial and not unknown else None)
     except InvalidRequest as error:
-        if not unknown or (error.__cause__ and not _is_missing_entity(error)):
+        # An app whose `once` functions name their own connections need not have the default one.
+        has_no_default = bool(declarations.once) and any(isinstance(each, SettingsError) for each in causes(error))
+        if not unknown or (error.__cause__ and not _is_missing_entity(error) and not has_no_default):
             raise
-        valid = ", ".join(sorted(name for name, command in commands.items() if command == source.command)) or "none"
+        valid = choices(sorted(name for name, command in commands.items() if command == source.command))
         raise InvalidRequest(_unknown_consumer(services, unknown[0], valid, error)) from error
     if found or gaps.errors:
         return found
-    if (command := commands.get(selection.consumer or "")) and command != source.command:
+    command = None if selection.consumer in other_names else commands.get(selection.consumer or "")
+    if command and command != source.command:
         gaps.note(f"`{command} list` shows the failed messages of {selection.consumer}.")
     if (reason := selection.reason) and reason not in _REASONS:
         text = f"No message has the reason {reason!r}. Reasons are case-sensitive. The usual ones are: "
@@ -61,7 +69,7 @@ def _is_missing_entity(error: InvalidRequest) -> bool:
 def _unknown_consumer(services: Services, name: str, valid: str, error: InvalidRequest) -> str:
     for each in services.runtime.declarations.consumers.values():
         if each.function_name == name:
-            return f"{name!r} is the name of a function. Its consumer is named {each.name!r}. Use one of: {valid}."
-    text = f"Unknown consumer {name!r}. Use one of: {valid}."
+            return f"{name!r} is the name of a function. Its consumer is named {each.name!r}. {valid}"
+    text = f"Unknown consumer {name!r}. {valid}"
     # A name that is not in the app may be a queue that the app no longer reads, so Service Bus was asked for it.
     return f"{text} No queue or subscription with that name can be read either." if error.__cause__ else text

@@ -277,7 +277,7 @@ async def test_crashes_hangs_poison_messages_and_the_relay_are_listed(world):
         ("queue", "crashing the worker"): "A worker ended while",
         ("hub", "crashing the worker"): "A worker ended while",
         ("session", "failing"): "The handler is still",
-        ("once", "given up by the host"): "KeyError",
+        ("once", "in the poison queue"): "KeyError",
         ("mail", "relay failing"): "TransientFailure: No",
     }
 

@@ -31,7 +31,7 @@ class Backlog:
     stall: Waiting | None = None
     redelivered: Sequence[Waiting] = ()
     poisoned: Waiting | None = None
-    """The messages that a plain function's trigger has given up on."""
+    """The messages in the poison queue of a Storage queue."""
     doubt: str = ""
     """Why it is unknown whether the source is stalled."""
 

@@ -24,7 +24,7 @@ from .failures import CRASHED, RECENT, Failure
 from .sources import Kind, Source, sources_of
 
 FAILING, CRASHING, STALLED, UNREAD = "failing", "crashing the worker", "stalled", "not read"
-POISONED, UNHEALTHY = "given up by the host", "unhealthy"
+POISONED, UNHEALTHY = "in the poison queue", "unhealthy"
 _HISTORY = timedelta(days=1)
 """How far back the logs are searched for the first failure of a message."""
 _NO_HEARTBEAT = timedelta(seconds=30)
@@ -148,7 +148,11 @@ class Inspection:
             spent = [each for each in logs if each not in failing or str(each.attempt) == limit]
             failing = [each for each in failing if each not in spent]
             causes = ", ".join(sorted({each.telling.cause for each in spent})[:3])
-            step = Step("Fix the cause, then move the messages back, for example in the Azure portal.", ("status",))
+            advice = (
+                f"Fix the cause, which is in the app's log. Then move the messages back to {source.entity} with Move "
+                "Messages in Azure Storage Explorer, or send them again and delete them from the poison queue."
+            )
+            step = replace(_step(FAILING, spent[0].latest.message_id if spent else ""), advice=advice)
             text = f"{causes}. {poisoned.text}" if causes else poisoned.text
             found.append(Problem(owner, POISONED, poisoned.count, poisoned.since, text, step))
         problems = list(_by_cause(source, failing))

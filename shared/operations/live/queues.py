@@ -1,6 +1,6 @@
 """Reads the backlog of Service Bus entities and Storage queues. Peeking locks nothing and counts no delivery."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from azure.core.exceptions import ResourceNotFoundError
-from azure.servicebus import ServiceBusMessageState, ServiceBusReceivedMessage, ServiceBusSubQueue
+from azure.servicebus import ServiceBusMessageState, ServiceBusReceivedMessage
 from azure.servicebus._common import mgmt_handlers
 from azure.servicebus._common.constants import REQUEST_RESPONSE_PEEK_OPERATION
 from azure.servicebus.exceptions import MessagingEntityNotFoundError, ServiceBusAuthenticationError
@@ -58,7 +58,7 @@ async def backlog_of(services: Services, source: Source, now: datetime) -> Backl
                 for each in head.messages
                 if each.failed_deliveries >= _REDELIVERED
             ],
-            poisoned=await _poisoned(services, broker, source) if source.connection else None,
+            poisoned=await _poisoned(broker, source) if source.kind is Kind.STORAGE_QUEUE else None,
         )
         if source.kind is Kind.STORAGE_QUEUE and not head.is_complete:  # A message that is being retried is invisible.
             found = replace(found, cleared_until=NEVER)
@@ -92,24 +92,14 @@ async def _head(broker: Services, source: Source) -> Head:
         raise
 
 
-async def _poisoned(services: Services, broker: Services, source: Source) -> Waiting | None:
-    """Read the poison or dead-letter queue of a plain function, unless `dead-letters` already lists it."""
-    if source.kind is Kind.STORAGE_QUEUE:
-        messages, count = await _storage_queue(broker, name := f"{source.entity}-poison")
-        amount = counted(count, "message")
-    else:
-        topology = services.topology
-        topic = topology.topics.get(source.entity)
-        if source.entity in topology.queues or (topic and source.group in topic.subscriptions):
-            return None
-        head = await _service_bus(broker, replace(source, sessions=False), sub_queue=ServiceBusSubQueue.DEAD_LETTER)
-        messages, count, name = list(head.messages), len(head.messages), f"the dead-letter queue of {source.path}"
-        amount = f"{'At least ' * (not head.is_complete)}{counted(count, 'message')}"
-    return Waiting(min(each.since for each in messages), count, f"{amount} in {name}.") if messages else None
+async def _poisoned(broker: Services, source: Source) -> Waiting | None:
+    messages, count = await _storage_queue(broker, name := f"{source.entity}-poison")
+    since = min((each.since for each in messages), default=None)
+    return Waiting(since, count, f"{counted(count, 'message')} in {name}.") if since else None
 
 
-async def _service_bus(broker: Services, source: Source, **options: Any) -> Head:
-    async with broker.calling(Service.SERVICE_BUS, source.path), _peeking(broker, source, options) as peek:
+async def _service_bus(broker: Services, source: Source) -> Head:
+    async with broker.calling(Service.SERVICE_BUS, source.path), _peeking(broker, source) as peek:
         start, skipped = 1, 0
         while skipped < _MAX_SKIPPED:
             if not (page := await broker.throttle.call(partial(peek, start, 250 if skipped else _PAGE))):
@@ -127,7 +117,7 @@ def _queued(message: ServiceBusReceivedMessage) -> Queued:
 
 @asynccontextmanager
 async def _peeking(
-    broker: Services, source: Source, options: Mapping[str, Any]
+    broker: Services, source: Source
 ) -> AsyncIterator[Callable[[int, int], Awaitable[list[ServiceBusReceivedMessage]]]]:
     """Yield a function that peeks at a number of messages, beginning with a sequence number.
 
@@ -139,9 +129,9 @@ async def _peeking(
         names = map(broker.runtime.clients.resolve, filter(None, (source.entity, source.group)))
         link = client._create_session_browser(*names)
     elif source.group:
-        link = client.get_subscription_receiver(source.entity, source.group, **options)
+        link = client.get_subscription_receiver(source.entity, source.group)
     else:
-        link = client.get_queue_receiver(source.entity, **options)
+        link = client.get_queue_receiver(source.entity)
 
     async def peek(start: int, count: int) -> Any:
         if not source.sessions:

@@ -48,7 +48,7 @@ class Source:
 
 
 def sources_of(services: Services) -> list[Source]:
-    read = [*_consumers(services), *_once_functions(services)]
+    read = [*_consumers(services), *once_sources(services)]
     taken = {each.path.lower() for each in read if each.kind is Kind.SERVICE_BUS}
     unread = {each.path.lower(): each for each in _service_bus_entities(services)}
     owners = {each.owner for each in read}
@@ -66,12 +66,19 @@ async def connected(services: Services, source: Source) -> AsyncIterator[Service
         yield services
         return
     name = {Kind.SERVICE_BUS: "service_bus", Kind.EVENT_HUB: "event_hubs"}.get(source.kind, "storage")
-    connections = replace(services.runtime.declarations.connections, **{name: source.connection})
+    setting = setting_name(source.connection, services.target.settings)
+    connections = replace(services.runtime.declarations.connections, **{name: setting})
     broker = Services(Runtime(Declarations(connections=connections), services.runtime.environment), services.target)
     try:
         yield broker
     finally:
         await broker.close()
+
+
+def setting_name(connection: str, settings: Mapping[str, str]) -> str:
+    """Like the host, prefer the setting with the prefix `AzureWebJobs`."""
+    names = {name.partition("__")[0].casefold() for name in settings}
+    return f"AzureWebJobs{connection}" if f"azurewebjobs{connection}".casefold() in names else connection
 
 
 def _consumers(services: Services) -> Iterator[Source]:
@@ -89,7 +96,7 @@ def _consumers(services: Services) -> Iterator[Source]:
                 yield replace(source, kind=Kind.TIMER) if declaration.trigger is Trigger.TIMER else source
 
 
-def _once_functions(services: Services) -> Iterator[Source]:
+def once_sources(services: Services) -> Iterator[Source]:
     """A function that calls several `once` helpers has one backlog, which is listed under the first of them."""
     functions = [each._function for each in getattr(services.app, "_function_builders", ())]
     triggers = {each: bindings_of(each)[trigger.name] for each in functions if (trigger := each.get_trigger())}
