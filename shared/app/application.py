@@ -126,7 +126,7 @@ class _Registry(ConsumerApi):
         if declarations.topology_file and declarations.drift:
             _logger.warning(
                 "topology.json lacks %s. Default settings are assumed."
-                " Run `idempotent-consumers topology` to add them, and provision again.",
+                " Run `idempotent-consumers topology` to add them before you provision or deploy.",
                 ", ".join(declarations.drift),
             )
         if conflict := old_file_conflict(declarations):

@@ -10,6 +10,7 @@ from contextlib import redirect_stdout
 from pathlib import Path
 
 from ..app import DeclarationError, Runtime, SettingsError, declarations_of
+from ..app.discovery import connect_once
 from ..app.host_rules import host_problems
 from ..app.names import name_settings, resolved_topology
 from ..operations.errors import InvalidRequest
@@ -23,6 +24,7 @@ from .output import Output
 def _plan(program: str) -> dict[str, object]:
     with redirect_stdout(sys.stderr):  # the app may print on import
         app = declaring(loaded := Invocation("dev", Output()).load_app())
+    connect_once(app)
     declarations, problems = declarations_of(app), host_problems(app, os.environ, Path.cwd())
     if errors := [str(each) for each in problems if each.is_error]:
         raise InvalidRequest("\n".join(errors))

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import click
 
-from ..app import DeclarationError, declarations_of
+from ..app import DeclarationError
+from ..app.discovery import connect_once
 from ..operations import scaffold
 from ..operations.errors import InvalidRequest
 from ..operations.launch_configuration import LAUNCH_FILE, has_configuration, launch_file, launch_step
@@ -14,6 +15,7 @@ from ..operations.scaffold import APP_FILE, write_missing
 from ..operations.text import shell_words
 from ..operations.topology_file import FILE_NAME, plan_update
 from ..operations.versions import CONSTRAINTS, changed_pins, constraints, library_problem, pin_warnings
+from .dev_functions import declaring
 from .invocation import Invocation, common_options
 
 _USE_THE_LIBRARY = (
@@ -62,8 +64,11 @@ def command(
     steps = [*scaffold.manual_steps(folder, files), *template_warnings(folder, f"{program} init --refresh")]
     if not infra and (advice := scaffold.unreachable_source(source, program)):
         steps.append(advice)
-    topology, step = _topology(invocation, folder)
-    if topology or infra:
+    try:
+        (topology, step), failure = _topology(invocation, folder), []
+    except InvalidRequest as error:
+        topology, step, failure = "", None, [str(error), f"Correct that, and run the same `{program} init` again."]
+    if topology or (infra and not failure):
         created += write_missing(folder, {FILE_NAME: topology or "{}\n"})
     if step and not (topology and FILE_NAME in created):
         steps.append(step)
@@ -71,8 +76,12 @@ def command(
         steps.append(launch_step(program))
 
     output = invocation.output
-    output.json({"folder": folder.resolve(), "source": source, "created": created, "manual_steps": steps})
-    output.line(f"Created in {folder.resolve()}: {_top_level(created)}" if created else "No file had to be created.")
+    all_steps = [*steps, " ".join(failure)] if failure else steps
+    output.json({"folder": folder.resolve(), "source": source, "created": created, "manual_steps": all_steps})
+    if created:
+        output.line(f"Created in {folder.resolve()}: {_top_level(created)}")
+    elif not failure:
+        output.line("No file had to be created.")
     if infra and "requirements.txt" in created and source.startswith("file:"):
         output.line(f"The requirements point to {source}. Other machines need a URL that they can reach.")
     if can_attach and LAUNCH_FILE not in created:
@@ -81,6 +90,11 @@ def command(
         output.text("\nYour existing files were not changed. Left to do:")
     for step in steps:
         output.line(f"  {step}")
+    if failure:
+        output.text("")
+        for line in failure:
+            output.line(line)
+        return
     commands = ["pytest"] if APP_FILE in created else []
     if commands or not infra:
         commands.append(f"{program} dev")
@@ -134,15 +148,18 @@ def _top_level(names: list[str]) -> str:
 def _topology(invocation: Invocation, folder: Path) -> tuple[str, str | None]:
     """Return the text of topology.json, and the user's next step if the file is not up to date.
 
-    The text is empty if the app needs no such file, or if it cannot be derived yet.
+    The text is empty if the app needs no such file. Raises `InvalidRequest` if it cannot be derived.
     """
-    run = f"`{invocation.program} topology`"
     try:
         app = replace(invocation, app_option=invocation.app_option or str(folder / APP_FILE)).load_app()
-        declarations_of(app)
+        if declaring(app) is not app:
+            return "", _USE_THE_LIBRARY
+        connect_once(app)
+    except (DeclarationError, InvalidRequest) as error:
+        raise InvalidRequest(f"The app cannot be loaded, so {FILE_NAME} was not generated. {error}") from error
+    try:
         update = plan_update(app, folder)
-    except DeclarationError:
-        return "", _USE_THE_LIBRARY
     except InvalidRequest as error:
-        return "", f"{error} Then run {run}."
-    return update.text, f"{FILE_NAME} is out of date. Run {run}." if update.changes else None
+        raise InvalidRequest(f"{FILE_NAME} was not generated. {error}") from error
+    step = f"{FILE_NAME} is out of date. Run `{invocation.program} topology`."
+    return update.text, step if update.changes or update.lacks_defaults else None

@@ -43,6 +43,8 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False, pred
     # Earlier releases recorded neither keys nor the settings of plain functions. Only a strict app fails for that.
     newer = update.binding_updates + update.key_updates
     changes = update.changes + (newer if not check or declarations_of(app).strict else [])
+    if update.lacks_defaults and not changes:
+        changes = newer or ["write default values, which add no Azure resource"]
     key_changes = [] if accept_keys else update.keys.changes
     problems = host_problems(app, os.environ, invocation.folder)
     if cannot_run := any(each.is_error for each in problems):

@@ -177,7 +177,8 @@ def manual_steps(folder: Path, files: Mapping[str, str], *, refresh: bool = Fals
         ignored = {line.strip("/*") for line in read_text(folder / name).split()}
         missing = [each for each in _PRIVATE_FOLDERS if each not in ignored and (uses_azd or each != ".azure")]
         if not (folder / name).exists():
-            yield f"Create {name} with these lines: {', '.join(missing)}, local.settings.json, your virtual environment"
+            environments = sorted(each.parent.name for each in folder.glob("*/pyvenv.cfg")) or [".venv"]
+            yield f"Create {name} with these lines: {', '.join([*missing, 'local.settings.json', *environments])}"
         elif missing:
             yield f"Add to {name}: {', '.join(missing)}"
         if uses_azd and name == ".funcignore" and ".python_packages" in ignored:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from ..app import DeclarationError, declarations_of
+from ..app import Connections, DeclarationError, declarations_of
 from ..app.declarations import Declarations
 from ..app.discovery import connect_once
 from ..app.names import binding_settings
@@ -38,7 +38,7 @@ class TopologyUpdate:
     text: str
     """It is empty if the app needs no file."""
     changes: list[str]
-    """A description of each change. The list is empty if the file is up to date."""
+    """A description of each change that matters to Azure."""
     undeclared: list[str]
     """Entities in the file that the app does not declare. They are kept because other code may use them."""
     keys: KeyComparison = field(default_factory=lambda: KeyComparison({}, {}, []))
@@ -46,6 +46,8 @@ class TopologyUpdate:
     """A description of each change to the key records. None of them needs provisioning."""
     binding_updates: list[str] = field(default_factory=list)
     """A description of each app setting that is added because a plain function's binding refers to it."""
+    lacks_defaults: bool = False
+    """Whether the file lacks entries that are empty or that the app does not use. `changes` leaves them out."""
 
     def write(self) -> None:
         """Replace the file atomically, so that an interruption loses none of the user's values."""
@@ -90,6 +92,8 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
         changes = _complete_content(content, wanted)
     content["deployment"] = deployment_section(declarations, kept)
     changes += _deployment_changes(written, content["deployment"])
+    defaults = set(changes) & set(_default_changes(declarations, written, content["deployment"]))
+    changes = [each for each in changes if each not in defaults]
     bound = [name for name in binding_settings(app) if has_templates(folder) and not templates_set(folder, name)]
     binding_updates = [f"add deployment.appSettings.{name}" for name in add_settings(content["deployment"], bound)]
     keys, key_updates = compare_keys(declarations, written), []
@@ -104,7 +108,7 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
     declared = set(_entities(replace(declarations, configured=None).topology))
     undeclared = [entity for entity in _entities(declarations.topology) if entity not in declared]
     text = _formatted_like(before.decode(encoding), content)
-    return TopologyUpdate(path, text, changes, undeclared, keys, key_updates, binding_updates)
+    return TopologyUpdate(path, text, changes, undeclared, keys, key_updates, binding_updates, bool(defaults))
 
 
 def _with_more_deliveries(declarations: Declarations) -> Topology:
@@ -158,6 +162,15 @@ def _deployment_changes(written: dict[str, Any], wanted: dict[str, Any]) -> Iter
         if key == "appSettings" and (new := [name for name in value if name not in written.get(key, ())]):
             yield from (f"add deployment.appSettings.{name}" for name in new)
         elif written.get(key) != value:
+            yield f"update deployment.{key}"
+
+
+def _default_changes(declarations: Declarations, written: dict[str, Any], wanted: dict[str, Any]) -> Iterator[str]:
+    """Yield the changes that would only complete the file's format."""
+    if not declarations.relay_functions:
+        yield "add leaseContainer"
+    for key in wanted.keys() - written.keys():
+        if not wanted[key] or key == "version" or (key == "connections" and declarations.connections == Connections()):
             yield f"update deployment.{key}"
 
 

@@ -67,4 +67,4 @@ def test_the_file_sets_retention_and_sessions_and_omissions_are_logged(file, req
     assert consumer.publishes[0].requires_session
     assert Topology.read(file).destination("q").requires_session
     assert "topology.json lacks container 'accounts', index path /unsent/?" in caplog.text
-    assert "`idempotent-consumers topology`" in caplog.text
+    assert "`idempotent-consumers topology` to add them before you provision or deploy" in caplog.text

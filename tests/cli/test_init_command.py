@@ -198,3 +198,40 @@ def test_an_unknown_origin_needs_the_source_option(cli):
     Path("a b.whl").touch()
     cli("init", "--source", "a b.whl")
     assert f"[app] @ {Path.cwd().as_uri()}/a%20b.whl\n" in Path("requirements.txt").read_text()
+
+
+TIMER = """
+from idempotent_consumers.app import IdempotentApp
+app = IdempotentApp(strict=True)
+
+@app.timer_trigger("timer", "0 0 7 * * *")
+@app.once("summary", identity=str)
+def summary(timer): ...
+"""
+
+
+def test_an_app_that_cannot_be_loaded_gets_the_cause_and_a_remedy_that_works(cli, existing):
+    def run(*arguments):
+        command, environment = [sys.executable, "-m", *arguments], os.environ | {"PYTHONPATH": str(ROOT)}
+        return subprocess.run(command, env=environment, capture_output=True, text=True)  # noqa: S603
+
+    Path("function_app.py").write_text(TIMER)
+    assert "cannot be loaded" in cli("init")[1]["manual_steps"][-1]
+    ended, plan = run("shared.cli", "init"), run("shared.cli.dev_plan", "program")
+    cause, step = ended.stdout.splitlines()[-2:]
+    assert (ended.returncode, plan.returncode) == (0, 1)
+    assert cause == f"The app cannot be loaded, so topology.json was not generated. {plan.stderr.strip()}"
+    assert step.endswith(" init` again.")
+    assert "No file had to be created" not in ended.stdout
+
+    Path("function_app.py").write_text(TIMER.replace("@app.timer", f"{cause[cause.rindex('@') :]}\n@app.timer"))
+    assert cli("init")[1]["created"] == ["topology.json"]
+
+
+@pytest.mark.parametrize(("folder", "line"), [("env", "env"), ("env/deeper", ".venv")])
+def test_the_lines_for_a_missing_funcignore_can_be_copied(cli, existing, folder, line):
+    Path(".funcignore").unlink()
+    Path(folder).mkdir(parents=True)
+    Path(folder, "pyvenv.cfg").touch()
+    step = f"Create .funcignore with these lines: .idempotent-consumers, local.settings.json, {line}"
+    assert step in cli("init")[1]["manual_steps"]

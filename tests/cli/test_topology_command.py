@@ -161,3 +161,21 @@ def test_the_templates_provision_what_is_declared(cli):
     for expected in ("function:relay_my_accounts_outbox", "Bus__fullyQualifiedNamespace", "MailUrl"):
         assert f'"{expected}"' in json.dumps(deployed.of("Web/sites"))
     assert "accounts/{account}" in str(deployed.of("scheduledQueryRules")["rejected-messages"])
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_entries_that_an_app_does_not_use_are_written_and_checked_but_not_listed(cli, strict):
+    Path("function_app.py").write_text(
+        f"from idempotent_consumers.app import IdempotentApp\napp = IdempotentApp(strict={strict})\n"
+        "@app.once('mail', identity=str)\ndef mail(id): ...\n"
+    )
+    assert cli("topology", "--check")[0] == 1
+    assert cli("topology")[1]["changes"] == ["record the keys of mail"]
+    complete = json.loads(FILE.read_text())
+    assert (complete["leaseContainer"], complete["deployment"]["relays"]) == ("leases", [])
+
+    FILE.write_text(json.dumps({"deployment": {"keys": complete["deployment"]["keys"]}}))
+    code, result = cli("topology", "--check")
+    assert (code, result["changes"]) == (1, ["write default values, which add no Azure resource"])
+    assert cli("topology")[0] == cli("topology", "--check")[0] == 0
+    assert json.loads(FILE.read_text()) == complete

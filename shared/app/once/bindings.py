@@ -28,6 +28,7 @@ _RETRY = (
     '@app.retry(strategy="exponential_backoff", max_retry_count="-1", minimum_interval="00:00:01", '
     'maximum_interval="00:01:00")'
 )
+_TIMER_RETRY = '@app.retry(strategy="fixed_delay", max_retry_count="5", delay_interval="00:01:00")'
 
 
 def bindings_of(function: Function) -> dict[str, Mapping[str, Any]]:
@@ -82,7 +83,10 @@ def _problems(once: Protected, function: Function, trigger: Mapping[str, Any], *
             raise DeclarationError(f"{once.declaration.name}: {problem}")
         yield f"It was not possible to find out which function calls it. {problem}"
     if trigger["type"] == "timerTrigger" and is_known and not retry:
-        yield f"The timer {name} has no @app.retry, so an outage of the store would make it skip a run."
+        yield (
+            f"The timer {name} has no @app.retry, so an outage of the store would make it skip a run. "
+            f"Add this decorator to {name}: {_TIMER_RETRY}"
+        )
 
 
 def _is_out(parameter: inspect.Parameter) -> bool:

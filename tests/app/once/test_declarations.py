@@ -128,7 +128,7 @@ def helper_with_output(app):
     [
         (unknown_caller, "which function calls it"),
         (whole_batch, "receives batches"),
-        (timer_without_retries, "skip a run"),
+        (timer_without_retries, "skip a run. Add this decorator to plain: @app.retry"),
         (helper_with_output, "replaces the values of other items"),
     ],
 )
