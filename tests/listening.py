@@ -268,6 +268,7 @@ def everything() -> list[Event]:
         *(store_call(operation) for operation in ("read", "read_many", "commit", "unsent", "claimedUntil")),
         retrying(),
         replace(retrying(), released=True),
+        replace(retrying(), waited=0.0),
         settlement_failed(),
         parked(),
         StillRunning(consumer="place_order", delivery=retrying().delivery, key=KEY, seconds=60.0, waiting_at="app.f"),

@@ -175,7 +175,7 @@ class _Server:
         show(f"HTTP       {host.url}")
         if self._debug_port:
             first = "" if self._debug_port == USUAL_PORT else "put this port in .vscode/launch.json and "
-            show(f"Debugger   127.0.0.1:{self._debug_port} (in VS Code, {first}press F5)")
+            show(f'Debugger   127.0.0.1:{self._debug_port} (in VS Code, {first}start "Attach to dev --debug")')
         return {**(await host.status()).skipped, **unconnected}
 
     async def _prepare_core_tools(self, settings: dict[str, str]) -> None:

@@ -73,12 +73,9 @@ class Faults:
     def shortened(self, text: str) -> str:
         """Add the fault to the heading on the first line, and keep the traceback below it only if it is new."""
         heading, chain = _parsed(text)
-        if not (raised := [each for each in chain if each.frames and each.rest]):
+        if not (found := _fault_in(chain)):
             return text
-        own = [each for each in raised if each.own_frames]
-        last = (own or raised)[-1]
-        frame, error = (last.own_frames or last.frames)[-1], last.rest[0].lstrip(" |")
-        fault = (error.partition(":")[0], frame.found["file"], frame.found["line"])
+        fault, frame, error = found
         cut = "..." * (len(error) > _MAX_SUMMARY)
         summary = f"{heading.rstrip('.')}: {error[:_MAX_SUMMARY]}{cut} ({frame.place})"
         if fault in self._shown:
@@ -86,9 +83,23 @@ class Faults:
         if len(self._shown) >= _MAX_FAULTS:
             self._shown.clear()
         self._shown[fault] = None
-        if not own:
+        if not frame.is_own:
             return summary + text.removeprefix(heading).rstrip()
         return "\n".join([summary, *(line for each in chain for line in each.from_own_code())]).rstrip()
+
+    def is_known(self, traceback: str) -> bool:
+        """Whether a traceback of the same fault has been shown."""
+        found = _fault_in(_parsed(f"\n{traceback}")[1])
+        return found is not None and found[0] in self._shown
+
+
+def _fault_in(chain: list[_Raised]) -> tuple[tuple[str, str, str], _Frame, str] | None:
+    """Return the fault, its frame, and the exception's type and text."""
+    if not (raised := [each for each in chain if each.frames and each.rest]):
+        return None
+    last = ([each for each in raised if each.own_frames] or raised)[-1]
+    frame, error = (last.own_frames or last.frames)[-1], last.rest[0].lstrip(" |")
+    return (error.partition(":")[0], frame.found["file"], frame.found["line"]), frame, error
 
 
 def _parsed(text: str) -> tuple[str, list[_Raised]]:

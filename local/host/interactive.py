@@ -2,6 +2,7 @@
 
 import logging
 import re
+from collections import deque
 from datetime import timedelta
 
 from .faults import Faults
@@ -11,12 +12,26 @@ STOP_GRACE = timedelta(seconds=1)
 _LIBRARY_LOGGER = re.compile(r"(idempotency|idempotent_consumers|shared\.transports)\b")
 _AUTH_LEVEL_WARNING = "Auth level is not applied to non http function app."
 """The SDK logs this for every `FunctionApp` without an HTTP function, even if the app has set no level."""
+_FAILED_DELIVERY = re.compile(r'.+?: failed .+: "(?P<kind>\w+)"')
+_MAX_FAILURES = 1_000
 
 
 class _Formatter(logging.Formatter):
     def __init__(self) -> None:
         super().__init__()
         self._faults = Faults()
+        self._reported: deque[tuple[str, str]] = deque(maxlen=_MAX_FAILURES)
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        """Leave out the host's line about a known fault if the library has just logged it, with the message's id."""
+        log = getattr(record, "app_log", None)
+        if log and _LIBRARY_LOGGER.match(log.logger) and (found := _FAILED_DELIVERY.fullmatch(log.message)):
+            self._reported.append((log.invocation_id, found["kind"]))
+        if failed := getattr(record, "failed_invocation", None):
+            _, result = failed
+            kind = result.error.partition(":")[0].rpartition(".")[2]
+            return not ((result.invocation_id, kind) in self._reported and self._faults.is_known(result.stack_trace))
+        return True
 
     def format(self, record: logging.LogRecord) -> str:
         level = "" if record.levelno == logging.INFO else f"{record.levelname} "
@@ -39,7 +54,8 @@ def configure_logging(level: int = logging.INFO) -> None:
     logging.getLogger(__package__).setLevel(max(level, logging.WARNING))
     logging.getLogger(f"{__package__}.functions").setLevel(level)
     for handler in logging.getLogger().handlers:
-        handler.setFormatter(_Formatter())
+        handler.setFormatter(formatter := _Formatter())
+        handler.addFilter(formatter)
         handler.addFilter(_is_shown)
 
 

@@ -29,6 +29,8 @@ class DeliveryEnded:
     """The seconds from arrival to outcome, including waits."""
     identity: str | None = None
     """The readable form of the declared identity, for a message that has no message id."""
+    cause: BaseException | None = None
+    """The exception of `identity=` or `fingerprint=`, if a `once` function has rejected the message because of it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,6 +51,8 @@ class Retrying:
     """Whether the message is left to the broker, which redelivers it when its lock expires."""
     identity: str | None = None
     """The readable form of the declared identity, for a message that has no message id."""
+    waited: float | None = None
+    """The seconds for which a `once` call has waited for another call: 0 at first, and more if the wait is long."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

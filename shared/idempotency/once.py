@@ -35,6 +35,8 @@ SOURCE = "once"
 NO_FINGERPRINT = Fingerprint(Form.RAW, "")
 """Stands for the content if the function declares no fingerprint. It matches every other fingerprint."""
 _RENEWALS_PER_LEASE = 3
+_LONG_WAIT = 5.0
+"""The seconds after which a wait for another call is reported a second time, as a long one."""
 _logger = logging.getLogger("idempotency.once")
 
 
@@ -115,11 +117,11 @@ class Run:
             self._renewal = asyncio.create_task(self._renew())
         return duplicate
 
-    async def reject(self, rejection: Rejection) -> Rejected:
+    async def reject(self, rejection: Rejection, cause: BaseException | None = None) -> Rejected:
         """Park the message. Raises `TransientFailure` if that fails, so that the message is not acknowledged."""
         rejected = Rejected(rejection.reason, rejection.description)
         await self._reporting(self._retrying(lambda: self._park(rejected)))
-        self._report(rejected)
+        self._report(rejected, cause=cause)
         return rejected
 
     async def finish(self, result: Json) -> None:
@@ -233,16 +235,22 @@ class Run:
         """Retry transient failures. All waits of one run share one time limit."""
         once = self._once
         deadline = once.clock.monotonic() + self._time_left
-        backoff, is_waiting = Backoff(deadline, once.clock, once.random), False
+        backoff, is_long = Backoff(deadline, once.clock, once.random), False
+        since: float | None = None
         try:
             while True:
                 try:
                     return await attempt()
                 except TransientFailure as failure:
-                    delay = backoff.delay_after(failure)
-                    if not (is_waiting and isinstance(failure, Contended)):  # One event describes the whole wait.
-                        once.hook(Retrying(**self._subject(), cause=failure, delay=delay))
-                    is_waiting = isinstance(failure, Contended)
+                    delay, now = backoff.delay_after(failure), once.clock.monotonic()
+                    event = Retrying(**self._subject(), cause=failure, delay=delay)
+                    if not isinstance(failure, Contended):
+                        once.hook(event)
+                    elif since is None:
+                        since = now
+                        once.hook(replace(event, waited=0.0))
+                    elif not is_long and (is_long := now - since >= _LONG_WAIT):
+                        once.hook(replace(event, waited=now - since))
                 await once.clock.sleep(delay)
         finally:
             self._time_left = deadline - once.clock.monotonic()
@@ -257,11 +265,15 @@ class Run:
             self._report(None, failure)
             raise
 
-    def _report(self, outcome: Outcome | None, error: Exception | None = None) -> None:
+    def _report(
+        self, outcome: Outcome | None, error: Exception | None = None, cause: BaseException | None = None
+    ) -> None:
         attempt_id = self._message.attempt_id if self._message else None
         seconds = self._once.clock.monotonic() - self._began
         self._once.hook(
-            DeliveryEnded(**self._subject(), attempt_id=attempt_id, outcome=outcome, error=error, seconds=seconds)
+            DeliveryEnded(
+                **self._subject(), attempt_id=attempt_id, outcome=outcome, error=error, seconds=seconds, cause=cause
+            )
         )
 
     def _subject(self) -> dict[str, Any]:

@@ -55,6 +55,8 @@ def _level(event: Event) -> int:
     match event:
         case StoreCall():
             return logging.DEBUG  # every message makes at least one database request, too many to log by default
+        case Retrying(waited=0):
+            return logging.DEBUG  # it is normal for a copy to wait briefly for a running call
         case DeliveryEnded(error=BaseException()) | Held() | LineBroken(stopped=True):
             return logging.ERROR
         case DeliveryEnded(outcome=Rejected()) | Retrying() | SettlementFailed() | Parked() | LineBroken():

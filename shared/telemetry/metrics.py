@@ -65,7 +65,7 @@ class Metrics:
                 where: dict[str, str | int] = {"operation": event.operation, "container": event.container}
                 self._store_duration.record(event.seconds, {**where, "status": event.status})
                 self._request_charge.record(event.request_charge, where)
-            case Retrying():
+            case Retrying() if not event.waited:  # A long wait was counted when it began.
                 self._retries.add(1, {"consumer": event.consumer, "cause": cause_of(event)})
             case SettlementFailed():
                 self._settlement_failures.add(1, {"source": event.source, "settlement": event.settlement})

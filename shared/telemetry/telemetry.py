@@ -50,7 +50,7 @@ class Telemetry:
             invocation.ended.append(event)  # Metrics for all of an invocation's messages are recorded when it ends.
         else:
             harmless(self._metrics.tell, event)
-        if event.error:
+        if event.error or event.cause:
             harmless(tracebacks.tell, event)
         if self._log_every_event or not isinstance(event.outcome, Processed | Ignored) or event.delivery.attempt > 1:
             harmless(logs.tell, event)

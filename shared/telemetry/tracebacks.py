@@ -8,7 +8,7 @@ import os
 import traceback
 from functools import lru_cache
 
-from ..idempotency import DeliveryEnded, Event, Held, Retrying, TransientFailure, once
+from ..idempotency import DeliveryEnded, Event, Held, Reason, Rejected, Retrying, TransientFailure, once
 from ..idempotency.places import is_own
 from .bounded import bounded_id
 
@@ -19,11 +19,15 @@ _logger = logging.getLogger("idempotency")
 
 def tell(event: Event) -> None:
     """Log the traceback if the event reports an unexpected exception and traceback logging is turned on."""
+    error: BaseException
+    culprit = "the handler"
     match event:
         case Retrying(cause=error) | Held(error=error):
             pass
         case DeliveryEnded(error=Exception() as error) if event.delivery.source == once.SOURCE and error.__traceback__:
             pass  # A `once` function is retried by the host, so no other event reports its exception.
+        case DeliveryEnded(outcome=Rejected(reason=reason), cause=Exception() as error):
+            culprit = "identity=" if reason is Reason.NO_STABLE_KEY else "fingerprint="
         case _:
             return
     if isinstance(error, TransientFailure) or os.environ.get(SETTING, "").lower() != "true":
@@ -31,12 +35,14 @@ def tell(event: Event) -> None:
     frames = error.__traceback__
     while frames and not is_own(frames.tb_frame):
         frames = frames.tb_next
+    if not frames and culprit != "the handler":
+        return  # The function has returned an unusable value, which the rejection describes.
     lines = traceback.format_exception(type(error), error, frames or error.__traceback__)
     message_id = bounded_id(event.identity or event.delivery.message_id)
-    _log_once(event.consumer, event.key, message_id, "".join(lines).rstrip())
+    _log_once(event.consumer, culprit, event.key, message_id, "".join(lines).rstrip())
 
 
 @lru_cache(maxsize=256)
-def _log_once(consumer: str, key: str | None, message_id: str | None, text: str) -> None:
+def _log_once(consumer: str, culprit: str, key: str | None, message_id: str | None, text: str) -> None:
     fields = {"event": EVENT, "consumer": consumer, "key": key or "", "messageId": message_id or ""}
-    _logger.error("%s: the handler raised an exception\n%s", consumer, text, extra=fields)
+    _logger.error("%s: %s raised an exception\n%s", consumer, culprit, text, extra=fields)

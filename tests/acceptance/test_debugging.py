@@ -35,7 +35,7 @@ def debugged(folder):
         process = start(folder, "dev", "--debug", "--free-ports", stdout=log, stderr=subprocess.STDOUT)
     try:
         dev = Dev(process, folder / "dev.log")
-        yield dev, int(re.search(r"Debugger   127.0.0.1:(\d+)", dev.until("Ready"))[1])
+        yield dev, int(re.search(r"Debugger   127.0.0.1:(\d+) .*Attach to dev --debug", dev.until("Ready"))[1])
     finally:
         process.send_signal(signal.SIGINT)
         try:

@@ -27,6 +27,7 @@ from shared.idempotency.once import NO_FINGERPRINT, Once, Run
 from shared.stores.memory import MemoryStore
 from shared.testing.loop import Loop, VirtualClock
 from tests.faulty_store import FaultyStore
+from tests.listening import Listener
 
 KEY = DeduplicationKey.of("mail", "once", "invoice-1")
 OUTAGE = TransientFailure("The store is down.")
@@ -114,7 +115,19 @@ def test_a_copy_that_runs_out_of_time_raises_instead_of_returning():
     assert isinstance(copy, Contended)
     [busy] = (each for each in world.events if isinstance(getattr(each, "outcome", None), Busy))
     assert 230 <= busy.seconds <= 240
-    assert len([each for each in world.events if isinstance(each, Retrying)]) == 1
+    first, long = (each.waited for each in world.events if isinstance(each, Retrying))
+    assert first == 0
+    assert 5 <= long < 15
+
+
+def test_only_a_long_wait_for_another_call_is_a_warning_and_each_wait_is_counted_once(caplog):
+    for seconds, warnings in ((3, 0), (100, 1)):
+        world, listener = World(), Listener()
+        world.run(world.call(seconds=seconds), world.call(after=1))
+        for event in world.events:
+            listener.telemetry.hook(event)
+        assert [each.cause for each in caplog.records if each.levelname == "WARNING"] == ["Contended"] * warnings
+        assert [points[0].sum for name, points in listener.metrics().items() if "retries" in name] == [1]
 
 
 @pytest.mark.parametrize("stop", [False, True])

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from shared.idempotency import once
+from shared.idempotency import Reason, Rejected, once
 from shared.operations.dev_tracebacks import read_tracebacks
 from shared.operations.failed_messages import FailedMessage
 from shared.operations.target import Target
@@ -56,3 +56,14 @@ async def test_the_latest_traceback_is_read_under_dev_and_nowhere_else(tmp_path)
     for changes in ({"reason": "Refused"}, {"consumer": "refunds"}, {"message_id": "m-2"}):
         assert found.of_rejected(replace(message, **changes)) is None
     assert (await read_tracebacks(Target("azd environment prod", {}, path=settings))).of_rejected(message) is None
+
+
+@pytest.mark.parametrize("is_on", [False, True])
+def test_the_exception_behind_a_once_rejection_is_logged_only_with_the_setting(is_on, monkeypatch, caplog):
+    monkeypatch.setenv(tracebacks.SETTING, str(is_on))
+    tracebacks._log_once.cache_clear()
+    hook = Listener().telemetry.hook
+    for reason in (Reason.NO_STABLE_KEY, Reason.NO_STABLE_KEY, Reason.MALFORMED):
+        hook(ended(Rejected(reason, "It raised."), cause=raised("secret")))
+    culprits = [each.getMessage().split()[1] for each in caplog.records if "secret" in str(vars(each))]
+    assert culprits == (["identity=", "fingerprint="] if is_on else [])

@@ -32,8 +32,10 @@ def key_of(declaration: OnceDeclaration, message: object) -> DeduplicationKey:
     except NoStableKey as error:
         cause = error.description.replace("Set one in the producer, or declare identity=.", "identity= returned none.")
         raise NoStableKey(cause) from None
-    except Exception as error:  # noqa: BLE001
-        raise _rejection(NoStableKey, "identity", error) from None
+    except Rejection as rejection:
+        raise rejection from None
+    except Exception as error:
+        raise _rejection(NoStableKey, "identity", error) from error
 
 
 def fingerprint_of(declaration: OnceDeclaration, message: Any) -> Fingerprint:
@@ -47,8 +49,10 @@ def fingerprint_of(declaration: OnceDeclaration, message: Any) -> Fingerprint:
     try:
         with _rewinding(message):
             return Fingerprint.of(_as_bytes(declaration.fingerprint(message), _unknown_type), target)
-    except Exception as error:  # noqa: BLE001
-        raise _rejection(Malformed, "fingerprint", error) from None
+    except Rejection as rejection:
+        raise rejection from None
+    except Exception as error:
+        raise _rejection(Malformed, "fingerprint", error) from error
 
 
 def delivery_of(message: object) -> Delivery:
@@ -143,8 +147,6 @@ def _attribute(message: object, kind: type, *names: str) -> Any:
 
 def _rejection(kind: type[Rejection], option: str, error: Exception) -> Rejection:
     """The exception's text is left out, because it may quote the message."""
-    if isinstance(error, Rejection):
-        return error
     frames = traceback.extract_tb(error.__traceback__)[1:]
     if not frames or Path(frames[0].filename).is_relative_to(Path(__file__).parents[2]):
         return kind(f"{option}= returned a value that cannot be used. {error}")

@@ -103,7 +103,7 @@ class _Call:
             self._key = messages.key_of(self._declaration, self._message)
             fingerprint = messages.fingerprint_of(self._declaration, self._message)
         except Rejection as rejection:
-            return _or_failure(self.run.reject(rejection))
+            return _or_failure(self.run.reject(rejection, rejection.__cause__))
         return _or_failure(self.run.begin(self._key, fingerprint))
 
     def end(self, result: object) -> Coroutine[Any, Any, None]:
