@@ -185,7 +185,7 @@ async def test_an_invalid_message_does_not_pass_silently():
     [
         ([], {}, "1 to 26"),
         (TWO * 14, {}, "1 to 26"),
-        (TWO[0], {}, r"must be \(source, body\)"),
+        (TWO[0], {}, r"must be a pair \(source, body\)"),
         ([("inn", {})], {}, "'inn'.*'in'"),
         (TWO, {"ignore": "at"}, "list of field names"),
         (TWO, {"schedules": -1}, "0 or more"),
