@@ -146,7 +146,7 @@ async def test_a_dead_letter_of_the_earlier_queue_is_resubmitted_to_the_renamed_
         since=datetime.now(UTC),
     )
     services, source = (
-        SimpleNamespace(runtime=runtime, consumers=runtime.consumers),
+        SimpleNamespace(app=app, runtime=runtime, consumers=runtime.consumers),
         SimpleNamespace(command="dead-letters"),
     )
     step = await next_step(services, source, message)
