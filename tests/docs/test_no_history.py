@@ -4,11 +4,10 @@ import re
 
 import pytest
 
-from tests.compat.recorded import RELEASES
-
 from .markdown import markdown_files, without_code_blocks
 from .pages import ROOT
 
+RELEASES = [folder.name for folder in ROOT.glob("tests/compat/releases/*/")]
 _TEST_NAME = re.compile(r"\btest_\w+\b(?!\.py)")
 
 
