@@ -12,6 +12,7 @@ import socket
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 
 from .. import wire
 
@@ -39,16 +40,19 @@ class Channel:
         self._outgoing.put(wire.pack(frame))
 
     def _read(self, loop: asyncio.AbstractEventLoop, on_invoke: Callable[[wire.Invoke], None]) -> None:
-        with self._connection.makefile("rb") as stream:
-            while len(prefix := stream.read(wire.LENGTH.size)) == wire.LENGTH.size:
-                (length,) = wire.LENGTH.unpack(prefix)
-                frame = wire.unpack(stream.read(length))
-                if isinstance(frame, wire.Invoke):
-                    loop.call_soon_threadsafe(on_invoke, frame)
-        # The host closed the socket or died. No clean-up of the app's: production kills its workers the same way.
-        # The worker leads its process group, so that whatever the app has started goes with it.
-        sys.stdout.flush()
-        os.killpg(os.getpgrp(), signal.SIGKILL)
+        try:
+            # A host that ends with frames unread resets the connection instead of closing it.
+            with suppress(ConnectionError), self._connection.makefile("rb") as stream:
+                while len(prefix := stream.read(wire.LENGTH.size)) == wire.LENGTH.size:
+                    (length,) = wire.LENGTH.unpack(prefix)
+                    frame = wire.unpack(stream.read(length))
+                    if isinstance(frame, wire.Invoke):
+                        loop.call_soon_threadsafe(on_invoke, frame)
+            sys.stdout.flush()
+        finally:
+            # The host closed the socket or died. No clean-up of the app's: production kills its workers the same way.
+            # The worker leads its process group, so that whatever the app has started goes with it.
+            os.killpg(os.getpgrp(), signal.SIGKILL)
 
     def _write(self) -> None:
         while True:
