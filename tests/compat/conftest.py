@@ -47,3 +47,4 @@ def upgraded_from(release):
 first = upgraded_from("ac9d40a")
 second = upgraded_from("69464a0")
 third = upgraded_from("cd1b625")
+fourth = upgraded_from("59d0c65")

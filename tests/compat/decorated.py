@@ -1,7 +1,7 @@
-"""A test app for checking that data stored by an earlier release (commit cd1b625) can still be used.
+"""A test app for checking that data stored by version 0.2.0 or later can still be used.
 
 It uses each kind of partition key and the default consumer names, because both affect the IDs of stored documents. It
-must import nothing from the tests, because it is also run with that release's code to record the test data.
+must import nothing from the tests, because it is also run with those releases' code to record the test data.
 """
 
 import json

@@ -3,9 +3,12 @@
 It must load in every release, so it imports nothing from the tests and uses newer APIs only inside functions.
 """
 
+import asyncio
 import json
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from types import SimpleNamespace
 
 import azure.functions as func
@@ -19,6 +22,7 @@ INBOX = lib.InboxMarker(lib.RetentionWindow(86_400))
 STRUCTURED, BATCH = "application/cloudevents+json", "application/cloudevents-batch+json"
 BOM = b"\xef\xbb\xbf"
 AT = "2026-01-05T10:00:00Z"
+START = datetime.fromisoformat(AT)
 
 
 def text(value):
@@ -96,15 +100,8 @@ PARKED = {
 LARGE_VERSION = 2**53 + 1
 REQUEST_PARTS = {"system_properties": {"iothub-id": "d"}, "headers": {"x-event": "push"}, "query": {"to": ("a", "b")}}
 ORIGINAL = {"body": bytes(range(256)), "properties": {"p": 1}}
-REPLAY = """
-import runpy, sys
-from contextlib import suppress
-with suppress(ImportError):  # A journal is tied to its target's name, which contains ports that vary per run.
-    from shared.operations.target import Target
-    Target.__str__ = lambda _: "target"
-sys.argv[1:] = "place_order", "orders.jsonl", "--journal", "replay.journal"
-runpy.run_module("ops.replay", run_name="__main__", alter_sys=True)
-"""
+EVENT_PARTS = {"attributes": {"tenant": "t"}, "position_enqueued_at": START}
+UNICODE_MESSAGE = {"body": b"\xff\n", "subject": "Größe", "properties": {"città": "東京", "raw": b"\x00"}}
 URLS = ("http://localhost/api/pay?code=k", "http://localhost/api/pay?to=a&code=k")
 
 
@@ -119,6 +116,37 @@ def word(outcome):
 async def deliver(consumer, id, body=b"{}", source="q", **more):
     delivery = lib.Delivery(source=source, message_id=id, body=body, **more)
     return (await consumer.consume_all([delivery], patience=0))[0]
+
+
+class Clock:
+    """Starts at a fixed time, so that recorded data does not age. Sleeping moves it forward without waiting."""
+
+    def __init__(self, **elapsed):
+        self.moment = START + timedelta(**elapsed)
+
+    def now(self):
+        return self.moment
+
+    def monotonic(self):
+        return self.moment.timestamp()
+
+    async def sleep(self, seconds):
+        self.moment += timedelta(seconds=seconds)
+        await asyncio.sleep(0)
+
+
+class StoppedClock(Clock):
+    """For code that renews a claim in the background, which would keep moving a `Clock`."""
+
+    sleep = staticmethod(asyncio.sleep)
+
+
+async def fail_for_six_minutes(consumer, id):
+    """Deliver an event, and return the outcome of its redelivery six minutes later."""
+    with suppress(RuntimeError):
+        await deliver(consumer, id)
+    await consumer.clock.sleep(360)
+    return await deliver(consumer, id)
 
 
 class Program:
@@ -229,6 +257,53 @@ class Program:
             return self.result
 
         return self.consumer("create", create, placement=lib.EntityAsMarker(lambda _: "entity"))
+
+    def deleting(self, partition):
+        async def delete(_, work):
+            await work.get("entity")
+            work.delete("entity")
+
+        return self.consumer("delete", delete, partition=lambda _: partition)
+
+    def reusing_an_id(self):
+        return replace(self.creating(), partition=lambda _: "reused", clock=Clock())
+
+    def publishing_unicode(self):
+        async def publish(_, work):
+            work.publish(lib.OutboxMessage(destination="t", **UNICODE_MESSAGE))
+
+        return self.consumer("outbox-unicode", publish, publishes=[lib.Destination("t", lib.DestinationKind.TOPIC)])
+
+    async def keyless_event(self, minutes):
+        """Deliver the event that has sequence number 7 and was enqueued this many minutes after `START`."""
+        consumer = self.consumer("keyless", clock=Clock())
+        return await deliver(consumer, "7", position_enqueued_at=START + timedelta(minutes=minutes))
+
+    def failing(self, clock):
+        async def fail(*_):
+            raise RuntimeError("The handler always fails.")
+
+        return self.consumer("failing", fail, stream=True, clock=clock)
+
+    def counting_crashes(self, handler=nothing):
+        return self.consumer("crashing", handler, counts_crashes=True, clock=Clock())
+
+    def ordering(self, call, clock, cents=5):
+        """Build a consumer with one step of each kind. Each awaits `call(effect name, idempotency key)`."""
+
+        async def order(_, work):
+            return [
+                await work.effect("charge", partial(call, "charge"), request={"cents": cents}),
+                await work.effect("summarise", partial(call, "summarise")),
+                await work.effect("ship", partial(call, "ship")),
+            ]
+
+        effects = [
+            lib.Effect(name="charge"),
+            lib.Effect(name="summarise", repeatable=True),
+            lib.Effect(name="ship", keys_honoured_for=timedelta(days=1)),
+        ]
+        return self.consumer("steps", order, effects=effects, clock=clock)
 
     def versioned(self, version, name="versions"):
         return self.consumer(name, versions=lib.Versions(lambda _: version))

@@ -36,6 +36,8 @@ def sources(tree):
     for page in (tree / "README.md", *sorted(tree.glob("docs/**/*.md"))):
         for number, block in enumerate(re.findall(r"(?ms)^```python\n(.*?)^```$", page.read_text())):
             yield f"{page.relative_to(tree)}#{number}", block
+        for name, block in re.findall(r'(?ms)^```python title="(.+?)"\n(.*?)^```$', page.read_text()):
+            yield f"{page.relative_to(tree)}:{name}", block
     for number, block in enumerate(re.findall(r"(?ms)^```json\n(.*?)^```$", (tree / "README.md").read_text())):
         yield f"README.md:json#{number}", block
 

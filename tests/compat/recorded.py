@@ -4,7 +4,7 @@ import json
 from functools import cache
 from pathlib import Path
 
-RELEASES = ("ac9d40a", "69464a0", "cd1b625")
+RELEASES = ("ac9d40a", "69464a0", "cd1b625", "59d0c65")
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 
@@ -17,15 +17,20 @@ def folder_of(release):
 def files_of(release):
     """Return the text of a release's recorded files, by name.
 
-    A name is `path` for a source file, `page#number` for a documentation example, or `init/path` for a file that the
-    `init` command created. All are kept in one JSON file, because git could mistake a separate copy for a renamed
-    source file. When a fork merged this repository, git would then apply the fork's edits to the copy.
+    A name is `path` for a source file, `page#number` for a documentation example, `page:file.py` for an example with a
+    file name, or `init/path` for a file that the `init` command created. All are kept in one JSON file, because git
+    could mistake a separate copy for a renamed source file. When a fork merged this repository, git would then apply
+    the fork's edits to the copy.
     """
     return json.loads((folder_of(release) / "files.json").read_text())
 
 
 def blocks_of(release, page):
     return [text for name, text in files_of(release).items() if name.startswith(f"{page}#")]
+
+
+def files_under(release, prefix):
+    return {name.removeprefix(prefix): text for name, text in files_of(release).items() if name.startswith(prefix)}
 
 
 def write_files(folder, files):

@@ -17,8 +17,7 @@ from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
 from shared.transports import service_bus
 from tests.compat.program import INBOX, deliver, event, nothing, text, word
-from tests.compat.record import run
-from tests.compat.recorded import RELEASES, ROOT, blocks_of, files_of, write_files
+from tests.compat.recorded import RELEASES, ROOT, blocks_of, files_of
 from tests.examples import service_bus_message
 
 
@@ -155,13 +154,6 @@ async def test_the_examples_of_a_page_run_and_their_tests_pass(page, monkeypatch
             result = value(*map(request.getfixturevalue, inspect.signature(value).parameters))
             if inspect.isawaitable(result):
                 await result
-
-
-async def test_a_project_from_init_passes_its_tests_and_its_provisioning_check(tmp_path):
-    write_files(tmp_path, {name: text for name, text in files_of("cd1b625").items() if name.startswith("init/")})
-    project = {"cwd": tmp_path / "init", "PYTHONPATH": f"{ROOT}:infra/hooks", "PIP_NO_INDEX": "1"}
-    assert b"2 passed" in await run(sys.executable, "-m", "pytest", **project)
-    assert b"up to date" in await run(sys.executable, "-c", "import preprovision as p; p.check_topology()", **project)
 
 
 async def test_cache_and_deliveries_accept_the_arguments_of_every_release():

@@ -1,18 +1,17 @@
-"""`init --refresh` on a project that a released `init` created."""
+"""`init --refresh` and `topology` on a project that a released `init` created."""
 
 from pathlib import Path
 
 from tests.cli.conftest import cli  # noqa: F401
-from tests.cli.test_predeploy import append
 from tests.infra.tree import INFRA
 
-from .recorded import files_of, write_files
+from .recorded import files_under, write_files
 
 
 def test_a_released_project_is_refreshed_without_losing_an_edit(cli):  # noqa: F811
-    released = {name.removeprefix("init/"): text for name, text in files_of("cd1b625").items() if "init/" in name}
+    released = files_under("cd1b625", "init/")
+    released["infra/hooks/azd.py"] += "# ours\n"
     write_files(Path(), released | {"infra/main.bicep": "// ours, with topology.json\n"})
-    append("infra/hooks/azd.py", "# ours\n")
     assert "newer templates" in str(cli("init")[1]["manual_steps"])
     steps = cli("init", "--refresh")[1]["manual_steps"]
     assert Path("infra/hooks/local_settings.py").read_text() == (INFRA / "hooks/local_settings.py").read_text()
@@ -22,3 +21,16 @@ def test_a_released_project_is_refreshed_without_losing_an_edit(cli):  # noqa: F
         assert Path(f"infra/{name}.new").read_text() == (INFRA / name).read_text()
         Path(f"infra/{name}.new").unlink()
     assert cli("init", "--refresh")[1]["written"] == []
+
+
+def test_the_keys_in_a_released_topology_file_tell_an_unchanged_app_from_a_changed_one(cli):  # noqa: F811
+    released = files_under("59d0c65", "init/")
+    write_files(Path(), released)
+    exit_code, report = cli("topology", "--check")
+    assert (exit_code, report["changes"], report["key_changes"]) == (0, [], [])
+
+    changed = released["function_app.py"].replace("partition=", 'identity="customer_id", partition=')
+    Path("function_app.py").write_text(changed)
+    exit_code, report = cli("topology", "--check")
+    assert exit_code == 1
+    assert "message id" in str(report["key_changes"])

@@ -1,7 +1,8 @@
 """Tests that data stored by earlier releases is still readable, and that their markers still stop duplicates."""
 
 import asyncio
-import shutil
+import hashlib
+import json
 import sys
 from contextlib import aclosing
 from dataclasses import replace
@@ -10,30 +11,33 @@ from datetime import timedelta
 import pytest
 
 import shared.idempotency as lib
-from shared.app import Runtime
-from shared.operations.audit import find_actions, find_original
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.app import Adapters, Runtime
 from shared.parking.reading import ParkedRows
 from shared.parking.storage_account import KeyedAccount, connect
 from shared.parking.table import TableParkingLot
 from shared.relay.blocks import in_turn
+from tests.cli.conftest import cli  # noqa: F401
 from tests.compat import decorated
+from tests.compat.once_app import OnceApp, Output, Receipt
 from tests.compat.program import (
+    EVENT_PARTS,
     LARGE_VERSION,
     ORIGINAL,
     PARKED,
-    REPLAY,
     REQUEST_PARTS,
     SAMPLE,
+    UNICODE_MESSAGE,
     URLS,
+    Clock,
+    StoppedClock,
     deliver,
+    fail_for_six_minutes,
     messages,
     reinterpreted,
     word,
 )
 from tests.compat.record import run
-from tests.compat.recorded import ROOT
+from tests.compat.recorded import ROOT, write_files
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 DUPLICATE = {("Duplicate", "recorded")}
@@ -44,18 +48,43 @@ class AfterTheLease(lib.SystemClock):
         return super().now() + timedelta(days=3650)  # by then, every lock in the recorded data has expired
 
 
-@pytest.fixture(params=["first", "second", "third"])
+async def parked_by(release, consumer):
+    rows = release.program.app.desk.parked()
+    return [await rows.opened(kept) async for kept in rows.all() if kept.consumer == consumer]
+
+
+@pytest.fixture(params=["first", "second", "third", "fourth"])
 def either(request):
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture(params=["second", "third"])
+@pytest.fixture(params=["second", "third", "fourth"])
 def later(request):
     """Run the test with the stored data of each earlier release except the first.
 
     The first release did not support external calls (`Effect`), the outbox, sessions, HTTP or operator commands.
     """
     return request.getfixturevalue(request.param)
+
+
+@pytest.fixture(params=["third", "fourth"])
+def recent(request):
+    """Run the test with the stored data of each release that has decorators."""
+    return request.getfixturevalue(request.param)
+
+
+@pytest.fixture
+def command(cli, monkeypatch):  # noqa: F811
+    """Provide a function that runs a command on a release's data, and returns its JSON output."""
+
+    async def run_command(release, *arguments):
+        for name, value in release.settings.items():
+            monkeypatch.setenv(name, value)
+        exit_code, output = await asyncio.to_thread(cli, *arguments)
+        assert exit_code == 0, output
+        return output
+
+    return run_command
 
 
 @pytest.mark.parametrize("kind", ["inbox", "entity"])
@@ -94,7 +123,9 @@ async def test_the_sample_detects_duplicates_of_messages_processed_by_a_release(
 async def test_parked_events_are_read_in_full_and_are_not_parked_twice(either):
     clients = connect(KeyedAccount(either.settings["AzureWebJobsStorage"]))
     rows, lot = ParkedRows(clients), TableParkingLot(lambda: clients)
-    opened = {kept.message_id: await rows.opened(kept) async for kept in rows.all() if kept.consumer != "webhook"}
+    opened = {
+        kept.message_id: await rows.opened(kept) async for kept in rows.all() if kept.consumer == "record_movement"
+    }
     assert opened == {id: replace(event.delivery, attempt=2) for id, event in PARKED.items()}
     assert not any([await lot.park(event) for event in PARKED.values()])
     await clients.close()
@@ -148,9 +179,9 @@ async def test_a_blocked_session_stays_blocked_until_its_message_is_resubmitted(
     assert list(map(word, outcomes)) == ["Blocked", "Processed", "Processed"]
 
 
-async def test_audit_rows_are_read(later):
-    (row,) = await find_actions(Services(later.program.app, Target("old", later.settings)))
-    assert (row.who, row.action, row.message_id, row.why) == (
+async def test_audit_rows_are_read(later, command):
+    (row,) = (await command(later, "audit", "list", "x:1"))["actions"]
+    assert (row["who"], row["action"], row["message_id"], row["why"]) == (
         "operator",
         "Resubmitted",
         "1/placed",
@@ -158,16 +189,30 @@ async def test_audit_rows_are_read(later):
     )
 
 
-async def test_a_replay_continues_from_its_journal(later, tmp_path):
-    for name in ("orders.jsonl", "replay.journal"):
-        await asyncio.to_thread(shutil.copy, later.folder / name, tmp_path)
-    report = await run(sys.executable, "-c", REPLAY, cwd=tmp_path, PYTHONPATH=str(ROOT), **later.settings)
+def journal_digest(target, order):
+    """Return the digest that a journal of version 2 has for a batch with this one order."""
+    body = json.dumps(order["body"]).encode()
+    ids = ("orders", order["messageId"], None, None, None)
+    metadata = (0, ids, (None, None, (), len(body)), {}, {})
+    return hashlib.sha256(f"{target!a}+{metadata!a}".encode() + body).hexdigest()
+
+
+async def test_a_replay_continues_from_its_journal(later, command, tmp_path):
+    orders = (later.folder / "orders.jsonl").read_text()
+    journal = (later.folder / "replay.journal").read_text()
+    # A digest includes the target's name, which was "target" in the recording and now contains this run's ports.
+    target = (await command(later, "audit", "list"))["target"]
+    journal = journal.replace(journal_digest("target", json.loads(orders)), journal_digest(target, json.loads(orders)))
+    write_files(tmp_path, {"orders.jsonl": orders, "replay.journal": journal})
+    replay = ("-m", "ops.replay", "place_order", "orders.jsonl", "--journal", "replay.journal")
+    report = await run(sys.executable, *replay, cwd=tmp_path, PYTHONPATH=str(ROOT), **later.settings)
     assert b'"processed": 1' in report
 
 
 @pytest.mark.parametrize("name", decorated.SOURCES)
-async def test_consumers_with_default_names_find_markers_under_numeric_and_hierarchical_keys_and_in_tables(third, name):
-    async with aclosing(Runtime(decorated.app, third.settings)) as runtime:
+async def test_default_names_find_markers_under_numeric_and_hierarchical_keys_and_in_tables(recent, name):
+    before_expiry = Adapters(clock=Clock())  # A marker in a table expires at a fixed time.
+    async with aclosing(Runtime(decorated.app, recent.settings, before_expiry)) as runtime:
         await runtime.purge()
         copy = await decorated.send(runtime, name, "old")
         assert (word(copy), copy.result) == ("Duplicate", 1)
@@ -176,14 +221,14 @@ async def test_consumers_with_default_names_find_markers_under_numeric_and_hiera
         assert await decorated.send(runtime, name, "new") == lib.Processed(2)
 
 
-async def test_a_tombstone_keeps_a_deleted_entity_from_being_created_again(third):
-    copy = await deliver(third.program.creating(), "old")
+async def test_a_tombstone_keeps_a_deleted_entity_from_being_created_again(recent):
+    copy = await deliver(recent.program.creating(), "old")
     assert (word(copy), copy.result) == ("Duplicate", "recorded")
-    assert await lib.UnitOfWork(third.program.store, "create").get("entity") is None
+    assert await lib.UnitOfWork(recent.program.store, "create").get("entity") is None
 
 
-async def test_a_claim_keeps_its_keyed_and_refused_steps(third):
-    consumer = replace(third.program.paying_each({}), clock=AfterTheLease())
+async def test_a_claim_keeps_its_keyed_and_refused_steps(recent):
+    consumer = replace(recent.program.paying_each({}), clock=AfterTheLease())
     (claim,) = [each async for each in lib.open_claims(consumer) if each.marker.message_id == "keyed"]
     assert [(step.item, step.state, step.result) for step in claim.steps] == [
         ("a", "done", "paid"),
@@ -193,33 +238,145 @@ async def test_a_claim_keeps_its_keyed_and_refused_steps(third):
 
 
 @pytest.mark.parametrize(("kind", "name"), [("versioned", "large-version"), ("latest", "large-latest")])
-async def test_large_versions_keep_every_digit(third, kind, name):
-    consumers = [getattr(third.program, kind)(LARGE_VERSION + step, name) for step in (0, 1)]
+async def test_large_versions_keep_every_digit(recent, kind, name):
+    consumers = [getattr(recent.program, kind)(LARGE_VERSION + step, name) for step in (0, 1)]
     assert [word(await deliver(each, f"v{n}")) for n, each in enumerate(consumers)] == ["Stale", "Processed"]
 
 
-async def test_a_session_stays_blocked_by_a_message_without_an_id(third):
-    session = third.program.ordered(name="line-without-id")
+async def test_a_session_stays_blocked_by_a_message_without_an_id(recent):
+    session = recent.program.ordered(name="line-without-id")
     assert word(await deliver(session, "next")) == "Blocked"
     assert word(await deliver(session, "fixed", properties={"replacesMessageId": ""})) == "Processed"
 
 
-async def test_an_outbox_message_keeps_its_options_and_still_blocks_later_messages_with_its_key(third):
-    (entry,) = await third.program.unsent("outbox-options")
+async def test_an_outbox_message_keeps_its_options_and_still_blocks_later_messages_with_its_key(recent):
+    (entry,) = await recent.program.unsent("outbox-options")
     message = entry.message
     assert (message.message_id, message.reply_to, message.time_to_live) == ("own-id", "replies", timedelta(hours=1))
-    await deliver(third.program.publishing_with_options(), "new")
-    behind = [each for each in await third.program.unsent("outbox-options") if each.id != entry.id]
+    await deliver(recent.program.publishing_with_options(), "new")
+    behind = [each for each in await recent.program.unsent("outbox-options") if each.id != entry.id]
     assert len(behind) == 1
-    assert await in_turn(third.program.store, behind, lift=False) == []
+    assert await in_turn(recent.program.store, behind, lift=False) == []
 
 
-async def test_a_parked_request_keeps_its_headers_and_query(third):
-    rows = third.program.app.desk.parked()
-    (opened,) = [await rows.opened(kept) async for kept in rows.all() if kept.consumer == "webhook"]
+async def test_a_parked_request_keeps_its_headers_and_query(recent):
+    (opened,) = await parked_by(recent, "webhook")
     assert opened == replace(PARKED["small"].delivery, attempt=2, **REQUEST_PARTS)
 
 
-async def test_an_audit_row_keeps_its_outcome_and_the_original_message(third):
-    action, original = await find_original(Services(third.program.app, Target("old", third.settings)), "x:1")
-    assert (action.outcome, action.parameters, original) == ("succeeded", {"newId": False}, ORIGINAL)
+async def test_an_audit_row_keeps_its_outcome_and_the_original_message(recent, command, tmp_path):
+    shown = await command(recent, "audit", "show", "x:1", "--save-body", "body")
+    assert (shown["action"]["outcome"], shown["action"]["parameters"]) == ("succeeded", {"newId": False})
+    assert shown["original"] | {"body": (tmp_path / "body").read_bytes()} == ORIGINAL
+
+
+async def test_the_audit_rows_of_send_and_replay_are_read(fourth, command):
+    actions = (await command(fourth, "audit", "list"))["actions"]
+    recorded = [(each["action"], each["subject"], each["outcome"], each["parameters"]) for each in actions]
+    assert recorded[:2] == [
+        ("Replayed", "place_order", "succeeded", {"places": ["orders.jsonl"], "files": 1}),
+        ("Sent", "orders", "succeeded", {"times": 2}),
+    ]
+
+
+async def test_every_field_of_a_marker_is_read(fourth):
+    records = map(json.loads, (fourth.folder / "stored.jsonl").read_text().splitlines())
+    markers = [content["marker"] for service, _, content in records if service == "cosmos" and "marker" in content]
+    of_the_entity = {"earlier", "retentionSeconds", "tombstone"}
+    assert markers
+    for stored in markers:
+        read = lib.Marker.from_json(stored).to_json()
+        assert {name for name in stored if read.get(name) != stored[name]} <= of_the_entity
+
+
+async def test_a_marker_tells_a_copy_from_a_message_with_another_subject(fourth):
+    consumer = fourth.program.consumer("subjects")
+    outcomes = [await deliver(consumer, "old", subject=subject) for subject in ("Paid", "Cancelled")]
+    assert list(map(word, outcomes)) == ["Duplicate", "FingerprintMismatch"]
+
+
+async def test_a_marker_tells_a_copy_from_a_message_of_another_type(fourth, once):
+    outcomes = [await once.send_typed(fourth.settings, message_type) for message_type in ("Paid", "Cancelled")]
+    assert list(map(word, outcomes)) == ["Duplicate", "FingerprintMismatch"]
+
+
+@pytest.mark.parametrize("id", ["first", "second"])
+async def test_an_entity_whose_id_was_reused_recognises_both_messages(fourth, id):
+    copy = await deliver(fourth.program.reusing_an_id(), id)
+    assert (word(copy), copy.result) == ("Duplicate", "recorded")
+
+
+async def test_keyless_events_with_one_sequence_number_are_told_apart_by_their_time(fourth):
+    outcomes = [await fourth.program.keyless_event(minutes) for minutes in (0, 1, 2)]
+    assert list(map(word, outcomes)) == ["Duplicate", "Duplicate", "Processed"]
+
+
+async def test_a_claim_repeats_only_its_unfinished_step_and_notices_a_changed_request(fourth):
+    calls = []
+
+    async def call(effect, _key):
+        calls.append(effect)
+        return "new"
+
+    clock = StoppedClock(hours=1)
+    resumed = await deliver(fourth.program.ordering(call, clock), "resumed")
+    changed = await deliver(fourth.program.ordering(call, clock, cents=6), "changed")
+    assert (resumed, word(changed)) == (lib.Processed(["recorded", "recorded", "new"]), "Unaccounted")
+    assert calls == ["ship"]
+
+
+async def test_a_failure_record_keeps_the_time_of_the_first_failure(fourth):
+    consumer = fourth.program.failing(Clock(hours=2))
+    with pytest.raises(RuntimeError):
+        await fail_for_six_minutes(consumer, "new")
+    assert word(await fail_for_six_minutes(consumer, "old")) == "Failed"
+
+
+async def test_attempt_records_reject_a_message_that_has_killed_three_workers(fourth):
+    outcomes = [await deliver(fourth.program.counting_crashes(), id, attempt=5) for id in ("fatal", "harmless")]
+    assert list(map(word, outcomes)) == ["Failed", "Processed"]
+
+
+async def test_an_outbox_message_keeps_text_that_is_not_ascii(fourth):
+    (entry,) = await fourth.program.unsent("outbox-unicode")
+    message = entry.message
+    assert (message.body, message.subject) == (UNICODE_MESSAGE["body"], UNICODE_MESSAGE["subject"])
+    assert UNICODE_MESSAGE["properties"].items() <= message.properties.items()
+    assert word(await deliver(fourth.program.publishing_unicode(), "old")) == "Duplicate"
+
+
+async def test_a_parked_event_keeps_its_attributes_and_the_time_of_its_position(fourth):
+    (opened,) = await parked_by(fourth, "keyless")
+    assert opened == replace(PARKED["small"].delivery, attempt=2)
+    assert {name: getattr(opened, name) for name in EVENT_PARTS} == EVENT_PARTS
+
+
+@pytest.fixture
+def once(fourth, monkeypatch):
+    monkeypatch.setenv("AzureWebJobsStorage", fourth.settings["AzureWebJobsStorage"])
+    return OnceApp("processed again")
+
+
+async def test_a_finished_once_key_gives_a_copy_the_recorded_result_and_outputs(once):
+    assert await once.results() == {
+        "text": "recorded",
+        "model": Receipt(text="recorded"),
+        "output": b"\xffrecorded",
+        "response": (201, "orders/1", b"recorded"),
+    }
+
+
+async def test_a_finished_once_key_keeps_its_fingerprint(fourth, once):
+    assert await once.invoice({"id": "finished", "cents": 6}, Output()) is None
+    assert [each.message_id for each in await parked_by(fourth, "invoice")] == ["finished"]
+
+
+async def test_the_once_key_of_a_crashed_call_runs_again_only_if_it_may_be_repeated(once):
+    assert await once.mail({"id": "crashed"}) == "processed again"
+    assert await once.pay({"id": "crashed"}) is None
+
+
+async def test_a_stopped_once_key_stays_stopped_and_keeps_its_parked_message(fourth, once):
+    (parked,) = [each for each in await parked_by(fourth, "pay") if each.message_id == "stopped"]
+    assert (parked.body, list(parked.properties)) == (b'{"id": "stopped"}', ["idempotency.key"])
+    assert await once.pay({"id": "stopped"}) is None

@@ -7,20 +7,25 @@ import subprocess
 import sys
 from contextlib import aclosing, suppress
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
 
 from program import (
+    EVENT_PARTS,
     LARGE_VERSION,
     ORIGINAL,
     PARKED,
-    REPLAY,
     REQUEST_PARTS,
     SAMPLE,
+    START,
     URLS,
+    Clock,
     Program,
+    StoppedClock,
     deliver,
+    fail_for_six_minutes,
     messages,
     reinterpreted,
     word,
@@ -30,6 +35,25 @@ import shared.idempotency as lib
 from shared import wiring
 from shared.parking.storage_account import KeyedAccount, connect
 from shared.parking.table import TableParkingLot
+
+SINCE_0_3 = hasattr(lib, "Ignored")
+REPLAY = """
+import runpy, sys
+from contextlib import suppress
+with suppress(ImportError):  # A journal is tied to its target's name, which contains ports that vary per run.
+    from shared.operations.target import Target
+    Target.__str__ = lambda _: "target"
+sys.argv[1:1] = "place_order", "orders.jsonl", "--journal", "replay.journal"
+runpy.run_module("ops.replay", run_name="__main__", alter_sys=True)
+"""
+CRASH = """
+import asyncio, os
+from program import Program, deliver
+from shared import wiring
+async def crash(*_):
+    os._exit(9)
+asyncio.run(deliver(Program(wiring.App(os.environ), None).counting_crashes(crash), "fatal", attempt=2))
+"""
 
 
 async def write(folder):
@@ -58,6 +82,13 @@ async def write(folder):
         await write_decorated(app)
         event = replace(PARKED["small"], consumer="webhook", discriminator="d")
         assert await lot.park(replace(event, delivery=replace(event.delivery, **REQUEST_PARTS)))
+    if SINCE_0_3:
+        await write_added_fields(program)
+        await write_failures(program)
+        await write_once_app()
+        await write_sent_audit_row(app)
+        event = replace(PARKED["small"], consumer="keyless")
+        assert await lot.park(replace(event, delivery=replace(event.delivery, **EVENT_PARTS)))
     await lot.close()
     await app.close()
 
@@ -117,15 +148,11 @@ async def write_audit_original(app):
 async def write_later_documents(program):
     from shared.relay.blocks import blocking
 
-    async def delete(_, work):
-        await work.get("entity")
-        work.delete("entity")
-
     assert word(await deliver(program.paying_each({"a": pay, "b": refuse}), "keyed")) == "Unaccounted"
     assert word(await deliver(program.ordered(name="line-without-id"), None)) == "NoStableKey"
     for consumer in (
         program.creating(),
-        program.consumer("delete", delete, partition=lambda _: "create"),
+        program.deleting("create"),
         program.versioned(LARGE_VERSION, "large-version"),
         program.latest(LARGE_VERSION, "large-latest"),
         program.publishing_with_options(),
@@ -147,10 +174,66 @@ async def write_decorated(app):
         await runtime.purge()
 
 
+async def write_added_fields(program):
+    async def lose_shipment_response(effect, _key):
+        if effect == "ship":
+            raise lib.TransientFailure("The response was lost.")
+        return "recorded"
+
+    outcomes = [
+        await deliver(program.consumer("subjects"), "old", subject="Paid"),
+        await deliver(program.reusing_an_id(), "first"),
+        await deliver(program.deleting("reused"), "old"),
+        await deliver(program.reusing_an_id(), "second"),
+        await program.keyless_event(minutes=0),
+        await program.keyless_event(minutes=1),
+        await deliver(program.publishing_unicode(), "old"),
+    ]
+    assert set(map(word, outcomes)) == {"Processed"}
+    for id in ("resumed", "changed"):
+        with suppress(lib.TransientFailure):
+            await deliver(program.ordering(lose_shipment_response, StoppedClock()), id)
+
+
+async def write_failures(program):
+    with suppress(RuntimeError):
+        await fail_for_six_minutes(program.failing(Clock()), "old")
+    settings = os.environ | {"PYTHONPATH": os.pathsep.join([str(Path.cwd()), str(Path(__file__).parent)])}
+    for _ in range(3):
+        worker = await asyncio.create_subprocess_exec(sys.executable, "-c", CRASH, env=settings)
+        assert await worker.wait() == 9
+
+
+async def write_once_app():
+    from once_app import OnceApp
+
+    once = OnceApp("recorded")
+    assert await once.send_typed(os.environ, "Paid") == lib.Processed(None)
+    with patch.object(lib.SystemClock, "now", return_value=START):
+        await once.results()
+        once.crashes = True
+        for function, id in ((once.mail, "crashed"), (once.pay, "crashed"), (once.pay, "stopped")):
+            with suppress(asyncio.CancelledError):
+                await function({"id": id})
+    with patch.object(lib.SystemClock, "now", return_value=START + timedelta(hours=1)):
+        assert await once.pay({"id": "stopped"}) is None
+
+
+async def write_sent_audit_row(app):
+    from shared.operations.audit import Audit, Subject
+    from shared.operations.services import Services
+    from shared.operations.target import Target
+
+    audit = Audit(Services(app, Target("release", os.environ)), "operator", "a test message")
+    async with audit.recording("Sent", [Subject("orders", "3/placed")], {"times": 2}):
+        pass
+
+
 def write_journal(folder):
     order = SAMPLE["place_order"][1] | {"orderId": "2"}
     (folder / "orders.jsonl").write_text(json.dumps({"messageId": "2/placed", "body": order}) + "\n")
-    subprocess.run([sys.executable, "-c", REPLAY], cwd=folder, check=True)  # noqa: S603
+    reason = ["--why", "a backfill"] if SINCE_0_3 else []
+    subprocess.run([sys.executable, "-c", REPLAY, *reason], cwd=folder, check=True)  # noqa: S603
 
 
 if __name__ == "__main__":

@@ -1,0 +1,88 @@
+"""A test app with the decorators that are new in version 0.3.0: `once`, and a consumer with `subject_from=`.
+
+It must import nothing from the tests, because it is also run with that release's code to record the test data.
+"""
+
+import asyncio
+from contextlib import aclosing
+from datetime import timedelta
+from operator import itemgetter
+
+import azure.functions as func
+from pydantic import BaseModel
+
+import shared.idempotency as lib
+from shared.app import IdempotentApp, Runtime
+
+RETENTION = timedelta(days=20_000)
+"""A table row expires at a fixed time, and the recorded keys must outlive this test."""
+
+
+class Receipt(BaseModel):
+    text: str
+
+
+class Output(func.Out):
+    value = None
+
+    def get(self):
+        return self.value
+
+    def set(self, value):
+        self.value = value
+
+
+class OnceApp:
+    """Its functions return `result`, which tells a recorded result from a new one. They read `AzureWebJobsStorage`."""
+
+    def __init__(self, result):
+        self.crashes = False
+        self.app = app = IdempotentApp(database="retail")
+        by_id = {"identity": itemgetter("id"), "retention": RETENTION}
+
+        async def work(message):
+            if self.crashes:
+                raise asyncio.CancelledError
+            return result
+
+        @app.once("invoice", fingerprint=itemgetter("cents"), **by_id)
+        async def invoice(message, copy: func.Out[bytes]) -> Receipt:
+            copy.set(b"\xff" + result.encode())
+            return Receipt(text=result)
+
+        @app.once("respond", identity=lambda request: request.params["id"], retention=RETENTION)
+        async def respond(request: func.HttpRequest) -> func.HttpResponse:
+            return func.HttpResponse(result, status_code=201, headers={"Location": "orders/1"})
+
+        orders = app.container("orders", partition_key="/orderId")
+
+        @app.on_queue(
+            "typed", container=orders, partition="id", subject="Paid", subject_from=lib.ApplicationProperty("type")
+        )
+        async def paid(message: dict, work: lib.UnitOfWork) -> None: ...
+
+        @app.on_queue("typed", container=orders, partition="id", subject="Cancelled")
+        async def cancelled(message: dict, work: lib.UnitOfWork) -> None: ...
+
+        self.invoice, self.respond = invoice, respond
+        self.mail = app.once("mail", **by_id)(work)
+        self.pay = app.once("pay", in_doubt="stop", **by_id)(work)
+
+    async def results(self):
+        """Call each function with the same message as always, and return what its caller gets."""
+        copy = Output()
+        receipt = await self.invoice({"id": "finished", "cents": 5}, copy)
+        response = await self.respond(func.HttpRequest("POST", "/", params={"id": "finished"}, body=b""))
+        return {
+            "text": await self.mail({"id": "finished"}),
+            "model": receipt,
+            "output": copy.get(),
+            "response": (response.status_code, response.headers["Location"], response.get_body()),
+        }
+
+    async def send_typed(self, settings, message_type):
+        delivery = lib.Delivery(
+            source="typed", message_id="old", body=b'{"id": "typed"}', properties={"type": message_type}
+        )
+        async with aclosing(Runtime(self.app, settings)) as runtime:
+            return await runtime.consumers["typed"].consumer.consume(delivery, patience=0)

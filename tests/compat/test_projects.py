@@ -1,0 +1,24 @@
+"""Tests that the project from each release's `init` works unchanged with the current library."""
+
+import sys
+
+import pytest
+
+from tests.compat.record import run
+from tests.compat.recorded import RELEASES, ROOT, files_under, write_files
+
+WITH_INIT = [release for release in RELEASES if files_under(release, "init/")]
+SETTINGS = {"PYTHONPATH": f"{ROOT}:infra/hooks", "PIP_NO_INDEX": "1"}
+
+
+@pytest.mark.parametrize("release", WITH_INIT)
+async def test_a_project_passes_its_own_tests(release, tmp_path):
+    write_files(tmp_path, files_under(release, "init/"))
+    assert b"2 passed" in await run(sys.executable, "-m", "pytest", cwd=tmp_path, **SETTINGS)
+
+
+@pytest.mark.parametrize("release", WITH_INIT)
+async def test_a_project_passes_the_topology_check_of_its_provisioning_hook(release, tmp_path):
+    write_files(tmp_path, files_under(release, "init/"))
+    hook = "import preprovision; preprovision.check_topology()"
+    assert b"up to date" in await run(sys.executable, "-c", hook, cwd=tmp_path, **SETTINGS)
