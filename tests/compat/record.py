@@ -1,8 +1,7 @@
-"""Runs earlier releases of this library and saves their output in releases/, as fixtures for compatibility tests.
+"""Runs a release of this library and saves its output, as fixtures for the compatibility tests.
 
-Run `python -m tests.compat.record [COMMIT...]`. Recording needs the git history, but the tests do not.
-Never edit a fixture by hand.
-To record a new release, add it to `RELEASES`.
+Add the release's commit to the end of `RELEASES`, and run `python -m tests.compat.record`. Recording needs the git
+history, but the tests do not. Never edit a file in releases/ by hand.
 """
 
 import asyncio
@@ -15,7 +14,8 @@ import tempfile
 from pathlib import Path
 
 from tests.compat import services
-from tests.compat.recorded import HERE, RELEASES, ROOT, folder_of
+from tests.compat.recorded import HERE, RELEASES, ROOT, SNAPSHOT, folder_of
+from tests.compat.test_surface import incompatibilities
 
 _EDITED_BY_USERS = (
     *("function_app.py", "topology.json"),
@@ -55,6 +55,13 @@ async def new_project(tree):
     return {str(path.relative_to(tree)): path.read_text() for path in files}
 
 
+def extend_snapshot(released):
+    """Replace the snapshot with a release's API, provided that it still has everything that was pinned."""
+    problems = incompatibilities(json.loads(SNAPSHOT.read_text()), released)
+    assert not problems, problems
+    SNAPSHOT.write_text(json.dumps(released, indent=1, sort_keys=True) + "\n")
+
+
 async def record(release, tree):
     await run("git", "archive", "--output", tree / "release.tar", release, cwd=ROOT)
     shutil.unpack_archive(tree / "release.tar", tree, filter="data")
@@ -63,13 +70,12 @@ async def record(release, tree):
     folder.mkdir()
     files = dict(sources(tree)) | await new_project(tree)
     (folder / "files.json").write_text(json.dumps(files, indent=1) + "\n")
-    (folder / "surface.json").write_bytes(await run(sys.executable, HERE / "surface.py", cwd=tree))
-    async with services.running(files.get("topology.json") or files["shared/topology.json"], tree) as settings:
+    extend_snapshot(json.loads(await run(sys.executable, HERE / "surface.py", SNAPSHOT, "--add-new", cwd=tree)))
+    async with services.running(files["topology.json"], tree) as settings:
         await run(sys.executable, HERE / "write.py", folder, cwd=tree, **settings)
         (folder / "stored.jsonl").write_text(await services.dump(settings))
 
 
 if __name__ == "__main__":
-    for commit in sys.argv[1:] or RELEASES:
-        with tempfile.TemporaryDirectory() as scratch:
-            asyncio.run(record(commit, Path(scratch).resolve()))
+    with tempfile.TemporaryDirectory() as scratch:
+        asyncio.run(record(RELEASES[-1], Path(scratch).resolve()))

@@ -1,4 +1,4 @@
-"""Reads the fixtures in releases/, which hold each release's stored data, public API and documented examples."""
+"""Reads the fixtures in releases/, which hold each release's stored data and programs."""
 
 import json
 from functools import cache
@@ -7,6 +7,8 @@ from pathlib import Path
 RELEASES = ("ac9d40a", "69464a0", "cd1b625", "59d0c65")
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
+SNAPSHOT = HERE / "public.json"
+"""The public API of all releases together."""
 
 
 def folder_of(release):

@@ -1,6 +1,7 @@
-"""Prints the public API of the source tree in the working directory as JSON: names, flags, routes and parameters.
+"""Prints, as JSON, what the source tree in the working directory has for the names and commands of a snapshot.
 
-This script must import nothing from the tests, because it also runs in checkouts of earlier releases.
+Usage: `surface.py SNAPSHOT [--add-new]`. The flag adds the names that "What is public" in docs/reference/api.md defines
+by their module. This script must import nothing from the tests, because it also runs in the checkout of a release.
 """
 
 import argparse
@@ -11,10 +12,17 @@ import json
 import re
 import runpy
 import sys
+import textwrap
+from functools import cache
+from operator import attrgetter
 from pathlib import Path
 from unittest.mock import patch
 
 import click
+
+EXPORTING_PACKAGES = ("idempotency", "app", "testing", "telemetry")
+ADAPTER_PACKAGES = ("stores", "transports", "relay", "parking")
+FILES_OF_FORKS = ("consumers", "openapi", "resources", "settings", "wiring")
 
 
 def defined_names(path):
@@ -39,31 +47,67 @@ def module_of(path):
 
 
 def public_names():
-    for path in sorted(Path("shared").rglob("*.py")):
-        module = module_of(path)
-        for name in defined_names(path):
-            yield f"{module}:{name}"
-            value = getattr(importlib.import_module(module), name)
-            if inspect.isclass(value) and str(value.__module__).startswith("shared"):
-                members = {*vars(value), *inspect.get_annotations(value)} - {"model_config"}
-                yield from (f"{module}:{name}.{member}" for member in sorted(members) if not member.startswith("_"))
+    paths = [Path("shared", package, "__init__.py") for package in EXPORTING_PACKAGES]
+    paths += [path for package in ADAPTER_PACKAGES for path in sorted(Path("shared", package).rglob("*.py"))]
+    paths += [Path("shared", f"{name}.py") for name in FILES_OF_FORKS]
+    return [f"{module_of(path)}:{name}" for path in paths for name in defined_names(path)]
+
+
+def with_methods(names):
+    """Yield each name, and the methods of each class. A class with several names has them under the first."""
+    classes = set()
+    for name in names:
+        yield name
+        value = find(name)
+        if inspect.isclass(value) and value not in classes:
+            classes.add(value)
+            yield from (f"{name}.{member}" for member in members(value) if is_method(value, member))
+
+
+def find(qualified):
+    """Return the object that `module` or `module:name` refers to. Raises `ImportError` or `AttributeError`."""
+    module, _, path = qualified.partition(":")
+    value = importlib.import_module(module)
+    return attrgetter(path)(value) if path else value
+
+
+@cache
+def members(cls):
+    """Return the names without an underscore that a class defines, or inherits from another class of the library."""
+    names = set()
+    for base in cls.__mro__:
+        if base.__module__.startswith("shared."):
+            names.update(vars(base), inspect.get_annotations(base), instance_attributes(base))
+    return sorted(name for name in names - {"model_config"} if not name.startswith("_"))
+
+
+def instance_attributes(cls):
+    for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(cls)))):
+        match node:
+            case ast.Attribute(value=ast.Name(id="self"), ctx=ast.Store(), attr=name):
+                yield name
+
+
+def is_method(cls, name):
+    member = getattr(cls, name, None)
+    return inspect.isfunction(member) or inspect.ismethod(member)
 
 
 def describe(qualified):
-    """Return the signature of `module:name` in a short form.
+    """Return a name's signature, followed by a semicolon and its attributes if it has any. None if it is missing."""
+    try:
+        value = find(qualified)
+    except (ImportError, AttributeError):
+        return None
+    attributes = [name for name in members(value) if not is_method(value, name)] if inspect.isclass(value) else []
+    return f"{signature(value)}; {' '.join(attributes)}" if attributes else signature(value)
+
+
+def signature(value):
+    """Return a short form of the signature, or "" if there is none.
 
     For example, `async def f(a, b=1, *, c=2, **rest)` becomes `async (a b= * c= **)`.
-    Return "" if the object has no signature, and None if it does not exist.
     """
-    module, _, path = qualified.partition(":")
-    try:
-        value = importlib.import_module(module)
-    except ImportError:
-        return None
-    for name in path.split("."):
-        if not hasattr(value, name):
-            return "" if any(name in inspect.get_annotations(base) for base in getattr(value, "__mro__", ())) else None
-        value = getattr(value, name)
     try:
         parameters = inspect.signature(value).parameters.values()
     except (TypeError, ValueError):
@@ -141,12 +185,9 @@ def triggers():
 def template():
     """Yield the parameters and outputs of the Bicep template, and the azd variables that set its parameters."""
     text = Path("infra/main.bicep").read_text()
-    for kind, name, data_type, rest in re.findall(r"(?m)^(param|output) (\w+) (\S+)(.*)", text):
-        yield f"{kind} {name} {data_type}"
-        if kind == "param" and "=" not in rest:
-            yield f"required {name}"
+    yield from re.findall(r"(?m)^(?:param|output) \w+ \S+", text)
     variables = re.findall(r"\$\{(\w+)", Path("infra/main.parameters.json").read_text())
-    topology = json.loads(Path("topology.json").read_text()) if Path("topology.json").exists() else {}
+    topology = json.loads(Path("topology.json").read_text())
     variables += [each["variable"] for each in topology.get("deployment", {}).get("appSettings", {}).values()]
     yield from (f"variable {name}" for name in variables)
 
@@ -157,20 +198,17 @@ def surface(names, commands):
         "flags": [flag for command in commands for flag in flags(command)],
         "triggers": sorted(triggers()),
         "template": list(template()),
+        "required": re.findall(r"(?m)^param (\w+) [^=\n]*$", Path("infra/main.bicep").read_text()),
         "make": re.findall(r"(?m)^([a-z-]+):", Path("Makefile").read_text()),
     }
 
 
 if __name__ == "__main__":
-    if recorded := [json.loads(Path(file).read_text()) for file in sys.argv[1:]]:
-        names = [name for release in recorded for name in release["names"]]
-        commands = {flag.split()[0] for release in recorded for flag in release["flags"]}
-    else:
-        names = public_names()
-        mains = [
-            *Path().glob("ops/**/__main__.py"),
-            *Path().glob("local/*/__main__.py"),
-            *Path().glob("local/*/send.py"),
-        ]
-        commands = {module_of(path) for path in mains} - {"local.sdk_tests"}
-    json.dump(surface(names, sorted(commands)), sys.stdout, indent=1)
+    snapshot = json.loads(Path(sys.argv[1]).read_text())
+    names = list(snapshot["names"])
+    commands = {flag.split()[0] for flag in snapshot["flags"]}
+    if "--add-new" in sys.argv:
+        names = [*with_methods(public_names()), *names]
+        mains = [*Path().glob("local/*/__main__.py"), *Path().glob("local/*/send.py")]
+        commands |= {module_of(path) for path in mains} - {"local.sdk_tests"}
+    json.dump(surface(names, sorted(commands)), sys.stdout)

@@ -3,48 +3,19 @@
 import json
 import subprocess
 import sys
-from fnmatch import fnmatch
+from importlib import import_module
 
 import pytest
 
-from tests.compat.recorded import RELEASES, ROOT, folder_of
-
-INTERNAL = (
-    # These modules are not checked. Applications import from `shared.idempotency` instead, which is checked.
-    *(f"shared.idempotency.{name}" for name in ("flow.*", "attempts", "batch", "course", "intake", "patience")),
-    # Internal helpers of the outbox, telemetry, stores and transports. No public signature mentions them.
-    *(f"shared.relay.{name}" for name in ("amqp", "blocks", "connection", "marks", "partitions", "rounds", "sending")),
-    *(f"shared.telemetry.{name}" for name in ("bounded", "*_lines", "ends", "harmless", "producers", "underway")),
-    *(f"shared.stores.{name}" for name in ("items", "cosmos_errors", "cosmos_round_trips")),
-    *(f"shared.transports.{name}" for name in ("json_slices", "settlement_messages")),
-    "shared.idempotency._moved",
-    "shared.topology_limits",
-    "shared.relay.memory",
-)
-EXEMPT = (
-    # These methods and functions may change, because only the library's own modules called them.
-    *(f"*:IdempotentConsumer.{name}" for name in ("attempts", "recall", "remember", "settle")),
-    *("*.work.lines:with_missing", "*.work.lines:without_done"),
-    # Earlier releases gave these functions two different signatures. test_programs.py checks that both still work.
-    *("*:CompletedMarkers.recall", "*:CompletedMarkers.remember", "shared.transports.service_bus:deliveries"),
-)
-
-
-def recorded(release):
-    return json.loads((folder_of(release) / "surface.json").read_text())
-
-
-@pytest.fixture(scope="module")
-def today():
-    files = [folder_of(release) / "surface.json" for release in RELEASES]
-    command = [sys.executable, "-m", "tests.compat.surface", *files]
-    return json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)  # noqa: S603
+import shared
+from shared.compat.aliases import ALIASES
+from tests.compat.recorded import ROOT, SNAPSHOT
 
 
 def accepts_calls_of(old, new):
     """Return whether every call that is valid for the signature `old` is also valid for `new`."""
     if not old or not new:
-        return new is not None and not old
+        return not old
     before, after = (signature.partition("(")[2][:-1] for signature in (old, new))
     positional, now_positional = (text.partition("*")[0].replace("=", "").split() for text in (before, after))
     names, now_names = ({word.rstrip("=") for word in text.split()} - {"*", "**"} for text in (before, after))
@@ -53,35 +24,68 @@ def accepts_calls_of(old, new):
         old.startswith("async") == new.startswith("async")
         and now_positional[: len(positional)] == positional
         and (names <= now_names or "**" in after)
+        and ("**" in after or "**" not in before)
         and now_required <= required
     )
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_released_names_exist_with_compatible_signatures(release, today):
-    broken = [
-        f"{name} {old} -> {today['names'][name]}"
-        for name, old in recorded(release)["names"].items()
-        if not any(fnmatch(name.partition(":")[0], pattern) for pattern in INTERNAL)
-        and not any(fnmatch(name, pattern) for pattern in EXEMPT)
-        and not accepts_calls_of(old, today["names"][name])
+def is_compatible(old, new):
+    if new is None:
+        return False
+    old_signature, _, old_attributes = old.partition("; ")
+    new_signature, _, new_attributes = new.partition("; ")
+    return accepts_calls_of(old_signature, new_signature) and set(old_attributes.split()) <= set(new_attributes.split())
+
+
+def incompatibilities(pinned, found):
+    problems = [
+        f"{name}: {old} -> {found['names'][name]}"
+        for name, old in pinned["names"].items()
+        if not is_compatible(old, found["names"][name])
     ]
-    assert not broken, "Keep an alias, or give the new parameter a default:\n" + "\n".join(broken)
+    for kind in ("flags", "triggers", "template", "make"):
+        problems += [f"missing from {kind}: {entry}" for entry in pinned[kind] if entry not in found[kind]]
+    problems += [
+        f"new required template parameter: {name}" for name in found["required"] if name not in pinned["required"]
+    ]
+    return problems
 
 
-@pytest.mark.parametrize("kind", ["flags", "triggers", "template", "make"])
-@pytest.mark.parametrize("release", RELEASES)
-def test_released_flags_triggers_template_parameters_and_make_targets_still_exist(release, kind, today):
-    missing = [entry for entry in recorded(release)[kind] if entry not in today[kind]]
-    assert [entry for entry in missing if not entry.startswith("required ")] == []
+def test_the_public_api_of_every_release_still_exists():
+    command = [sys.executable, "-m", "tests.compat.surface", SNAPSHOT]
+    today = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)  # noqa: S603
+    problems = incompatibilities(json.loads(SNAPSHOT.read_text()), today)
+    assert not problems, "Keep the old name, or give the new parameter a default:\n" + "\n".join(problems)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_the_template_has_no_new_required_parameter(release, today):
-    assert {entry for entry in today["template"] if entry.startswith("required ")} <= set(recorded(release)["template"])
+def test_the_installed_package_exports_every_pinned_name_of_the_core():
+    pinned = json.loads(SNAPSHOT.read_text())["names"]
+    core = {name.partition(":")[2].partition(".")[0] for name in pinned if name.startswith("shared.idempotency:")}
+    assert core <= set(shared.__all__)
+    assert all(getattr(shared, name) is getattr(shared.idempotency, name) for name in core)
 
 
-@pytest.mark.parametrize("new", [None, "", "(b= a * c)", "(a b * c)", "(a b=)", "(a b= * c d)", "async (a b= * c)"])
-def test_a_breaking_signature_is_detected(new):
-    assert accepts_calls_of("(a b= * c)", "(a= b= x= * c y=)")
-    assert not accepts_calls_of("(a b= * c)", new)
+def test_every_old_import_path_can_be_imported():
+    assert all(import_module(f"shared.{path}") for path in ALIASES)
+
+
+@pytest.mark.parametrize(
+    "new",
+    [
+        None,
+        "; x",
+        "(a b= * c **)",
+        "(a b= * c); x",
+        "(b= a * c **); x",
+        "(a b * c **); x",
+        "(a b= * c d **); x",
+        "async (a b= * c **); x",
+    ],
+)
+def test_a_breaking_change_is_detected(new):
+    assert is_compatible("(a b= * c **); x", "(a= b= d= * c e= **); x y")
+    assert not is_compatible("(a b= * c **); x", new)
+
+
+def test_a_removed_parameter_is_detected():
+    assert not is_compatible("(a b= * c)", "(a b=)")
