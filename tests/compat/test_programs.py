@@ -1,11 +1,18 @@
-"""Tests that the examples from earlier releases' documentation run unchanged on the current code."""
+"""Tests that the examples from earlier releases' documentation run unchanged on the current code.
+
+The examples of 0.1 that edit a fork run in test_forks.py. Only `resolve_pickup.py` of 0.1.0 is left out, because it
+signs in to Azure with the operator's identity. The snapshot of the public API has the names that it uses.
+"""
 
 import inspect
 import json
-import sys
-from contextlib import asynccontextmanager
+import re
+from contextlib import asynccontextmanager, nullcontext
 from datetime import UTC, datetime, timedelta
-from types import ModuleType
+from importlib import import_module
+from operator import itemgetter
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import azure.functions as func
 import pytest
@@ -13,16 +20,22 @@ from shared.topology import Topology
 
 import shared.idempotency as lib
 from local.cosmos import Cosmos
+from shared.retail.orders import PlaceOrder
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
-from shared.transports import service_bus
+from shared.telemetry import Telemetry
+from shared.transports import http_resource, service_bus
 from tests.compat.program import INBOX, deliver, event, nothing, text, word
-from tests.compat.recorded import RELEASES, ROOT, blocks_of, files_of
-from tests.examples import service_bus_message
+from tests.compat.recorded import RELEASES, ROOT, blocks_of, files_of, files_under
+from tests.docs.pages import importable
+from tests.examples import ORDER_EVENTS, ORDER_ID, delivery, order_placed, service_bus_message
+
+CORE = {name: getattr(lib, name) for name in lib.__all__}
 
 
-def load(release, name):
-    module = {"__name__": "shared.retail.released", "__package__": "shared.retail"}
+def load(release, name, **context):
+    """Run a recorded file or example. `context` has the names that a fragment uses without defining them."""
+    module = {"__name__": "shared.retail.released", "__package__": "shared.retail", **context}
     exec(compile(files_of(release)[name], ROOT / name, "exec"), module)  # noqa: S102
     return module
 
@@ -139,32 +152,102 @@ async def test_released_timer_example_writes_its_report(wheel_app):
         assert await app["REPORTS"].read("daily", "last")
 
 
-PAGES = sorted({name.partition("#")[0] for name in files_of("cd1b625") if "#" in name})
+async def test_released_order_handler_stores_and_publishes_once():
+    module = load("69464a0", "README.md#0", PlaceOrder=PlaceOrder, json=json, **CORE)
+    store = MemoryStore("orderId")
+    consumer = lib.IdempotentConsumer(
+        name="place_order",
+        parse=PlaceOrder.from_delivery,
+        partition=lambda _: ORDER_ID,
+        handler=module["place_order"],
+        store=store,
+        placement=INBOX,
+        publishes=[ORDER_EVENTS],
+    )
+    assert [word(await consumer.consume(delivery())) for _ in range(2)] == ["Processed", "Duplicate"]
+    assert (await store.read(ORDER_ID, ORDER_ID)).body["type"] == "order"
+    assert len(await store.unsent(datetime.fromtimestamp(0, UTC), datetime(2100, 1, 1, tzinfo=UTC))) == 1
 
 
-@pytest.mark.parametrize("page", PAGES)
-async def test_the_examples_of_a_page_run_and_their_tests_pass(page, monkeypatch, request):
-    module = ModuleType("released_page")
-    monkeypatch.setitem(sys.modules, module.__name__, module)  # pydantic looks up the module to resolve annotations.
-    exec("\n".join(blocks_of("cd1b625", page)), vars(module))  # noqa: S102
-    for name, value in list(vars(module).items()):
-        if isinstance(value, func.FunctionApp):
-            assert all(function.get_trigger() for function in value.get_functions())
-        elif name.startswith("test_"):
-            result = value(*map(request.getfixturevalue, inspect.signature(value).parameters))
+async def test_released_effect_example_books_one_pickup():
+    courier = load("69464a0", "docs/effects.md#0", __package__="shared")
+    courier["ask"] = AsyncMock(return_value=(201, {"id": "p-7"}))
+    files = files_of("69464a0")
+    names = CORE | {
+        "courier": SimpleNamespace(**courier),
+        "OrderPlaced": courier["OrderPlaced"],
+        "order_of": lambda _: ORDER_ID,
+        "stores": {"orders": MemoryStore("orderId")},
+        "topology": Topology.from_json(json.loads(files["shared/topology.json"])),
+        "telemetry": Telemetry.of_process(),
+        "timedelta": timedelta,
+    }
+    consumer = eval(files["docs/effects.md#1"], names)  # noqa: S307
+    outcomes = [await consumer.consume(order_placed()) for _ in range(2)]
+    assert list(map(word, outcomes)) == ["Processed", "Duplicate"]
+    assert outcomes[1].result == {"orderId": ORDER_ID, "pickup": {"pickupId": "p-7"}}
+    courier["ask"].assert_awaited_once()
+
+
+async def test_released_put_example_accepts_a_repeated_request():
+    names = {"app": func.FunctionApp(), "func": func, "http_resource": http_resource, "store": MemoryStore("id")}
+    rules = {"is_name": str.isalnum, "show": itemgetter("name"), "read": lambda _, body: json.loads(body)}
+    module = load("69464a0", "docs/recipes.md#1", HttpResource=http_resource.HttpResource, **names, **rules)
+    request = func.HttpRequest("PUT", "/", route_params={"id": "c"}, body=b'{"name": "Ada"}')
+    assert [(await module["put_customer"](request)).status_code for _ in range(2)] == [201, 200]
+
+
+def modules_of(release, page):
+    """Return the source of each module that a reader of the page has, by name."""
+    named = files_under(release, f"{page}:")
+    modules = {name.removesuffix(".py"): source for name, source in named.items() if name.endswith(".py")}
+    return modules | {"function_app": "\n".join(blocks_of(release, page))}
+
+
+PAGES = [
+    (release, name.removesuffix("#0"))
+    for release in RELEASES[2:]  # The examples of 0.1 are fragments, which need the tests above.
+    for name in files_of(release)
+    if name.endswith(".md#0")
+]
+DOCUMENTED_TESTS = [
+    (release, page, module, name)
+    for release, page in PAGES
+    for module, source in modules_of(release, page).items()
+    for name in re.findall(r"(?m)^(?:async )?def (test_\w+)", source)
+]
+DOCUMENTED_FAILURES = {
+    ("59d0c65", "test_a_first_loan"): (KeyError, "books"),
+    ("59d0c65", "test_concurrent_withdrawals"): (AssertionError, "matches no serial order"),
+}
+"""The tests with which a page demonstrates a bug in its handler, and the errors that it shows for them."""
+
+
+@pytest.mark.parametrize(("release", "page"), PAGES)
+def test_a_released_page_runs_and_its_apps_can_be_indexed(release, page):
+    with importable(modules_of(release, page)):
+        for value in vars(import_module("function_app")).values():
+            if isinstance(value, func.FunctionApp):
+                assert all(function.get_trigger() for function in value.get_functions())
+
+
+@pytest.mark.parametrize(("release", "page", "module", "name"), DOCUMENTED_TESTS)
+async def test_a_released_test_ends_as_its_page_shows(release, page, module, name, request):
+    error, message = DOCUMENTED_FAILURES.get((release, name), (None, None))
+    with importable(modules_of(release, page)):
+        test = getattr(import_module(module), name)
+        with pytest.raises(error, match=message) if error else nullcontext():
+            result = test(*map(request.getfixturevalue, inspect.signature(test).parameters))
             if inspect.isawaitable(result):
                 await result
 
 
 async def test_cache_and_deliveries_accept_the_arguments_of_every_release():
-    from shared.idempotency.cache import CompletedMarkers
-    from shared.idempotency.placement import marker_in
-    from shared.idempotency.unit_of_work import MARKER_PREFIX
-
-    store, cache = MemoryStore("p"), CompletedMarkers(1, timedelta(days=1))
+    store, cache = MemoryStore("p"), lib.CompletedMarkers(1, timedelta(days=1))
     parts = {"parse": str, "partition": lambda _: "p", "handler": nothing, "store": store, "placement": INBOX}
     await deliver(lib.IdempotentConsumer(name="c", **parts), "m")
-    marker = marker_in(await store.read("p", MARKER_PREFIX + lib.DeduplicationKey.of("c", "q", "m").digest))
+    document = await store.read("p", "marker-" + lib.DeduplicationKey.of("c", "q", "m").digest)
+    marker = lib.Marker.from_json(document.body["marker"])
     now = datetime.now(UTC)
     cache.remember(marker)
     assert cache.recall(marker.key, now) == cache.recall(key=marker.key, now=now) == marker
