@@ -37,7 +37,7 @@ class _Registry(ConsumerApi):
     _closed_reason: str | None = None
     """The error message to raise if a consumer is declared too late, such as after start-up. None until then."""
     _parent: "_Registry | None" = None
-    _runner: BackgroundRunner | None = None
+    _runner: BackgroundRunner[Runtime] | None = None
 
     def _configure(
         self,

@@ -5,6 +5,7 @@ subpackage implements one concept of the manual.
 """
 
 from .clock import Clock, SystemClock
+from .config import Handler
 from .consumer import IdempotentConsumer
 from .documents.unit_of_work import UnitOfWork
 from .effects.declaration import CannotSay, Claims, Done, Effect, LookUp, NotPerformed, Perform
@@ -35,7 +36,6 @@ from .errors import (
     Unaccounted,
     Uncertain,
 )
-from .handler_run import Handler
 from .hooks import (
     ClaimLeft,
     DeliveryEnded,

@@ -12,7 +12,8 @@ from .markers.marker import ReadReason
 from .pending_message import PendingMessage
 from .recovery import Recovery
 from .store import Document, Store
-from .supervision.crashes import Crashed
+from .supervision.crashes import Crashed, Crashes
+from .threads.handler_threads import HandlerThreads
 from .turns import Turns
 
 
@@ -20,18 +21,27 @@ class Groups[M]:
     """Serves the messages of one partition in one try. `ends_at` is the deadline for their handlers."""
 
     def __init__(
-        self, config: ConsumerConfig[M], store: Store, turns: Turns, recovery: Recovery[M], ends_at: float
+        self,
+        config: ConsumerConfig[M],
+        store: Store,
+        turns: Turns,
+        crashes: Crashes | None,
+        threads: HandlerThreads | None,
+        recovery: Recovery[M],
+        ends_at: float,
     ) -> None:
         self._config = config
         self._store = store
         self._turns = turns
+        self._crashes = crashes
+        self._threads = threads
         self._recovery = recovery
         self._ends_at = ends_at
         self._just_committed: dict[str, Document] = {}
 
     async def run_and_commit(self, messages: Sequence[PendingMessage]) -> list[Unit]:
         """Run as many messages from the front as can share a commit, and return their units."""
-        first, crashes = messages[0], self._config.crashes
+        first, crashes = messages[0], self._crashes
         committer = Committer(self._config, self._store, first.identified.partition)
         if crashes and crashes.must_watch(first):
             try:
@@ -53,7 +63,7 @@ class Groups[M]:
 
     async def _run_handlers(self, messages: Sequence[PendingMessage], committer: Committer[M]) -> list[Unit]:
         """Run handlers in order. Each sees the writes before it."""
-        reads, crashes = self._reads(messages[0], committer), self._config.crashes
+        reads, crashes = self._reads(messages[0], committer), self._crashes
         units: dict[str, Unit] = {}
         for message in messages:
             key, marker_id = message.identified.key.digest, message.identified.marker_id
@@ -86,11 +96,11 @@ class Groups[M]:
         return reads
 
     async def _run_handler(self, message: PendingMessage, reads: Reads) -> Unit:
-        if not (crashes := self._config.crashes):
-            return await run_handler(message.config, message, reads, self._ends_at)
+        if not (crashes := self._crashes):
+            return await run_handler(message, reads, self._threads, self._ends_at)
         crashes.running.append(message)
         try:
-            unit = await run_handler(message.config, message, reads, self._ends_at)
+            unit = await run_handler(message, reads, self._threads, self._ends_at)
         finally:
             crashes.running.remove(message)
         if unit.failure:

@@ -9,11 +9,10 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar, cast
+from typing import Any, cast
 from uuid import uuid4
 
 from .clock import Clock
-from .config import ConsumerConfig
 from .conflicts import MarkerConflict
 from .effects.declaration import Claims, Done
 from .effects.lease import Lease, over_claim
@@ -34,7 +33,6 @@ SOURCE = "once"
 """The source in every key of a `once` function. Only the function's name and the identity tell keys apart."""
 NO_FINGERPRINT = Fingerprint(Form.RAW, "")
 """Stands for the content if the function declares no fingerprint. It matches every other fingerprint."""
-_RENEWALS_PER_LEASE = 3
 _LONG_WAIT = 5.0
 """The seconds after which a wait for another call is reported a second time, as a long one."""
 _logger = logging.getLogger("idempotency.once")
@@ -55,8 +53,6 @@ class Once:
     random: Callable[[], float]
     hook: Hook
     claims: Claims = Claims()  # noqa: RUF009 - it is immutable
-    effects: ClassVar[tuple[()]] = ()
-    """`Lease` reads this. The claim of a `once` function records no steps."""
 
     def place_of(self, key: str) -> tuple[str, str]:
         """Return the partition and id of the marker for a key's digest. Each key has a partition of its own."""
@@ -96,7 +92,8 @@ class Run:
 
         Raises `TransientFailure` if the store or another worker has kept the call waiting for too long.
         """
-        partition, marker_id = self._once.place_of(key.digest)
+        once = self._once
+        partition, marker_id = once.place_of(key.digest)
         self._message = message = IdentifiedMessage(
             delivery=self._delivery,
             key=key,
@@ -105,7 +102,9 @@ class Run:
             marker_id=marker_id,
             attempt_id=uuid4().hex,
         )
-        self._lease = Lease(cast(ConsumerConfig[Any], self._once), message)
+        self._lease = Lease(
+            message, store=once.store, placement=once.placement, clock=once.clock, duration=once.claims.lease
+        )
         self._conflict: CommitConflict | None = None
         try:
             duplicate = await self._reporting(self._retrying(lambda: self._claim(message)))
@@ -196,9 +195,8 @@ class Run:
         return True
 
     async def _renew(self) -> None:
-        pause = self._once.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
         while True:
-            await self._once.clock.sleep(pause)
+            await self._once.clock.sleep(self._lease.renewal_interval)
             with suppress(TransientFailure):  # The lease and the allowance for clock skew leave time for more tries.
                 if self._is_abandoned or not await self._wrote_claim():
                     return

@@ -11,7 +11,7 @@ from itertools import chain, product
 
 from ..app import Declared
 from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, InboxMarker, Marker, once
-from ..idempotency.consumer import message_id
+from ..idempotency.config import message_id
 from ..idempotency.documents.ids import is_reserved
 from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.markers.tombstones import is_tombstone

@@ -36,7 +36,7 @@ from ..idempotency import (
     TooLarge,
     TransientFailure,
 )
-from ..idempotency.consumer import message_id
+from ..idempotency.config import message_id
 from ..idempotency.identity.fingerprint import INLINE_BYTES
 from . import event_grid
 from .cloud_events import deliveries_in, with_attributes

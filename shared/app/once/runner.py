@@ -5,17 +5,28 @@ import atexit
 import threading
 from collections.abc import Coroutine
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
-if TYPE_CHECKING:
-    from ..runtime import Runtime
+from ...idempotency.once import Once
+from ...transports.parking import ParkedEvent
+from .declaration import OnceDeclaration
+
+
+class OnceRuntime(Protocol):
+    """The part of the app's `Runtime` that `once` functions use."""
+
+    def once(self, declaration: OnceDeclaration) -> Once: ...
+
+    async def park(self, event: ParkedEvent) -> None: ...
+
+    async def close(self) -> None: ...
 
 
 class Runner(Protocol):
     """Runs coroutines on the event loop that a `Runtime` belongs to."""
 
     @property
-    def runtime(self) -> "Runtime": ...
+    def runtime(self) -> OnceRuntime: ...
 
     async def run[R](self, call: Coroutine[Any, Any, R]) -> R: ...
 
@@ -28,13 +39,13 @@ RUNNER: ContextVar[Runner | None] = ContextVar("idempotent_consumers.once", defa
 """The test kit sets this to replace the app's own runner."""
 
 
-class BackgroundRunner:
+class BackgroundRunner[T: OnceRuntime]:
     """Uses an event loop in a thread of its own.
 
     Claims are then renewed even if the function is synchronous, or blocks the worker's event loop.
     """
 
-    def __init__(self, runtime: "Runtime") -> None:
+    def __init__(self, runtime: T) -> None:
         self.runtime = runtime
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="idempotency-once", daemon=True)

@@ -31,7 +31,14 @@ class Claiming[M]:
     def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage) -> None:
         self._config = config
         self._message = message
-        self._lease = Lease(config, message)
+        self._lease = Lease(
+            message,
+            store=config.store,
+            placement=config.placement,
+            clock=config.clock,
+            duration=config.claims.lease,
+            has_repeatable_effects=any(effect.repeatable for effect in config.effects),
+        )
         self._steps = Steps(config, message, self._lease)
         # This is the scope of the last run. It is reset when another worker's claim makes that run outdated.
         self._scope: EffectScope[M] | None = None

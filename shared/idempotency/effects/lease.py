@@ -12,14 +12,13 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
-from ..clock import until_done
-from ..config import ConsumerConfig
+from ..clock import Clock, until_done
 from ..conflicts import MarkerConflict
 from ..errors import CommitConflict, Doubtful, Rejection, TransientFailure, ordinary
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import Claim, EffectRecord
-from ..markers.placement import marker_in
-from ..store import Create, Operation, Replace
+from ..markers.placement import Placement, marker_in
+from ..store import Create, Operation, Replace, Store
 from ..supervision.blocked_loop import blocked_seconds
 from .declaration import worth_storing
 
@@ -69,16 +68,30 @@ def over_claim(operations: list[Operation], etag: str | None) -> list[Operation]
     return [Replace(marker.id, marker.body, etag, marker.ttl), *operations[1:]]
 
 
-class Lease[M]:
+class Lease:
     """Creates or takes over the claim of one delivery, renews it, and releases it."""
 
-    def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage) -> None:
+    def __init__(
+        self,
+        message: IdentifiedMessage,
+        *,
+        store: Store,
+        placement: Placement,
+        clock: Clock,
+        duration: timedelta,
+        has_repeatable_effects: bool = False,
+    ) -> None:
         self.etag: str | None = None
         """The last known ETag of the marker document, or None if the document does not exist."""
         self.is_held = False
         """Whether other workers may be waiting for this worker to release the claim."""
-        self._config = config
+        self.renewal_interval = duration.total_seconds() / _RENEWALS_PER_LEASE
         self._message = message
+        self._store = store
+        self._placement = placement
+        self._clock = clock
+        self._duration = duration
+        self._has_repeatable_effects = has_repeatable_effects
         self._expires_at = 0.0  # This is a time on the monotonic clock.
         self._effects: Mapping[str, EffectRecord] = {}
         self._lost_a_response = False
@@ -86,7 +99,7 @@ class Lease[M]:
     @property
     def has_expired(self) -> bool:
         """Whether the lease from the last confirmed write has ended, so that no call may start."""
-        return self._config.clock.monotonic() >= self._expires_at
+        return self._clock.monotonic() >= self._expires_at
 
     def replacing_claim(self, operations: list[Operation]) -> list[Operation]:
         """Make a commit that creates the marker replace the last known version of the claim, if there is one."""
@@ -101,22 +114,19 @@ class Lease[M]:
         closed: bool = False,
     ) -> None:
         """Create, take over, renew or release the claim. Raises `MarkerConflict` if another worker has written it."""
-        config, message, lease = self._config, self._message, self._config.claims.lease
-        now, started = config.clock.now(), config.clock.monotonic()
-        if refusal is None and any(effect.repeatable for effect in config.effects):
+        message, now, started = self._message, self._clock.now(), self._clock.monotonic()
+        if refusal is None and self._has_repeatable_effects:
             closed = closed or not any(record.must_be_accounted_for for record in effects.values())
-        claim = Claim(until=now + lease, released=released, refusal=refusal, closed=closed)
+        claim = Claim(until=now + self._duration, released=released, refusal=refusal, closed=closed)
         marker = replace(message.marker(None, now), effects=worth_storing(effects), claim=claim)
-        await self._commit(config.placement.with_marker(message.marker_id, marker, ()))
+        await self._commit(self._placement.with_marker(message.marker_id, marker, ()))
         self.is_held = not released and refusal is None
-        self._expires_at, self._effects = started + lease.total_seconds(), dict(effects)
+        self._expires_at, self._effects = started + self._duration.total_seconds(), dict(effects)
 
     async def _commit(self, operations: list[Operation]) -> None:
         while True:
             try:
-                (self.etag,) = await self._config.store.commit(
-                    self._message.partition, self.replacing_claim(operations)
-                )
+                (self.etag,) = await self._store.commit(self._message.partition, self.replacing_claim(operations))
             except Doubtful:
                 self._lost_a_response = self.is_held = True
                 raise
@@ -133,7 +143,7 @@ class Lease[M]:
         If so, continue from that write's ETag.
         """
         message = self._message
-        document = await self._config.store.read(message.partition, message.marker_id, bookmark=bookmark)
+        document = await self._store.read(message.partition, message.marker_id, bookmark=bookmark)
         marker = marker_in(document)
         is_ours = marker and marker.attempt_id == message.attempt_id and marker.claim and not marker.claim.refusal
         if not is_ours or document is None or document.etag == self.etag:
@@ -143,7 +153,7 @@ class Lease[M]:
 
     async def hold_for(self, seconds: float) -> None:
         """Wait, and renew the claim meanwhile. Raises `MarkerConflict` if another worker has taken it over."""
-        clock, pause = self._config.clock, self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
+        clock, pause = self._clock, self.renewal_interval
         ends_at = clock.monotonic() + seconds
         while seconds > 0:
             await clock.sleep(min(seconds, pause))
@@ -153,7 +163,7 @@ class Lease[M]:
 
     async def hold_until(self, ended: asyncio.Future[None], effects: Mapping[str, EffectRecord]) -> None:
         """Like `hold_for`, until `ended` is done. Each renewal stores `effects`."""
-        clock, pause = self._config.clock, self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
+        clock, pause = self._clock, self.renewal_interval
         while not ended.done():
             with suppress(TransientFailure):  # The lease leaves time for another renewal.
                 await self.write(effects)
@@ -169,10 +179,10 @@ class Lease[M]:
         Time during which the event loop was blocked does not count towards the timeout. If the lease ran out in that
         time, a renewal shows whether this worker still owns the claim.
         """
-        clock, task = self._config.clock, _start(call)
+        clock, task = self._clock, _start(call)
         timeout = deadline.total_seconds()
         timeout_at, blocked = clock.monotonic() + timeout, blocked_seconds()
-        pause = self._config.claims.lease.total_seconds() / _RENEWALS_PER_LEASE
+        pause = self.renewal_interval
         try:
             while not task.done():
                 if lost := max(blocked_seconds() - blocked, 0):

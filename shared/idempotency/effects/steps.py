@@ -45,7 +45,7 @@ class _Call(NamedTuple):
 class Steps[M]:
     """Keeps the steps across all runs of the handler. Callers must work on one step at a time."""
 
-    def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage, lease: Lease[M]) -> None:
+    def __init__(self, config: ConsumerConfig[M], message: IdentifiedMessage, lease: Lease) -> None:
         self.records: dict[str, EffectRecord] = {}
         """The records by step id. A step without a record has certainly not happened, or is repeatable."""
         self._config = config

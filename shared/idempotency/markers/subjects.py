@@ -4,15 +4,11 @@ The subject is stored beside the fingerprint and not in it, so that markers and 
 """
 
 import hashlib
-from typing import TYPE_CHECKING
 
 from ..config import ConsumerConfig
 from ..errors import FingerprintMismatch
 from ..identity.delivery import Delivery
 from .marker import Marker
-
-if TYPE_CHECKING:
-    from ..identity.identified_message import IdentifiedMessage
 
 _DIGITS = 16
 """Only the subjects of one message id are compared with each other, so 64 bits are enough."""
@@ -31,14 +27,14 @@ def digest_of(subject: str | None) -> str | None:
     return hashlib.sha256(subject.encode(errors="surrogatepass")).hexdigest()[:_DIGITS] if subject else None
 
 
-def check_subject[M](config: ConsumerConfig[M], message: "IdentifiedMessage", marker: Marker) -> None:
+def check_subject[M](config: ConsumerConfig[M], marker: Marker, delivery: Delivery, type_digest: str | None) -> None:
     """Raise `FingerprintMismatch` if both the delivery and its marker have a subject, and the two differ.
 
     A consumer with `identity=` or `fingerprint=` expects copies that differ, so it only warns, unless it is strict or
     has several handlers. The type that `subject_from=` reads is compared in the same way.
     """
-    is_other_subject = marker.subject_digest and subject_digest(message.delivery) not in (None, marker.subject_digest)
-    is_other_type = marker.type_digest and message.type_digest not in (None, marker.type_digest)
+    is_other_subject = marker.subject_digest and subject_digest(delivery) not in (None, marker.subject_digest)
+    is_other_type = marker.type_digest and type_digest not in (None, marker.type_digest)
     if not ((is_other_subject or is_other_type) and config.compares_subjects):
         return
     routing = config.routing

@@ -1,0 +1,20 @@
+"""What one consumer keeps in memory from one invocation to the next."""
+
+from dataclasses import dataclass, field
+
+from .markers.cache import CompletedMarkers
+from .markers.duplicate_rate import DuplicateRate
+from .supervision.crashes import Crashes
+from .threads.handler_threads import HandlerThreads
+from .turns import Turns
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessState:
+    """The pipeline passes each part to the step that needs it."""
+
+    cache: CompletedMarkers | None
+    duplicate_rate: DuplicateRate
+    crashes: Crashes | None
+    threads: HandlerThreads | None
+    turns: Turns = field(default_factory=Turns)
