@@ -5,6 +5,9 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 
+from ..idempotency import UnitOfWork
+from .unit_of_work import read_in
+
 _CORE = {
     "cache": ["markers.cache"],
     "delivery": ["identity.delivery"],
@@ -41,6 +44,8 @@ _CORE = {
 }
 ALIASES = {
     **{f"idempotency.{old}": [f"idempotency.{each}" for each in new] for old, new in _CORE.items()},
+    "idempotency.marker": ["idempotency.markers.marker", "compat.verdicts"],
+    "idempotency.proof.marker": ["idempotency.markers.marker", "compat.verdicts"],
     "broker_settings": ["app.settings"],
     "connection_strings": ["app.connection_strings"],
     "desk": ["compat.desk"],
@@ -75,6 +80,7 @@ class _Importer:
 
 def install() -> None:
     """Make the old paths importable. Those of the core are also attributes of their packages, as they used to be."""
+    UnitOfWork.read_in = read_in  # type: ignore[attr-defined]
     sys.meta_path.append(_Importer())
     for old in _CORE:
         import_module(f"{_ROOT}.idempotency.{old}")

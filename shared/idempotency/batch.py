@@ -1,11 +1,9 @@
 """Builds one transactional batch from as many consecutive units as fit."""
 
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from .documents.merging import UNCOMMITTED, builds_on_uncommitted, merge
-from .errors import TooLarge
 from .handler_run import Unit
 from .store import Delete, Operation, Replace
 
@@ -37,18 +35,6 @@ class Batch:
     def writers_of(self, index: int) -> Sequence[Unit]:
         """Return the units that wrote the document of an operation. The operation has the first one's condition."""
         return self._writers.get(self.operations[index].id, self.units)
-
-    def fewer_after(self, error: Exception) -> int:
-        """Return how many units to try next, after the store refused this batch without a conflict."""
-        count, excess = len(self.units), error.excess_bytes if isinstance(error, TooLarge) else 0
-        if not excess:
-            return count // 2  # halving finds the unit that is at fault
-        while excess > 0 and count > 1:
-            count -= 1
-            unit = self.units[count]
-            own = [each for each in unit.operations if self._writers[each.id][0] is unit]
-            excess -= sum(len(json.dumps(getattr(each, "body", None), ensure_ascii=False, default=str)) for each in own)
-        return count
 
     def _add(self, unit: Unit) -> bool:
         own: dict[str, list[Operation]] = {}

@@ -8,11 +8,9 @@ from .config import ConsumerConfig
 from .documents.reads import Reads
 from .errors import Rejection
 from .handler_run import Unit, run_handler
-from .markers.marker import ReadReason
-from .pending_message import PendingMessage
-from .recovery import Recovery
-from .store import Document, Store
-from .supervision.crashes import Crashed, Crashes
+from .pending_message import PendingMessage, Stage
+from .store import Store
+from .supervision.crashes import Crashes
 from .threads.handler_threads import HandlerThreads
 from .turns import Turns
 
@@ -27,7 +25,6 @@ class Groups[M]:
         turns: Turns,
         crashes: Crashes | None,
         threads: HandlerThreads | None,
-        recovery: Recovery[M],
         ends_at: float,
     ) -> None:
         self._config = config
@@ -35,74 +32,55 @@ class Groups[M]:
         self._turns = turns
         self._crashes = crashes
         self._threads = threads
-        self._recovery = recovery
         self._ends_at = ends_at
-        self._just_committed: dict[str, Document] = {}
 
     async def run_and_commit(self, messages: Sequence[PendingMessage]) -> list[Unit]:
-        """Run as many messages from the front as can share a commit, and return their units."""
-        first, crashes = messages[0], self._crashes
+        """Run as many messages from the front as can share a commit, and return their units, each with its result.
+
+        Return no units if a concurrent invocation has tried to write the first message's marker. Raises what
+        `Crashes.watch` raises for the first message.
+        """
+        first = messages[0]
         committer = Committer(self._config, self._store, first.identified.partition)
-        if crashes and crashes.must_watch(first):
-            try:
-                async with crashes.watch(first):  # it runs alone, with a record in case it kills the worker
-                    units = [await self._run_handler(first, self._reads(first, committer))]
-                    committer.add(units[0])
-                    await committer.commit()
-            except Crashed as rejection:
-                first.state.fail(rejection)
-                return []
-            except Exception as failure:  # noqa: BLE001
-                await self._recovery.handle(first, failure)
-                return []
-        else:
-            units = await self._turns.run_and_commit(first, committer, partial(self._run_handlers, messages))
-        if len(messages) > len(units) and units and units[-1].is_committed:
-            self._just_committed = units[-1].work.read_in(*committer.last_commit)
-        return units
+        if self._crashes and self._crashes.must_watch(first):
+            async with self._crashes.watch(first):  # it runs alone, with a record in case it kills the worker
+                units = await self._run_handlers([first], committer)
+                await committer.commit()
+            return units
+        return await self._turns.run_and_commit(first, committer, partial(self._run_handlers, messages))
 
     async def _run_handlers(self, messages: Sequence[PendingMessage], committer: Committer[M]) -> list[Unit]:
         """Run handlers in order. Each sees the writes before it."""
-        reads, crashes = self._reads(messages[0], committer), self._crashes
+        first = messages[0]
+        reads = Reads(self._store, first.identified.partition, first.bookmark, committer.documents)
         units: dict[str, Unit] = {}
         for message in messages:
-            key, marker_id = message.identified.key.digest, message.identified.marker_id
-            if key in units:
+            marker_id = message.identified.marker_id
+            earlier = units.get(marker_id)
+            if earlier and earlier.operations and earlier.message.identified.key == message.identified.key:
                 continue  # a copy is decided by the first one's marker, once that is committed
-            if marker_id in committer.documents:
-                message.read_reason = ReadReason.REDELIVERED  # an earlier member has the same marker or entity
-            if message.read_reason or (crashes and crashes.must_watch(message)):
+            if earlier or marker_id in committer.documents:
                 break
-            if units and (message.claim or committer.is_full):
+            if units and (committer.is_full or not self._may_follow(message)):
                 break
-            unit = await self._run_handler(message, reads)
-            if isinstance(unit.failure, Rejection) and not unit.is_parsed and not message.claim:
-                # An invalid body depends on no document, so its neighbours still share their commit.
-                await self._recovery.handle_failed_run(unit, unit.failure)
-                if message.state.outcome:
-                    continue
-                break
-            committer.add(units.setdefault(key, unit))
-            if unit.failure or message.claim:
+            unit = units[marker_id] = await self._run_handler(message, reads)
+            committer.add(unit)
+            # An invalid body depends on no document, so its neighbours still share their commit.
+            has_invalid_body = isinstance(unit.failure, Rejection) and not unit.is_parsed
+            if message.claim or (unit.failure and not has_invalid_body):
                 break
         return list(units.values())
 
-    def _reads(self, first: PendingMessage, committer: Committer[M]) -> Reads:
-        """Start from the documents of the previous group, unless another invocation may have changed them since."""
-        reads = Reads(self._store, first.identified.partition, first.bookmark, committer.documents)
-        if not committer.is_shared:
-            reads.documents.update(self._just_committed)
-        self._just_committed = {}
-        return reads
+    def _may_follow(self, message: PendingMessage) -> bool:
+        """Whether a message may run behind other messages of its invocation."""
+        must_run_alone = message.claim or (self._crashes and self._crashes.must_watch(message))
+        return message.stage is Stage.READY and not must_run_alone
 
     async def _run_handler(self, message: PendingMessage, reads: Reads) -> Unit:
-        if not (crashes := self._crashes):
+        if not self._crashes:
             return await run_handler(message, reads, self._threads, self._ends_at)
-        crashes.running.append(message)
-        try:
+        with self._crashes.running(message):
             unit = await run_handler(message, reads, self._threads, self._ends_at)
-        finally:
-            crashes.running.remove(message)
         if unit.failure:
-            crashes.note_survival(message.state.delivery)
+            self._crashes.note_survival(message.state.delivery)
         return unit

@@ -130,7 +130,7 @@ async def test_a_batch_beyond_the_limit_of_a_commit_is_split(bench):
     outcomes = await bench.consumer().consume_all(many(120))
     assert kinds(outcomes) == [Processed] * 120
     assert sizes == [99, 99, 45]
-    assert bench.store.calls == ["read", "commit", "commit", "commit"]
+    assert bench.store.calls == ["read", "commit"] * 3
     assert await bench.total() == 120
 
 
@@ -175,7 +175,6 @@ async def test_what_a_commit_has_removed_is_gone_for_the_next(bench):
 
 
 async def test_what_others_write_between_two_commits_of_a_batch_is_not_overwritten(bench):
-    """The second commit builds on what the first has left, and finds out that it is not there any more."""
     plain_commit = bench.store.commit
 
     async def commit(partition, operations):
@@ -188,7 +187,7 @@ async def test_what_others_write_between_two_commits_of_a_batch_is_not_overwritt
 
     bench.store.commit = commit
     assert kinds(await bench.consumer().consume_all(many(60))) == [Processed] * 60
-    assert bench.store.calls == ["read", "commit", "commit", "read", "commit"]
+    assert bench.store.calls == ["read", "commit"] * 2
     assert await bench.total() == 1060
 
 

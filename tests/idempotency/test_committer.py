@@ -19,7 +19,7 @@ def recording_commits(bench):
     return sizes
 
 
-async def test_the_longest_prefix_that_fits_is_committed_and_no_handler_runs_again():
+async def test_a_commit_that_is_too_large_is_halved_and_no_handler_runs_again():
     runs = []
 
     async def handler(message, work):
@@ -31,7 +31,7 @@ async def test_the_longest_prefix_that_fits_is_committed_and_no_handler_runs_aga
     bench = Bench(handler=handler)
     sizes = recording_commits(bench)
     assert kinds(await bench.consumer().consume_all(many(20))) == [Processed] * 20
-    assert [size // 2 for size in sizes] == [7, 7, 6]
+    assert [size // 2 for size in sizes] == [5, 7, 4, 4]
     assert (len(runs), await bench.total()) == (20, 20)
 
 

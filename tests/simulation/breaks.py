@@ -45,6 +45,7 @@ from shared.idempotency import (
 from shared.idempotency.committer import Committer
 from shared.idempotency.delivery_state import DeliveryState
 from shared.idempotency.documents.merging import merge
+from shared.idempotency.handler_run import Committed
 from shared.idempotency.outbox.stored_messages import ready_to_commit
 from shared.idempotency.retries import loop, policy
 from shared.idempotency.retries.policy import Action, decide
@@ -323,11 +324,15 @@ _add, _commit_group, _commit_in_order = Committer.add, Committer.commit, Committ
 _use_turn, _result = turns._Queue.use_turn, DeliveryState.result
 
 
+def _is_committed(unit: Any) -> bool:
+    return isinstance(unit.result, Committed)
+
+
 async def _later_units_committed(self: Committer[Any], units: list[Any]) -> None:
     await _commit_in_order(self, units)
-    failed = next((unit for unit in units if not unit.is_committed), None)
+    failed = next((unit for unit in units if not _is_committed(unit)), None)
     await _commit_in_order(
-        self, [unit for unit in units if failed and unit.reads is not failed.reads and not unit.is_committed]
+        self, [unit for unit in units if failed and unit.reads is not failed.reads and not _is_committed(unit)]
     )
 
 
@@ -335,7 +340,7 @@ async def _later_failures_kept(self: Committer[Any]) -> None:
     failures = [(unit, unit.failure) for unit in self._units if unit.failure]
     await _commit_group(self)
     for unit, failure in failures:
-        unit.failure = failure
+        unit.result = failure
 
 
 async def _failed_group_forgotten(self: Committer[Any]) -> None:
@@ -357,7 +362,7 @@ def _merged_with_last_condition(earlier: Sequence[Operation], later: Sequence[Op
 
 
 def _rejected_at_once(self: Committer[Any], unit: Any) -> None:
-    if self.is_shared and isinstance(unit.failure, Rejection):
+    if self.documents and isinstance(unit.failure, Rejection):
         unit.message.state.fail(unit.failure)
     _add(self, unit)
 

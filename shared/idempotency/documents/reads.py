@@ -84,8 +84,7 @@ class Reads:
             return
         if bookmark := await self.latest_bookmark():
             self._bookmark = bookmark
-            for start in range(0, len(self.documents), MOST_PLACES):
-                ids = list(self.documents)[start : start + MOST_PLACES]
+            for ids in batched(list(self.documents), MOST_PLACES):
                 current = await self.peek(ids, bookmark)
                 before = {id: document.etag for id in ids if (document := self.documents[id])}
                 _compare(before, {id: document.etag for id, document in current.items()}, bookmark)

@@ -3,12 +3,11 @@
 The writes are committed together with the marker, in one partition, or not at all.
 """
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from inspect import markcoroutinefunction
 
 from ..effects.callables import EffectCallable
 from ..effects.declaration import Done, Effects, Perform, RecordedEffects
-from ..errors import TransientFailure
 from ..identity.delivery import Delivery
 from ..outbox.inherited import without_inherited
 from ..outbox.limits import check_limits
@@ -127,8 +126,8 @@ class UnitOfWork(Documents):
     async def _effect(self, name: str, perform: Perform, key: str | int | None) -> Json:
         self.raise_failed_read()  # the request may have been computed from a default value
         if self._effects is not None and key is None:
-            return await self._step(self._effects.effect(name, perform))
-        return await self._step(self._recorded(name).effect(name, perform, key))
+            return await self._ask(self._effects.effect(name, perform))
+        return await self._ask(self._recorded(name).effect(name, perform, key))
 
     @markcoroutinefunction
     def completed_effect(self, name: str, *, key: str | int | None = None) -> Pending[Done | None]:
@@ -142,16 +141,9 @@ class UnitOfWork(Documents):
         return self.awaits.expect("completed_effect", self._completed_effect(name, key))
 
     async def _completed_effect(self, name: str, key: str | int | None) -> Done | None:
-        return await self._step(self._recorded(name).completed_effect(name, key))
+        return await self._ask(self._recorded(name).completed_effect(name, key))
 
     def _recorded(self, name: str) -> RecordedEffects:
         if not isinstance(self._effects, RecordedEffects):
             raise LookupError(f"The consumer declares no effect {name!r}. Add it to `effects`.")
         return self._effects
-
-    async def _step[R](self, step: Awaitable[R]) -> R:
-        try:
-            return await step
-        except TransientFailure as failure:
-            self.failure = failure
-            raise

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from ..errors import Contended, FingerprintMismatch, IdentityMismatch, Unresolved
-from ..markers.marker import IDENTITY_VERSION, LEGACY_IDENTITY, TRANSITIONS, Marker, ReadReason, Verdict, standing
+from ..markers.marker import IDENTITY_VERSION, LEGACY_IDENTITY, Marker, Standing, standing
 from ..markers.subjects import subject_digest
 from ..outcome import Duplicate, Json, Outcome, Processed
 from .delivery import Delivery
@@ -56,39 +56,34 @@ class IdentifiedMessage:
             position_enqueued_at=self.delivery.position_enqueued_at,
         )
 
-    def judge(self, reason: ReadReason, marker: Marker | None, passed: datetime) -> Outcome | None:
+    def judge(self, marker: Marker, passed: datetime) -> Outcome | None:
         """Return the outcome that the marker implies for this delivery, or None if the handler should run.
 
         `passed` is a time that has already passed on every worker's clock.
 
         Raises `FingerprintMismatch` or `IdentityMismatch` if the marker belongs to different content or another
-        message. Raises `Unresolved` if the marker caused a conflict but is not readable yet, or if its fingerprint
-        cannot be compared. If the marker is a claim, raises `Contended` while another worker may still hold the claim,
-        or the `Rejection` that the claim records.
+        message. Raises `Unresolved` if its fingerprint cannot be compared. If the marker is a claim, raises `Contended`
+        while another worker may still hold the claim, or the `Rejection` that the claim records.
         """
         fingerprint = self._comparable_fingerprint(marker)
-        seen = standing(marker, key=self.key, fingerprint=fingerprint, attempt_id=self.attempt_id, passed=passed)
-        verdict = TRANSITIONS[reason, seen]
-        if verdict is Verdict.RUN:
-            return None
-        if marker is None:
-            raise Unresolved(f"Marker {self.marker_id} caused a conflict but is not yet readable.")
-        match verdict:
-            case Verdict.PROCESSED:
+        match standing(marker, key=self.key, fingerprint=fingerprint, attempt_id=self.attempt_id, passed=passed):
+            case Standing.LEFT:  # This worker takes the claim over, and continues from the recorded steps.
+                return None
+            case Standing.OURS:
                 return Processed(marker.result)
-            case Verdict.DUPLICATE:
+            case Standing.SAME:
                 return Duplicate(marker.result, marker.processed_at)
-            case Verdict.WAIT:
+            case Standing.AT_WORK:
                 raise Contended("The message is claimed by another worker, or by an earlier try that may not be over.")
-            case Verdict.REFUSE if marker.claim and marker.claim.refusal:
+            case Standing.REFUSED if marker.claim and marker.claim.refusal:
                 raise marker.claim.refusal
-            case Verdict.FINGERPRINT_MISMATCH:
+            case Standing.OTHER:
                 raise FingerprintMismatch(
                     f"{self.key} was processed with content {marker.fingerprint}; this delivery carries "
                     f"{fingerprint}. Find out who reused the id. If copies differ in a field such as a timestamp, "
                     "exclude it with fingerprint=Ignore(...)."
                 )
-            case Verdict.HOLD:
+            case Standing.INCOMPARABLE:  # Another version of the app wrote the marker, during a rollout or rollback.
                 raise Unresolved(
                     f"{self.key} was processed, but its fingerprint {marker.fingerprint} cannot be compared by this "
                     "version of the app. Deploy the version that wrote it."
@@ -106,9 +101,9 @@ class IdentifiedMessage:
         """Return whether the marker was written for this key and content."""
         return marker.key == self.key.digest and self._comparable_fingerprint(marker) == marker.fingerprint
 
-    def _comparable_fingerprint(self, marker: Marker | None) -> Fingerprint | None:
+    def _comparable_fingerprint(self, marker: Marker) -> Fingerprint | None:
         """Return this delivery's fingerprint as the marker's writer would have computed it, or None if unknown."""
-        if marker is None or marker.fingerprint == self.fingerprint:
+        if marker.fingerprint == self.fingerprint:
             return self.fingerprint
         same_selection = self.selected_fingerprint and self.selected_fingerprint == marker.selected_fingerprint
         if same_selection or any(old.is_recorded_by(marker) for old in self.legacy):

@@ -2,7 +2,6 @@
 
 from collections import OrderedDict
 from datetime import datetime, timedelta
-from typing import Any
 
 from .marker import Marker
 
@@ -25,15 +24,19 @@ class CompletedMarkers:
         self._bytes = 0
         self._markers: OrderedDict[tuple[str, str], tuple[Marker, int]] = OrderedDict()
 
-    def recall(self, *given: Any, partition: str = "", key: str = "", now: datetime | None = None) -> Marker | None:
+    def recall(self, partition: str = "", key: str | datetime = "", now: datetime | None = None) -> Marker | None:
         """Return the cached marker for a key digest, or None if it is unknown or has expired.
 
         Call it as `recall([partition,] key, now)`. The first release had no `partition`, so that argument is optional
         although it comes first.
         """
-        rest = list(given)
-        now, key = now or rest.pop(), key or rest.pop()
-        partition = rest.pop() if rest else partition
+        if isinstance(key, datetime):
+            now = key
+            key = ""
+        if not key:
+            partition, key = "", partition
+        if now is None:
+            raise TypeError("recall() needs the time.")
         found = self._markers.get((partition, key))
         if found is None:
             return None

@@ -4,6 +4,10 @@ Committing first costs a new message one request and a duplicate two. Reading fi
 while more than half of the deliveries are duplicates. Either way, the commit decides whether a message is new.
 """
 
+from collections.abc import Iterable
+
+from ..outcome import Duplicate, Outcome, Processed
+
 _READ_FIRST_FROM = 5
 """The marker is read first once duplicates lead by this many, so that a few copies do not cost new messages a read."""
 _MAX_LEAD = 8
@@ -21,6 +25,10 @@ class DuplicateRate:
         """Whether reading the marker first is likely to save a request."""
         return self._lead >= _READ_FIRST_FROM
 
-    def record(self, *, duplicate: bool) -> None:
+    def count(self, outcomes: Iterable[Outcome | None]) -> None:
         """Count one delivery, or one group of deliveries that would share a commit."""
-        self._lead = min(self._lead + 1, _MAX_LEAD) if duplicate else max(self._lead - 1, 0)
+        kinds = {type(outcome) for outcome in outcomes}
+        if Duplicate in kinds:
+            self._lead = min(self._lead + 1, _MAX_LEAD)
+        elif Processed in kinds:
+            self._lead = max(self._lead - 1, 0)

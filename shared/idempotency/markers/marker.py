@@ -1,4 +1,4 @@
-"""Defines the marker, which records that a message was processed, and the table that decides what a marker means.
+"""Defines the marker, which records that a message was processed, and how it relates to a delivery.
 
 A message with external calls (effects) writes its marker early, as a claim. The claim reserves the message for one
 worker and records each call (step) until the commit.
@@ -135,57 +135,7 @@ class Standing(StrEnum):
     REFUSED = "refused"
 
 
-class ReadReason(StrEnum):
-    """The reason why a marker is read."""
-
-    REDELIVERED = "redelivered"
-    CONFLICT = "conflict"
-    DOUBT = "doubt"
-
-
-Told = ReadReason
-"""The name of `ReadReason` in earlier releases."""
-
-
-class Verdict(StrEnum):
-    """What the pipeline does with a message after reading its marker."""
-
-    RUN = "run"
-    PROCESSED = "processed"
-    DUPLICATE = "duplicate"
-    FINGERPRINT_MISMATCH = "fingerprint mismatch"
-    IDENTITY_MISMATCH = "identity mismatch"
-    LOOK_AGAIN = "look again"
-    HOLD = "hold"
-    WAIT = "wait"
-    REFUSE = "refuse"
-
-
 _NO_LEASE_ENDED = datetime.min.replace(tzinfo=UTC)
-_VERDICT_BY_STANDING = {
-    Standing.OURS: Verdict.PROCESSED,
-    Standing.SAME: Verdict.DUPLICATE,
-    Standing.OTHER: Verdict.FINGERPRINT_MISMATCH,
-    Standing.FOREIGN: Verdict.IDENTITY_MISMATCH,
-    # The message was processed, but its content cannot be compared. Another version of the app wrote the marker, during
-    # a rollout or rollback.
-    Standing.INCOMPARABLE: Verdict.HOLD,
-    Standing.AT_WORK: Verdict.WAIT,
-    # No worker holds the claim. This worker takes the claim over, and continues from the recorded steps.
-    Standing.LEFT: Verdict.RUN,
-    Standing.REFUSED: Verdict.REFUSE,
-}
-TRANSITIONS: Mapping[tuple[ReadReason, Standing], Verdict] = {
-    (reason, standing): verdict for reason in ReadReason for standing, verdict in _VERDICT_BY_STANDING.items()
-} | {
-    (ReadReason.REDELIVERED, Standing.ABSENT): Verdict.RUN,
-    # Nothing was committed. If the lost commit arrives later, the next commit conflicts with it and recognises it by
-    # the attempt id.
-    (ReadReason.DOUBT, Standing.ABSENT): Verdict.RUN,
-    # The conflict shows that a marker exists, so the message is never treated as new. The read may have reached a
-    # lagging replica, or the marker may have just expired.
-    (ReadReason.CONFLICT, Standing.ABSENT): Verdict.LOOK_AGAIN,
-}
 
 
 def is_newer(stored: object) -> bool:

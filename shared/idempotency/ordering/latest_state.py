@@ -186,7 +186,7 @@ class LatestStateConsumer[M]:
         """Parse a redelivered event with a record in the store. If the database stays unavailable, this raises."""
         while True:
             try:
-                async with crashes.attempt(state.delivery):
+                async with crashes.attempt(state):
                     return self._parse_candidate(state)
             except Crashed as rejection:
                 state.fail(rejection)

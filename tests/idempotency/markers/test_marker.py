@@ -1,4 +1,4 @@
-"""What a marker says, and the table that says what seeing one means."""
+"""What a marker says, and how it relates to a delivery."""
 
 import json
 from dataclasses import replace
@@ -17,7 +17,7 @@ from shared.idempotency import (
     Uncertain,
 )
 from shared.idempotency.markers.claims import Claim, EffectRecord
-from shared.idempotency.markers.marker import TRANSITIONS, ReadReason, Standing, Verdict, standing
+from shared.idempotency.markers.marker import Standing, standing
 from shared.idempotency.markers.placement import marker_in
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
@@ -41,31 +41,18 @@ def seen(marker: Marker | None, attempt_id: str = "a2", fingerprint: Fingerprint
     return standing(marker, key=KEY, fingerprint=fingerprint, attempt_id=attempt_id, passed=NOON)
 
 
-def test_every_case_has_a_verdict():
-    """There is no pair of reason and standing that the table forgets."""
-    assert set(TRANSITIONS) == {(reason, stands) for reason in ReadReason for stands in Standing}
+def test_an_absent_marker_is_absent():
+    assert seen(None) is Standing.ABSENT
 
 
-@pytest.mark.parametrize(
-    ("reason", "verdict"),
-    [(ReadReason.REDELIVERED, Verdict.RUN), (ReadReason.DOUBT, Verdict.RUN), (ReadReason.CONFLICT, Verdict.LOOK_AGAIN)],
-)
-def test_an_absent_marker_means_new_unless_a_conflict_promised_it(reason, verdict):
-    """Only a conflict knows better than a read that finds nothing."""
-    assert TRANSITIONS[reason, seen(None)] is verdict
+def test_our_own_marker_is_never_a_duplicate():
+    """A marker with this attempt's id means that our own commit went through."""
+    assert seen(MARKER, attempt_id="a1") is Standing.OURS
 
 
-@pytest.mark.parametrize("reason", ReadReason)
-def test_our_own_marker_is_never_a_duplicate(reason):
-    """A marker with this attempt's id means that our own commit went through, whatever we were reason."""
-    assert TRANSITIONS[reason, seen(MARKER, attempt_id="a1")] is Verdict.PROCESSED
-
-
-@pytest.mark.parametrize("reason", ReadReason)
-def test_the_same_content_is_a_duplicate_and_other_content_a_mismatch(reason):
-    """Prints are compared on every path."""
-    assert TRANSITIONS[reason, seen(MARKER)] is Verdict.DUPLICATE
-    assert TRANSITIONS[reason, seen(MARKER, fingerprint=Fingerprint.of(b"{}"))] is Verdict.FINGERPRINT_MISMATCH
+def test_the_same_content_is_a_duplicate_and_other_content_a_mismatch():
+    assert seen(MARKER) is Standing.SAME
+    assert seen(MARKER, fingerprint=Fingerprint.of(b"{}")) is Standing.OTHER
 
 
 def test_a_print_of_another_version_is_not_the_same():
@@ -76,12 +63,12 @@ def test_a_print_of_another_version_is_not_the_same():
 
 def test_a_marker_of_another_key_is_foreign():
     """A document written by another message proves nothing about this one."""
-    assert TRANSITIONS[ReadReason.CONFLICT, seen(replace(MARKER, key="0" * 40))] is Verdict.IDENTITY_MISMATCH
+    assert seen(replace(MARKER, key="0" * 40)) is Standing.FOREIGN
 
 
 def test_done_with_content_that_cannot_be_compared_is_held():
     """Neither a duplicate nor a mismatch: another version of the app, being rolled out or back, knows better."""
-    assert TRANSITIONS[ReadReason.CONFLICT, seen(MARKER, fingerprint=None)] is Verdict.HOLD
+    assert seen(MARKER, fingerprint=None) is Standing.INCOMPARABLE
 
 
 def claimed(**changes: Any) -> Marker:
@@ -90,21 +77,18 @@ def claimed(**changes: Any) -> Marker:
     return replace(MARKER, result=None, claim=claim, effects={"a": BEGUN, "b": replace(BEGUN, done=True, result=[1])})
 
 
-@pytest.mark.parametrize("reason", ReadReason)
 @pytest.mark.parametrize(
-    ("claim", "verdict"),
+    ("claim", "expected"),
     [
-        ({}, Verdict.WAIT),
-        ({"until": NOON}, Verdict.RUN),
-        ({"released": True}, Verdict.RUN),
-        ({"refusal": Uncertain("who knows")}, Verdict.REFUSE),
+        ({}, Standing.AT_WORK),
+        ({"until": NOON}, Standing.LEFT),
+        ({"released": True}, Standing.LEFT),
+        ({"refusal": Uncertain("who knows")}, Standing.REFUSED),
     ],
 )
-def test_a_claim_is_waited_for_taken_over_or_at_its_end(
-    reason: ReadReason, claim: dict[str, Any], verdict: Verdict
-) -> None:
+def test_a_claim_is_waited_for_taken_over_or_at_its_end(claim: dict[str, Any], expected: Standing) -> None:
     """Nobody waits beyond its end, and one that has ended in a refusal is everybody's."""
-    assert TRANSITIONS[reason, seen(claimed(**claim))] is verdict
+    assert seen(claimed(**claim)) is expected
 
 
 def test_a_claim_of_ours_goes_on_and_one_for_other_content_is_a_mismatch() -> None:
