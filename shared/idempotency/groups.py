@@ -64,6 +64,8 @@ class Groups[M]:
             if units and (committer.is_full or not self._may_follow(message)):
                 break
             unit = units[marker_id] = await self._run_handler(message, reads)
+            if not committer.accepts(unit):
+                break
             committer.add(unit)
             # An invalid body depends on no document, so its neighbours still share their commit.
             has_invalid_body = isinstance(unit.failure, Rejection) and not unit.is_parsed

@@ -178,13 +178,16 @@ class Documents:
         """Whether the commit could succeed although something that was read is stale."""
         return self._reads.has_queries or any(id not in self._staged and id not in self._guards for id in self._read)
 
-    async def confirm_reads(self) -> None:
-        """Raise `StaleRead` if a lagging replica served a read. For an outcome that no conditional write checks."""
-        await self._ask(self._reads.confirm())
+    async def confirm_reads(self, *, rejected: bool = False) -> None:
+        """Raise `StaleRead` if a lagging replica served a read. For an outcome that no conditional write checks.
+
+        A rejection commits no guards either, so its reads must also have been current at the same time.
+        """
+        await self._ask(self._reads.confirm_simultaneous() if rejected else self._reads.confirm())
 
     def go_on_from(self, committed: Mapping[str, Document]) -> None:
         """Treat documents as read, because their stored version is known."""
-        self._reads.documents.update(committed)
+        self._reads.assume(committed)
         self._read.update({id: self._reads.version(id) for id in committed})
 
     async def _ask[T](self, request: Awaitable[T]) -> T:

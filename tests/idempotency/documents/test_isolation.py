@@ -6,8 +6,10 @@ from decimal import Decimal
 
 import pytest
 
-from shared.idempotency import Create, Delete, Processed, Refused, Rejected, Replace, UnitOfWork, Upsert
+from shared.idempotency import Create, Delete, Processed, Refused, Rejected, Replace, Superseded, UnitOfWork, Upsert
 from tests.counter import Bench, delivery, kinds, many
+from tests.effect_bench import virtual_time
+from tests.idempotency.slow_store import slow_bench
 
 
 @pytest.fixture
@@ -73,3 +75,135 @@ async def test_a_model_is_staged_as_json(bench):
     assert await work.get("p") == {"id": "p", "amount": "1.10", "account": "1"}
     with pytest.raises(TypeError, match="not list"):
         work.create([])
+
+
+class Race:
+    """Each message lists its handler's steps. The first step `other` has another instance process the rival message."""
+
+    def __init__(self, rival, **documents):
+        self.bench = slow_bench(handler=self.handle)
+        self.consumer = self.bench.consumer()
+        self.rivals, self.documents = [rival], documents
+
+    async def run(self, *messages):
+        await self.bench.memory.commit("1", [Create(id, body) for id, body in self.documents.items()])
+        batch = [delivery({"steps": steps}, message_id=f"m{n}") for n, steps in enumerate(messages)]
+        return await self.consumer.consume_all(batch)
+
+    async def handle(self, message, work):
+        cents = 0
+        for step in message["steps"].split(", "):
+            match step.split():
+                case ["other"] if self.rivals:
+                    await self.bench.consumer().consume(delivery({"steps": self.rivals.pop()}, message_id="other"))
+                case ["view", id]:
+                    await work.get(id)
+                case ["guard", id]:
+                    cents += (await work.get(id, for_update=True))["cents"]
+                case ["find"]:
+                    cents += sum(each["cents"] for each in await work.find({"kind": "pot"}))
+                case ["put", id, amount]:
+                    work.upsert({"id": id, "kind": "pot", "cents": int(amount)})
+                case ["close", id]:
+                    work.upsert({"id": id, "kind": "closed"})
+                case ["refuse", "unless", amount] if cents != int(amount):
+                    raise Refused(f"Found {cents}.")
+                case ["drop", "unless", amount] if cents != int(amount):
+                    raise Superseded(f"Found {cents}.")
+                case ["wait"]:
+                    await asyncio.sleep(1)
+        return cents
+
+
+def pot(cents):
+    return {"kind": "pot", "cents": cents}
+
+
+TRANSFER = "guard a, guard b, put a 100, put b 0"
+
+
+@pytest.mark.parametrize("ending", ["refuse unless 100", "drop unless 100"])
+@pytest.mark.parametrize(
+    "batch",
+    [
+        ["guard a, other, guard b"],
+        ["view a, other", "guard a, guard b"],
+        ["put log 0", "guard a, other, guard b"],
+    ],
+    ids=["in one run", "after an earlier run's read", "behind an earlier run's write"],
+)
+@virtual_time
+async def test_no_rejection_rests_on_a_state_that_never_existed(batch, ending):
+    """The two pots hold 100 cents at all times."""
+    *earlier, last = batch
+    outcomes = await Race(TRANSFER, a=pot(0), b=pot(100)).run(*earlier, f"{last}, {ending}")
+    assert outcomes[-1] == Processed(100)
+
+
+@virtual_time
+async def test_no_rejection_rests_on_a_query_and_a_read_from_different_times():
+    race = Race("guard a, put a 0, put b 100", a={"cents": 100})
+    assert await race.run("guard a, other, find, refuse unless 100") == [Processed(100)]
+
+
+@virtual_time
+async def test_no_rejection_combines_the_writes_of_its_group_with_a_later_commit():
+    """The first event commits when the batch loses its turn, and the transfer follows that commit."""
+    race = Race(TRANSFER, a=pot(0), b=pot(100))
+    conflicting = [delivery({"steps": "guard a"}, message_id=id) for id in "xy"]
+    await race.bench.memory.commit("1", [Create("a", race.documents.pop("a"))])
+    await asyncio.gather(*map(race.consumer.consume, conflicting))  # from now on, invocations take turns
+    outcomes = await race.run("guard a", "wait, other, guard b", "guard a, guard b, refuse unless 100")
+    assert outcomes[-1] == Processed(100)
+
+
+@pytest.mark.parametrize(
+    ("batch", "requests"),
+    [
+        (["guard a, refuse unless 1"], {"read": 2}),
+        (["guard a, guard b, refuse unless 1"], {"read": 3, "read_many": 1}),
+        (["guard a, guard b", "guard a, guard b, refuse unless 1"], {"read": 3, "commit": 1}),
+    ],
+    ids=["one read", "two reads", "only the writes of its group"],
+)
+@virtual_time
+async def test_only_a_rejection_after_several_reads_costs_a_confirmation(batch, requests):
+    """Every rejection also reads its marker."""
+    race = Race("", a=pot(0), b=pot(100))
+    assert isinstance((await race.run(*batch))[-1], Rejected)
+    assert {name: count for name, count in race.bench.store.requests.items() if name != "latest_bookmark"} == requests
+
+
+@pytest.mark.parametrize(
+    "batch",
+    [
+        ["view ada, other", "guard hotel, find"],
+        ["put hotel 0", "guard hotel, find, other"],
+    ],
+    ids=["an earlier event read the match", "an earlier event overwrote the guard"],
+)
+@virtual_time
+async def test_a_guarded_find_in_a_batch_misses_no_match(batch):
+    outcomes = await Race("guard hotel, put ada 1", hotel=pot(0)).run(*batch)
+    assert outcomes[-1] == Processed(1)
+
+
+@virtual_time
+async def test_find_in_a_batch_does_not_return_what_has_stopped_matching():
+    race = Race("guard hotel, close ada", hotel=pot(0), ada=pot(1))
+    assert (await race.run("view ada, other", "guard hotel, find"))[-1] == Processed(0)
+
+
+@virtual_time
+async def test_find_returns_a_match_behind_many_documents_that_earlier_events_have_changed():
+    async def handler(message, work):
+        if "free" in message:
+            work.upsert({"id": message["free"], "status": "free"})
+            return None
+        return [each["id"] for each in await work.find({"status": "held"}, limit=1)]
+
+    bench = Bench(handler=handler)
+    bench.store.find = bench.memory.find
+    await bench.memory.commit("1", [Create(id, {"status": "held"}) for id in "abcde"])
+    batch = [delivery({"free": id}, message_id=id) for id in "abcd"] + [delivery({})]
+    assert (await bench.consumer().consume_all(batch))[-1] == Processed(["e"])
