@@ -7,6 +7,7 @@ from .committer import Committer
 from .config import ConsumerConfig
 from .documents.reads import Reads
 from .errors import Rejection
+from .group_sizes import GroupSizes
 from .handler_run import Unit, run_handler
 from .pending_message import PendingMessage, Stage
 from .store import Store
@@ -23,6 +24,7 @@ class Groups[M]:
         config: ConsumerConfig[M],
         store: Store,
         turns: Turns,
+        sizes: GroupSizes,
         crashes: Crashes | None,
         threads: HandlerThreads | None,
         ends_at: float,
@@ -30,6 +32,7 @@ class Groups[M]:
         self._config = config
         self._store = store
         self._turns = turns
+        self._sizes = sizes
         self._crashes = crashes
         self._threads = threads
         self._ends_at = ends_at
@@ -41,7 +44,7 @@ class Groups[M]:
         `Crashes.watch` raises for the first message.
         """
         first = messages[0]
-        committer = Committer(self._config, self._store, first.identified.partition)
+        committer = Committer(self._config, self._store, first.identified.partition, self._sizes)
         if self._crashes and self._crashes.must_watch(first):
             async with self._crashes.watch(first):  # it runs alone, with a record in case it kills the worker
                 units = await self._run_handlers([first], committer)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from .group_sizes import GroupSizes
 from .markers.cache import CompletedMarkers
 from .markers.duplicate_rate import DuplicateRate
 from .supervision.crashes import Crashes
@@ -18,3 +19,4 @@ class ProcessState:
     crashes: Crashes | None
     threads: HandlerThreads | None
     turns: Turns = field(default_factory=Turns)
+    group_sizes: GroupSizes = field(default_factory=GroupSizes)

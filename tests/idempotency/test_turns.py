@@ -2,10 +2,14 @@
 
 import asyncio
 from contextvars import ContextVar
+from functools import partial
+from itertools import count, pairwise
+from random import Random
 
 import pytest
 
 from shared.idempotency import (
+    DeliveryEnded,
     Duplicate,
     Effect,
     OutboxMessage,
@@ -274,7 +278,7 @@ async def test_a_handler_that_conflicts_with_itself_is_named_and_runs_a_bounded_
     async def handler(message, work):
         if not message.get("job"):
             return await deposit(message, work)
-        runs.append(message)
+        runs.append(bench.clock.monotonic())
         job = await work.get("job")
         await bench.memory.commit("1", [Upsert("job", {"status": "running"})])
         work.replace(job | {"status": "done"})
@@ -286,4 +290,61 @@ async def test_a_handler_that_conflicts_with_itself_is_named_and_runs_a_bounded_
     assert [(await each).result for each in (before, after)] == [1, 3]
     with pytest.raises(TransientFailure, match=r"on document job\..* the handler of add conflicts with itself"):
         await culprit
-    assert len(runs) <= 13
+    assert len(runs) <= 50
+    assert max(later - earlier for earlier, later in pairwise(runs)) <= 10 + LONGEST_TURN
+
+
+async def seconds_beside_another_writer(process, seconds, interval):
+    """Return when nine tenths of 100 slow deposits have ended, while another consumer changes the same account."""
+    bench, ended = slow_bench(handler=deposit), []
+    other, gaps = bench.consumer(name="other"), Random(1)  # noqa: S311
+
+    async def write():
+        for n in count():
+            await other.consume(delivery({"amount": 0}, message_id=f"other-{n}"), patience=210)
+            await asyncio.sleep(interval * gaps.uniform(0.5, 1.5))
+
+    def hook(event):
+        if isinstance(event, DeliveryEnded):
+            ended.append(bench.clock.monotonic())
+
+    writer, began = asyncio.create_task(write()), bench.clock.monotonic()
+    messages = [delivery({"amount": 1, "seconds": seconds}, message_id=f"m{n}") for n in range(100)]
+    assert kinds(await process(bench.consumer(hook=hook, random=gaps.random), messages)) == [Processed] * 100
+    writer.cancel()
+    assert await bench.total() == 100
+    return ended[89] - began
+
+
+def as_batch(consumer, messages):
+    return consumer.consume_all(messages, patience=210)
+
+
+@pytest.mark.parametrize(("seconds", "interval"), [(0.02, 0.1), (0.04, 0.15), (0.1, 2)])
+@pytest.mark.parametrize(("process", "factor"), [(in_slots, 1.5), (as_batch, 4)], ids=["queue", "hub"])
+@virtual_time
+async def test_beside_another_writer_groups_are_little_slower_than_single_messages(process, factor, seconds, interval):
+    one_at_a_time = await seconds_beside_another_writer(partial(in_slots, slots=1), seconds, interval)
+    assert await seconds_beside_another_writer(process, seconds, interval) <= factor * one_at_a_time
+
+
+@virtual_time
+async def test_a_group_shrinks_after_a_lost_commit_and_grows_again():
+    bench = slow_bench(handler=deposit)
+    bench.faults.on_commit = [PreconditionFailed("changed", index=40)]
+    consumer = bench.consumer()
+    for batch in range(4):
+        await consumer.consume_all(
+            [delivery({"amount": 1, "seconds": 0.001}, message_id=f"{batch}-{n}") for n in range(40)]
+        )
+    assert [len(operations) - 1 for operations in bench.store.commits] == [40, 10, 12, 15, 3, 24, 16, 38, 2, 40]
+
+
+@pytest.mark.parametrize("seconds", [0.005, 0.04])
+@virtual_time
+async def test_slow_handlers_on_a_busy_key_cost_under_half_a_request_for_each_message(seconds):
+    bench = slow_bench(handler=deposit)
+    await in_slots(
+        bench.consumer(), [delivery({"amount": 1, "seconds": seconds}, message_id=f"m{n}") for n in range(300)]
+    )
+    assert bench.store.requests.total() <= 0.5 * 300

@@ -1,0 +1,36 @@
+"""Adapts the size of groups to other writers. The longer a group runs, the more likely it is to lose its commit."""
+
+import math
+
+from .batch import MAX_OPERATIONS
+
+_SHRINKING, _GROWTH = 4, 1.25
+"""A group shrinks fast and grows slowly, because a lost commit wastes the runs of all its members."""
+_NEGLIGIBLE_SECONDS = 0.005
+"""Members that add less than a round trip to a group's time hardly add to its risk, and save many requests."""
+_MAX_PARTITIONS = 10_000
+
+
+class GroupSizes:
+    """The size limits of one consumer's partitions. A partition has one only after it has lost a commit."""
+
+    def __init__(self) -> None:
+        self._limits: dict[str, float] = {}
+
+    def limit(self, partition: str) -> float:
+        return self._limits.get(partition, math.inf)
+
+    def shrink(self, partition: str, members: int, added_seconds: float) -> None:
+        """Record a lost commit. `added_seconds` is the time for which the members after the first one ran."""
+        if added_seconds <= _NEGLIGIBLE_SECONDS:
+            return
+        # A limit below 1 still admits one member, and takes more successes to admit a second.
+        self._limits[partition] = max(members / _SHRINKING, members * _NEGLIGIBLE_SECONDS / added_seconds)
+        if len(self._limits) > _MAX_PARTITIONS:
+            del self._limits[next(iter(self._limits))]
+
+    def grow(self, partition: str) -> None:
+        """Record a successful commit."""
+        limit = self._limits.pop(partition, math.inf) * _GROWTH
+        if limit < MAX_OPERATIONS:
+            self._limits[partition] = limit
