@@ -348,3 +348,38 @@ async def test_slow_handlers_on_a_busy_key_cost_under_half_a_request_for_each_me
         bench.consumer(), [delivery({"amount": 1, "seconds": seconds}, message_id=f"m{n}") for n in range(300)]
     )
     assert bench.store.requests.total() <= 0.5 * 300
+
+
+@pytest.mark.parametrize(
+    "ids",
+    [[*range(50), *range(50)], [n // 2 for n in range(100)], [n % 25 for n in range(100)]],
+    ids=["behind all originals", "behind their original", "three of each"],
+)
+@virtual_time
+async def test_copies_of_waiting_requests_cost_no_more_than_new_requests(ids):
+    """HTTP routes have no marker cache. Only the first of the copies runs its handler."""
+
+    async def burst(ids):
+        runs = []
+
+        async def handler(message, work):
+            runs.append(message)
+            return await deposit(message, work)
+
+        bench, consumer = await contended(handler)
+        runs.clear()
+        began, body = bench.clock.monotonic(), {"amount": 1, "seconds": 0.05}
+        await asyncio.gather(*(consumer.consume(delivery(body, message_id=f"r{id}"), patience=210) for id in ids))
+        assert await bench.total() == len(runs) == len(set(ids))
+        return bench.clock.monotonic() - began
+
+    assert await burst(ids) <= await burst(range(100))
+
+
+@virtual_time
+async def test_after_one_duplicate_the_other_members_of_its_group_read_their_markers():
+    bench, consumer = await contended()
+    await asyncio.gather(*start(consumer, *amounts(1, 2, 4)))
+    bench.store.requests.clear()
+    assert kinds(await asyncio.gather(*start(consumer, *amounts(1, 2, 4)))) == [Duplicate] * 3
+    assert bench.store.requests == {"read": 1 + 3, "commit": 1}
