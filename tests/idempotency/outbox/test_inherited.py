@@ -22,12 +22,8 @@ FIRST = Delivery(
 )
 RESUBMITTED = {**sent_again(FIRST, "orders", "accept"), REPLACES: "o0"}
 UNPREFIXED = {"originalMessageId": "o1", "originalSource": "old-orders"}
-FAILURES = [
-    RESUBMITTED,
-    UNPREFIXED | {"resubmittedTo": "accept"},
-    {MESSAGE_ID: "o1"},
-    {"DeadLetterReason": "Refused", "DeadLetterErrorDescription": "No street."},
-]
+RESUBMISSIONS = [RESUBMITTED, UNPREFIXED | {"resubmittedTo": "accept", REPLACES: "o0"}, {MESSAGE_ID: "o1"}]
+OF_THE_APP = {"idempotency.key": "k1", "DeadLetterReason": "Refused", "DeadLetterErrorDescription": "No street."}
 TRACED = {"causationId": "0" * 40, "traceparent": "invalid", "Diagnostic-Id": "invalid"}
 
 
@@ -53,9 +49,13 @@ async def passed_on(incoming, choose=dict, **options):
     return {name: value for name, value in harness.published()[0].properties.items() if name != "causationId"}
 
 
-@pytest.mark.parametrize("added", [*FAILURES, TRACED])
-async def test_only_the_producers_properties_are_passed_on(added):
-    assert await passed_on({"tenant": "north"} | added) == {"tenant": "north"}
+@pytest.mark.parametrize("added", [{}, *RESUBMISSIONS, TRACED, {"idempotency.publishedIn": "0123456789abcdef 60"}])
+async def test_only_the_apps_properties_are_passed_on(added):
+    assert await passed_on(OF_THE_APP | added) == OF_THE_APP
+
+
+async def test_a_replaced_id_is_passed_on_if_no_resubmission_added_it():
+    assert await passed_on({REPLACES: "step-7"}) == {REPLACES: "step-7"}
 
 
 async def test_an_original_id_is_passed_on_only_if_it_is_the_producers_own_data():
@@ -76,7 +76,7 @@ async def test_the_properties_of_an_earlier_resubmission_are_not_sent():
 
 
 @pytest.mark.parametrize("version", [{}, {"version": 2}])
-@pytest.mark.parametrize("added", FAILURES)
+@pytest.mark.parametrize("added", RESUBMISSIONS)
 async def test_a_document_of_an_earlier_release_is_sent_without_them(added, version):
     bench = RelayBench()
     (entry,) = await bench.publish("a")
