@@ -76,14 +76,16 @@ async def test_the_properties_of_an_earlier_resubmission_are_not_sent():
 
 
 @pytest.mark.parametrize("version", [{}, {"version": 2}])
-@pytest.mark.parametrize("added", RESUBMISSIONS)
-async def test_a_document_of_an_earlier_release_is_sent_without_them(added, version):
+@pytest.mark.parametrize(
+    ("own", "added"), [*((OF_THE_APP, added) for added in RESUBMISSIONS), (OF_THE_APP | {REPLACES: "step-7"}, {})]
+)
+async def test_a_document_of_an_earlier_release_is_sent_with_only_the_apps_properties(own, added, version):
     bench = RelayBench()
     (entry,) = await bench.publish("a")
     stored = await bench.stored(entry)
     header = json.loads(base64.b64decode(stored["message"]).partition(b"\n")[0])
     del header["version"]
-    kept = {"tenant": "north", "causationId": entry.key}
+    kept = own | {"causationId": entry.key}
     stored["message"] = base64.b64encode(json.dumps(header | version | {"properties": kept | added}).encode()).decode()
     await bench.relay().relay([Unsent.read(stored, partition="1", etag=entry.etag)])
     assert [message.properties for message in bench.senders["events"].taken] == [kept]
