@@ -13,7 +13,7 @@ from pathlib import Path
 _MAX_BYTES = 256 * 1024
 _DEFAULT_TIMEOUT = 1800.0
 """The host's default on every plan except the classic Consumption plan, where it is five minutes."""
-_MARGIN = 60.0
+_MAX_MARGIN = 10.0
 _TIME_SPAN = re.compile(r"(?:([0-9]{1,5})[.:])??([0-9]{1,2}):([0-9]{1,2})(?::([0-9]{1,2}(?:\.[0-9]{1,7})?))?")
 """A .NET `TimeSpan`: optional days, hours, minutes and optional seconds. A number alone counts days."""
 _OVERRIDE = "azurefunctionsjobhost:"
@@ -40,7 +40,7 @@ def read_host_settings(environment: Mapping[str, str], folder: Path | None = Non
 def invocation_limit(environment: Mapping[str, str]) -> float:
     """Return the seconds after which an invocation's handlers must end, shortly before the host's `functionTimeout`.
 
-    The remaining time is for a commit, for an external call that is in progress, and for reporting the failure.
+    The remaining time is for a commit, or for reporting the failure.
     """
     text = (read_host_settings(environment) or {}).get("functiontimeout", "").strip()
     if text in ("-1", "-1.00:00:00"):
@@ -49,7 +49,7 @@ def invocation_limit(environment: Mapping[str, str]) -> float:
     if parts := _TIME_SPAN.fullmatch(f"{text}.0:0" if text.isdecimal() else text):
         days, hours, minutes, rest = (float(part or 0) for part in parts.groups())
         seconds = ((days * 24 + hours) * 60 + minutes) * 60 + rest or _DEFAULT_TIMEOUT
-    return seconds - min(_MARGIN, seconds / 5)
+    return seconds - min(seconds / 10, _MAX_MARGIN)
 
 
 def _read_file(path: Path) -> dict[str, str]:

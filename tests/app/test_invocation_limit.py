@@ -11,16 +11,17 @@ from shared.app.host_settings import invocation_limit
 @pytest.mark.parametrize(
     ("timeout", "seconds"),
     [
-        (None, 1740),
-        ("00:05:00", 240),
-        ("00:00:10", 8),
-        ("02:00", 7140),
-        ("1.00:00:00", 86_340),
-        ("1:00:00:00", 86_340),
-        ("1", 86_340),
+        (None, 1790),
+        ("00:05:00", 290),
+        ("00:01:00", 54),
+        ("00:00:10", 9),
+        ("02:00", 7190),
+        ("1.00:00:00", 86_390),
+        ("1:00:00:00", 86_390),
+        ("1", 86_390),
         ("-1", math.inf),
         ("-1.00:00:00", math.inf),
-        ("soon", 1740),
+        ("soon", 1790),
     ],
 )
 def test_the_limit_leaves_time_before_the_hosts_timeout(tmp_path, timeout, seconds):
@@ -31,4 +32,4 @@ def test_the_limit_leaves_time_before_the_hosts_timeout(tmp_path, timeout, secon
 def test_an_app_setting_overrides_host_json(tmp_path):
     (tmp_path / "host.json").write_text('{"functionTimeout": "01:00:00"}')
     settings = {"FUNCTIONS_APPLICATION_DIRECTORY": str(tmp_path), "AzureFunctionsJobHost__functionTimeout": "00:10:00"}
-    assert invocation_limit(settings) == 540
+    assert invocation_limit(settings) == 590
