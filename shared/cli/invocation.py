@@ -113,7 +113,7 @@ class Invocation:
     def _import_defaults(self) -> Mapping[str, str]:
         """Let an app that reads a secret setting at import be imported, although an azd environment's file omits it.
 
-        No handler runs with these values; see `handler_settings.py`.
+        They are hidden again before a handler runs; see `handler_settings.py`.
         """
         with suppress(InvalidRequest, AttributeError):  # Importing the app reports a damaged file.
             if self.target.is_azd:

@@ -1,6 +1,7 @@
 """Keeps a command from running a handler with app settings other than those of the deployed app.
 
-A commit is final, and a handler can read `os.environ` at any point. So the check comes before the first message.
+A commit is final, and a handler can read `os.environ` at any point. So the check comes before the first message. An
+`app.setting` is hidden instead, so that `Setting.value` stops only a handler that reads it.
 """
 
 from collections.abc import Mapping
@@ -31,8 +32,8 @@ def unknown_settings(declarations: Declarations, target: Target) -> dict[str, st
 
 
 def require_settings(declarations: Declarations, target: Target, consumer: str, unknown: Mapping[str, str]) -> None:
-    """Raise `InvalidRequest` if the consumer's handler might read one of the `unknown` settings."""
-    needed = {name: cause for name, cause in unknown.items() if not _is_for_others(declarations, name, consumer)}
+    """Raise `InvalidRequest` if the consumer's handler must not start without one of the `unknown` settings."""
+    needed = {name: cause for name, cause in unknown.items() if _is_needed_first(declarations, name, consumer)}
     if not needed:
         return
     causes = "; ".join(f"{name} {cause}" for name, cause in needed.items())
@@ -52,13 +53,16 @@ def how_to_supply(target: Target) -> str:
     return f'Copy {target.path} to {copy.name} beside it, put the deployed value under "Values", and pass `{option}`.'
 
 
-def _is_for_others(declarations: Declarations, name: str, consumer: str) -> bool:
-    """Whether the app says that the setting serves other functions, or only checks a webhook's signature.
-
-    If the handler reads it anyway, `Setting.value` fails. That protection needs an `app.setting`.
-    """
+def _is_needed_first(declarations: Declarations, name: str, consumer: str) -> bool:
     if name not in declarations.settings:
-        return False
+        return True
+    # If `Setting.value` failed inside an external call, that call would be in doubt.
+    has_effects = bool(declarations.consumers[consumer].effects)
+    return has_effects and not _is_for_others(declarations, name, consumer)
+
+
+def _is_for_others(declarations: Declarations, name: str, consumer: str) -> bool:
+    """Whether the app says that the setting serves other functions, or only checks a webhook's signature."""
     functions = _listed(declarations).get(name, {}).get("requiredBy")
     if functions and declarations.consumers[consumer].function_name not in functions:
         return True

@@ -67,7 +67,7 @@ class Services:
         return cls(Runtime(app, {**target.settings, **hidden}, adapters), target, app)
 
     def require_settings(self, consumer: str) -> None:
-        """Raise `InvalidRequest` if this process lacks a deployed setting that the consumer's handler might read."""
+        """Raise `InvalidRequest` if this process lacks a deployed setting that the consumer needs before it starts."""
         require_settings(self.runtime.declarations, self.target, consumer, self.unknown_settings)
 
     def service_bus(self) -> ServiceBusClient:
@@ -162,6 +162,8 @@ class Services:
         check = f"Check the {connection or declarations.connections[service]} setting in {self.target.name}"
         for cause in causes(error):
             status = getattr(cause, "status_code", None)
+            if isinstance(cause, SettingsError) and isinstance(error, TransientFailure) and error.from_handler:
+                return InvalidRequest(f"The handler needs a setting that {self.target.name} does not provide. {error}")
             if isinstance(cause, SettingsError):
                 problem = f"Cannot connect to {_NAMES[service]} with {self.target.name}."
                 return InvalidRequest(f"{problem}{self.target.advice} {first_line(cause)}.")

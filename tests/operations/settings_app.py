@@ -3,7 +3,7 @@
 import os
 
 from shared.app import IdempotentApp, Topology
-from shared.idempotency import UnitOfWork
+from shared.idempotency import Effect, UnitOfWork
 from shared.transports.signatures import GitHubSignature
 
 APP_SETTINGS = {
@@ -24,6 +24,19 @@ async def book(message: dict, work: UnitOfWork) -> None:
 @app.on_queue("mail", container=rooms, partition="room")
 async def mail(message: dict, work: UnitOfWork) -> None:
     work.upsert({"id": "price", "text": mail_url.value})
+
+
+@app.on_queue("cleaning", container=rooms, partition="room")
+async def clean(message: dict, work: UnitOfWork) -> None:
+    work.upsert({"id": "price", "text": "free"})
+
+
+@app.on_queue("charges", container=rooms, partition="room", effects=[Effect(name="charge")])
+async def charge(message: dict, work: UnitOfWork) -> None:
+    async def call_provider(key: str) -> str:
+        return currency.value
+
+    work.upsert({"id": "price", "text": await work.effect("charge", call_provider)})
 
 
 app.on_queue("bookings", function_name="bookings", container=rooms, partition="room")(book)

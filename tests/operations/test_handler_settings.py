@@ -3,6 +3,7 @@
 import json
 import os
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -10,6 +11,7 @@ from shared.app import Setting, SettingsError
 from shared.app.settings import CosmosSettings
 from shared.cli.invocation import Invocation
 from shared.cli.output import Output
+from shared.idempotency import SystemClock
 from shared.operations.audit import Audit, find_actions
 from shared.operations.errors import InvalidRequest
 from shared.operations.failed_messages import Selection
@@ -56,9 +58,7 @@ async def test_only_deployed_values_reach_a_handler(hotel, deploy, command, tmp_
         monkeypatch.setenv(name, "shell")
     for settings, marked, cause in (
         ({"Currency": "USD", "Fee": "0"}, False, "Fee holds a default"),
-        ({"Fee": "3"}, True, "Currency is missing"),
         ({"Currency": "JPY"}, True, "Fee is missing"),
-        (DEPLOYED | {"Currency": REFERENCES[0]}, True, "Currency is a reference"),
         (DEPLOYED | {"Unlisted": REFERENCES[1]}, True, "Unlisted is a reference"),
     ):
         file = deploy(settings, marked)
@@ -66,8 +66,41 @@ async def test_only_deployed_values_reach_a_handler(hotel, deploy, command, tmp_
             ran = await run(*command, *options)
             assert (ran.code, cause in ran.err, "operator.json" in ran.err) == (2, True, True), ran
     assert (await price(hotel), await find_actions(hotel.services)) == (None, [])
-    deploy(DEPLOYED)  # Neither the signing secret nor the setting of another function is needed.
+    deploy(DEPLOYED)
     assert ((await run(*command)).code, await price(hotel)) == (0, "3 JPY")
+
+
+UNKNOWN_CURRENCY = [{"Fee": "3"}, DEPLOYED | {"Currency": REFERENCES[0]}]
+
+
+@pytest.mark.parametrize("settings", UNKNOWN_CURRENCY)
+async def test_a_declared_setting_stops_only_a_handler_that_reads_it(hotel, deploy, command, settings, monkeypatch):
+    monkeypatch.setattr("shared.operations.redelivery.RETRY_BUDGET", 0)
+    monkeypatch.setenv("Currency", "shell")
+    deploy(settings)
+    ran = await run(*command)
+    error = ran.err.splitlines()[-1]
+    assert (ran.code, await price(hotel)) == (2, None), ran
+    assert [part in error for part in ("Currency", "operator.json", "Cannot connect")] == [True, True, False]
+    assert ((await run("--app", APP, "replay", "cleaning", "m.jsonl")).code, await price(hotel)) == (0, "free")
+
+
+async def test_replay_does_not_wait_for_a_setting(hotel, deploy, monkeypatch):
+    sleep = AsyncMock(side_effect=AssertionError("The replay waited."))
+    monkeypatch.setattr(SystemClock, "sleep", sleep)
+    deploy({"Fee": "3"})
+    ran = await run("--app", APP, "replay", "bookings", "m.jsonl")
+    assert (ran.code, sleep.await_count) == (2, 0)
+
+
+@pytest.mark.parametrize("settings", UNKNOWN_CURRENCY)
+async def test_a_handler_with_effects_does_not_start_without_a_declared_setting(hotel, deploy, settings):
+    replay = ("--app", APP, "replay", "charges", "m.jsonl")
+    deploy(settings)
+    ran = await run(*replay)
+    assert (ran.code, "Currency is" in ran.err, await find_actions(hotel.services)) == (2, True, [])
+    deploy(DEPLOYED)  # Neither the signing secret nor the setting of another function is needed.
+    assert ((await run(*replay)).code, await price(hotel)) == (0, "JPY")
 
 
 async def test_the_advice_works_for_the_file_of_an_earlier_release(hotel, deploy, command):
@@ -80,17 +113,17 @@ async def test_the_advice_works_for_the_file_of_an_earlier_release(hotel, deploy
 async def test_a_disabled_function_does_not_run_with_its_placeholder(hotel, deploy):
     deploy(DEPLOYED | {"MailUrl": "https://mail.invalid", "AzureWebJobs.mail.Disabled": "true"})
     ran = await run("--app", APP, "replay", "mail", "m.jsonl")
-    assert (ran.code, "MailUrl holds a placeholder" in ran.err, await price(hotel)) == (2, True, None)
+    assert (ran.code, "MailUrl" in ran.err, await price(hotel)) == (2, True, None)
 
 
 async def test_the_resubmission_that_the_console_uses_refuses_in_its_preview(hotel, deploy, tmp_path):
     await hotel.park(booking("1"), "e")
-    deploy({"Fee": "3"})
+    deploy({"Currency": "JPY"})
     services = Services.of(app, find_target(tmp_path, {}))
     try:
         source = ParkedEvents(services)
         for audit in (None, Audit(services, "operator", "Fixed.")):
-            with pytest.raises(InvalidRequest, match="Currency is missing"):
+            with pytest.raises(InvalidRequest, match="Fee is missing"):
                 await Resubmission(services=services, source=source, audit=audit).run(
                     await source.find(Selection()), print
                 )

@@ -13,6 +13,7 @@ from datetime import datetime
 from itertools import chain
 from typing import Any
 
+from ...app import SettingsError
 from ...idempotency import (
     Busy,
     Delivery,
@@ -23,6 +24,7 @@ from ...idempotency import (
     Outcome,
     Reason,
     Rejected,
+    Retrying,
     Stale,
     TransientFailure,
 )
@@ -141,6 +143,8 @@ class Replay:
             if isinstance(event, DeliveryEnded):
                 ends[id(event.delivery)] = event.outcome or event.error
             consumer.hook(event)
+            if isinstance(event, Retrying) and isinstance(event.cause.__cause__, SettingsError):
+                raise event.cause  # A command's settings cannot change while it runs.
 
         # Do not retry after an unexpected exception. The consumer normally retries in process to avoid using up the
         # broker's maximum delivery count, but a message from a file has no delivery count.
