@@ -33,12 +33,18 @@ class Run:
         return json.loads(self.out)
 
 
-async def run(*arguments: object, times: int = 1) -> Run:
+class Screen(StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+async def run(*arguments: object, times: int = 1, on_screen: bool = False) -> Run:
     """Run a command, or `times` concurrent copies of it.
 
     It runs in a thread so that it does not block local services that use the test's event loop.
     """
-    with redirect_stdout(StringIO()) as out, redirect_stderr(StringIO()) as err, patch.dict(os.environ):
+    out = Screen() if on_screen else StringIO()
+    with redirect_stdout(out), redirect_stderr(StringIO()) as err, patch.dict(os.environ):
         words = list(map(str, arguments))
         if times == 1:
             code = await asyncio.to_thread(main, words)

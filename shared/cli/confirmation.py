@@ -5,39 +5,50 @@ import signal
 import sys
 import threading
 from contextlib import ExitStack, suppress
+from typing import TextIO
+
+import click
 
 from ..operations.text import escaped
+from .output import Output
 
 _MAX_ANSWER = 100
 
 
-def terminal() -> str | None:
-    """Return the device of the terminal that runs this command, or None in a script.
+def is_interactive(output: Output) -> bool:
+    """Return whether a person runs this command, and not a script.
 
-    Standard error counts too, because standard input may be a pipe with a message's body. Some CI services attach a
-    terminal that nobody watches; they set the variable `CI`.
+    Standard error says nothing, because a script inherits it. Some CI services attach a terminal that nobody watches;
+    they set the variable `CI`.
     """
-    if os.environ.get("CI", "").lower() not in ("", "0", "false"):
-        return None
-    for stream in (sys.stdin, sys.stderr):
-        with suppress(OSError, ValueError, AttributeError):  # The stream is redirected, closed or None.
-            if sys.platform == "win32":
-                os.get_terminal_size(stream.fileno())  # `isatty` is also true for NUL.
-                return "CON"
-            return os.ttyname(stream.fileno())
-    return None
+    is_ci = os.environ.get("CI", "").lower() not in ("", "0", "false")
+    if is_ci or output.as_json:
+        return False
+    return _is_terminal(sys.stdin) and _is_terminal(sys.stdout)
 
 
-def confirmed(device: str, question: str) -> bool:
+def confirmed(question: str) -> bool:
     """Ask on the terminal. Anything but "y" or "yes" declines, and so does Ctrl-C."""
     with ExitStack() as opened:
         if threading.current_thread() is threading.main_thread():  # The event loop's handler would not end the read.
             opened.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
-        screen = opened.enter_context(open(device, "w", errors="backslashreplace"))
-        keyboard = opened.enter_context(open(device, errors="replace"))
         try:
-            print(f"{escaped(question)} [y/N] ", end="", file=screen, flush=True)
-            return keyboard.readline(_MAX_ANSWER).strip().lower() in ("y", "yes")
+            click.echo(f"{escaped(question)} [y/N] ", nl=False)
+            answer = sys.stdin.buffer.readline(_MAX_ANSWER)
         except KeyboardInterrupt:
-            print(file=screen)
+            click.echo()
             return False
+    return answer.strip().lower() in (b"y", b"yes")
+
+
+def _is_terminal(stream: TextIO) -> bool:
+    with suppress(OSError, ValueError, AttributeError):  # The stream is closed or None.
+        if sys.platform == "win32":  # There, `isatty` is also true for NUL.
+            import ctypes
+            import msvcrt
+
+            handle = ctypes.c_void_p(msvcrt.get_osfhandle(stream.fileno()))
+            mode = ctypes.c_ulong()
+            return bool(ctypes.windll.kernel32.GetConsoleMode(handle, ctypes.byref(mode)))
+        return stream.isatty()
+    return False

@@ -16,7 +16,7 @@ from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.pending import Step
 from ..operations.services import Services
 from ..operations.text import shell_words
-from .confirmation import confirmed, terminal
+from .confirmation import confirmed, is_interactive
 from .invocation import ExitCode, Invocation, common_options, exported
 from .output import Output
 
@@ -64,7 +64,7 @@ class Operator:
                     assert audit  # noqa: S101 - only a dry run has none
                     failed = await recorded.enter_async_context(audit.recording(action, [subject], parameters))
             except (InvalidRequest, ServiceUnavailable) as error:
-                if why is not None or terminal():
+                if why is not None or is_interactive(self.out):
                     raise type(error)(f"Nothing was changed, because it cannot be audited. {error}") from error
                 self.out.note(f"Warning: This change is not in the audit trail. {error}")
             yield failed
@@ -75,10 +75,10 @@ class Operator:
 
     def _confirm(self) -> None:
         target = self.services.target
-        if target.is_named or not target.is_deployed or not (device := terminal()):
+        if target.is_named or not target.is_deployed or not is_interactive(self.out):
             return
         command = " ".join(click.get_current_context().command_path.removeprefix(self.invocation.program).split())
-        if not confirmed(device, f"`{command}` changes a deployed environment: {target}. Continue?"):
+        if not confirmed(f"`{command}` changes a deployed environment: {target}. Continue?"):
             option = shell_words(["--settings", str(target.path)] if target.path else ["--from-env"])
             raise InvalidRequest(
                 f"Nothing was changed. To work locally, start `{self.invocation.program} dev`. To change {target.name} "

@@ -2,10 +2,10 @@
 
 import json
 import os
-import select
 import shlex
 import sys
 from contextlib import ExitStack
+from io import StringIO
 
 import pytest
 
@@ -33,12 +33,6 @@ class Keyboard:
     def type(self, line):
         os.write(self._descriptor, f"{line}\n".encode())
 
-    def screen(self):
-        text = b""
-        while select.select([self._descriptor], [], [], 0)[0]:
-            text += os.read(self._descriptor, 10_000)
-        return text.decode()
-
 
 @pytest.fixture
 def keyboard(monkeypatch):
@@ -55,11 +49,12 @@ def keyboard(monkeypatch):
 async def test_a_person_confirms_a_change(hotel, prod, keyboard, command):
     await hotel.park(booking("2"), "e")
     keyboard.type("")
-    ran = await run(*APP_OPTION, *command)
-    assert (ran.code, f"--settings {prod}" in ran.err, "azd environment prod" in keyboard.screen()) == (2, True, True)
+    ran = await run(*APP_OPTION, *command, on_screen=True)
+    was_asked = "changes a deployed environment: azd environment prod" in ran.out
+    assert (ran.code, f"--settings {prod}" in ran.err, was_asked) == (2, True, True)
     assert (await find_actions(hotel.services), hotel.counts(), await hotel.nights("1")) == ([], (0, 0), 0)
     keyboard.type("y")
-    assert (await run(*APP_OPTION, *command)).code == 0
+    assert (await run(*APP_OPTION, *command, on_screen=True)).code == 0
     assert [each.outcome for each in await find_actions(hotel.services)] == ["succeeded"]
 
 
@@ -67,11 +62,21 @@ async def test_no_question_for_a_named_environment_a_dry_run_or_a_suggested_comm
     await hotel.deliver(booking("2", fault="Refused"), "s", "stays")
     suggested = shlex.split((await run(*APP_OPTION, "sessions", "list")).out.splitlines()[-1])[1:-2]
     keyboard.type("n\nn\nn")
-    codes = [
-        (await run(*APP_OPTION, *words)).code
+    runs = [
+        await run(*APP_OPTION, *words, on_screen=True)
         for words in ((*SEND, "--settings", prod), (*REPLAY, "--dry-run"), (*suggested, *WHY))
     ]
-    assert (codes, "Continue?" in keyboard.screen()) == ([0, 1, 0], False)
+    assert [(ran.code, "Continue?" in ran.out) for ran in runs] == [(0, False), (1, False), (0, False)]
+
+
+@pytest.mark.parametrize("script", ["redirects output", "redirects input", "asks for JSON"])
+async def test_a_script_that_was_started_at_a_terminal_is_not_asked(hotel, prod, keyboard, monkeypatch, script):
+    keyboard.type("n")
+    if script == "redirects input":
+        monkeypatch.setattr(sys, "stdin", StringIO("n\n"))
+    options = ["--json"] if script == "asks for JSON" else []
+    ran = await run(*APP_OPTION, *SEND, *options, on_screen=script != "redirects output")
+    assert (ran.code, hotel.counts()) == (0, (1, 0))
 
 
 async def test_a_script_is_audited_without_a_new_option(hotel, prod):
@@ -87,11 +92,11 @@ async def test_without_an_audit_table_only_a_script_without_a_reason_continues(
 ):
     select_azd_environment(tmp_path, hotel.cli.settings | {"AzureWebJobsStorage": ""})
     send = (*APP_OPTION, *SEND, "--settings", prod)
-    at_a_terminal = await run(*send)
+    at_a_terminal = await run(*send, on_screen=True)
     monkeypatch.setenv("CI", "true")
     for ran in (at_a_terminal, await run(*send, *WHY)):
         assert (ran.code, "cannot be audited" in ran.err, hotel.counts()) == (2, True, (0, 0))
-    ran = await run(*send)
+    ran = await run(*send, on_screen=True)
     assert (ran.code, "not in the audit trail" in ran.err, hotel.counts()) == (0, True, (1, 0))
 
 
