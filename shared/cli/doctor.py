@@ -12,6 +12,7 @@ from .operating import Operator, operator_command
 @operator_command
 async def command(operator: Operator) -> ExitCode:
     """Check configuration and connectivity. Exit code 1 if a check fails."""
+    operator.services.target.require_unambiguous()  # The checks write test documents.
     operator.show_target()
     findings = await run_checks(
         operator.services,

@@ -81,7 +81,7 @@ def group() -> None:
 
     Settings come from the first available source: --settings or --from-env, a running `dev` command, the selected azd
     environment, environment variables, local.settings.json. If environment variables and the selected azd environment
-    point to different accounts, you must choose with --settings or --from-env.
+    point to different accounts, a command that writes needs --settings or --from-env.
 
     \b
     Exit codes:

@@ -55,6 +55,7 @@ class Operator:
         Earlier releases made these changes without access to the audit table. A script that passes no reason therefore
         gets a warning, not an error, if the table cannot be written.
         """
+        self.services.target.require_unambiguous()
         self._confirm()
         async with AsyncExitStack() as recorded:
             failed = set[str]()
@@ -127,6 +128,12 @@ def operator_command(body: Callable[..., Awaitable[ExitCode | None]]) -> Callabl
     @click.pass_obj
     @functools.wraps(body)
     def callback(invocation: Invocation, /, **options: Any) -> ExitCode | None:
+        target = invocation.target
+        if target.conflicts:
+            invocation.output.note(
+                f"Note: Using {target.name}, although these environment variables point to other accounts or "
+                f"namespaces: {', '.join(target.conflicts)}. To use them instead, pass --from-env."
+            )
         with invocation.exported_settings():
             return asyncio.run(run(invocation, invocation.load_app(), options))
 

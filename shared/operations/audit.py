@@ -91,6 +91,8 @@ class Audit:
 
         Even in a dry run, raises `InvalidRequest` if the reason (`why`) or the storage settings are invalid.
         """
+        if not dry_run:
+            services.target.require_unambiguous()
         why = escaped((why or "").strip())
         if not why and not dry_run:
             raise InvalidRequest("Give a reason for the audit trail with --why, or use --dry-run.")

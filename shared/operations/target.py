@@ -45,6 +45,8 @@ class Target:
     """Whether the provisioning hook of an earlier release wrote the file, with defaults in place of deployed values."""
     references: frozenset[str] = frozenset()
     """The settings that hold an unresolved reference to a secret."""
+    conflicts: tuple[str, ...] = ()
+    """The environment variables that point to other accounts or namespaces than the selected azd environment."""
 
     @property
     def is_azd(self) -> bool:
@@ -76,6 +78,15 @@ class Target:
             return ""
         return " Start `idempotent-consumers dev` in the app's folder, or select an environment with --settings FILE."
 
+    def require_unambiguous(self) -> None:
+        """Call this before any write. Raises `InvalidRequest` if the operator may have meant another environment."""
+        if self.conflicts:
+            raise InvalidRequest(
+                f"Nothing was changed, because the selected {self.name} conflicts with these environment variables:"
+                f" {', '.join(self.conflicts)}. Pass `{shell_words(['--settings', str(self.path)])}` to use the azd"
+                " environment, or `--from-env` to use the environment variables."
+            )
+
     def __str__(self) -> str:
         hosts = sorted({host for name, value in self.settings.items() if (host := _host(name, value))})
         return f"{self.name} ({', '.join(hosts)})" if hosts and not self.is_dev else self.name
@@ -87,8 +98,7 @@ def find_target(
     """Choose the source of the settings. `settings_file` or `from_env` selects one explicitly.
 
     Otherwise the first of these that exists is used: a running `dev`, the selected azd environment, connections in
-    environment variables, local.settings.json. Raises `InvalidRequest` if the source is unusable, or if the connections
-    in environment variables point to different accounts than those of the selected azd environment.
+    environment variables, local.settings.json. Raises `InvalidRequest` if the source is unusable.
     """
     if from_env:
         if settings_file:
@@ -102,14 +112,8 @@ def find_target(
         return replace(_from_file(_DEV, folder / DEV_SETTINGS), file=folder / DEV_SETTINGS)
     selected = _azd_environment(folder, environment)
     if selected and (path := folder / ".azure" / selected / "settings.json").exists():
-        target = replace(_from_file(f"azd environment {selected}", path), file=path)
-        if conflicts := _conflicts(environment, target.settings):
-            raise InvalidRequest(
-                f"The selected {target.name} points to other accounts or namespaces than these environment variables:"
-                f" {', '.join(conflicts)}. Pass `{shell_words(['--settings', str(path)])}` to use the azd environment,"
-                " or `--from-env` to use the environment variables."
-            )
-        return target
+        target = _from_file(f"azd environment {selected}", path)
+        return replace(target, file=path, conflicts=tuple(_conflicts(environment, target.settings)))
     if not connections_in(environment):
         # Do not fall back to local.settings.json, because it may point to an environment other than the selected one.
         if selected:

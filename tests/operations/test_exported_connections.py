@@ -1,4 +1,4 @@
-"""Tests that commands stop with an error if environment variables and the azd environment name different accounts."""
+"""Tests that commands only read if environment variables and the azd environment name different accounts."""
 
 import json
 import os
@@ -10,6 +10,7 @@ import pytest
 from local.cosmos.service import Cosmos
 from shared.cli.invocation import Invocation
 from shared.cli.output import Output
+from shared.operations.audit import Audit, find_actions
 from shared.operations.errors import InvalidRequest
 from shared.operations.services import Services
 from shared.operations.target import DEV_SETTINGS, Target, connections_in, find_target
@@ -59,9 +60,10 @@ def clean_shell(tmp_path, monkeypatch):
 @pytest.mark.parametrize(("name", "value"), CONNECTIONS)
 def test_another_account_is_refused_and_the_same_account_is_accepted(tmp_path, name, value):
     file = select_azd_environment(tmp_path, PROD)
-    assert find_target(tmp_path, {name: value.format("prod", SECRET)}).file == file
+    same = find_target(tmp_path, {name: value.format("prod", SECRET)})
+    assert (same.file, same.conflicts) == (file, ())
     with pytest.raises(InvalidRequest) as raised:
-        find_target(tmp_path, {name: value.format("staging", SECRET)})
+        find_target(tmp_path, {name: value.format("staging", SECRET)}).require_unambiguous()
     message = str(raised.value)
     assert [part in message for part in (name, f"--settings {file}", "--from-env", SECRET)] == [True, True, True, False]
 
@@ -70,7 +72,7 @@ def test_another_account_is_refused_and_the_same_account_is_accepted(tmp_path, n
 def test_a_connection_without_an_address_is_refused(tmp_path, value):
     select_azd_environment(tmp_path, PROD)
     with pytest.raises(InvalidRequest, match="AzureWebJobsStorage") as raised:
-        find_target(tmp_path, {"AzureWebJobsStorage": value})
+        find_target(tmp_path, {"AzureWebJobsStorage": value}).require_unambiguous()
     assert value not in str(raised.value)
 
 
@@ -82,7 +84,8 @@ def test_variables_that_select_no_account_of_the_app_are_ignored(tmp_path):
         "PaymentsUrl": "https://b.example",
         "OtherProject__fullyQualifiedNamespace": "other.servicebus.windows.net",
     }
-    assert find_target(tmp_path, shell).file == file
+    target = find_target(tmp_path, shell)
+    assert (target.file, target.conflicts) == (file, ())
 
 
 def test_dev_and_explicit_options_take_precedence(tmp_path):
@@ -100,9 +103,8 @@ async def test_from_env_needs_connections_and_excludes_settings(tmp_path):
         assert (ran.code, cause in ran.err) == (2, True)
 
 
-def test_a_command_that_needs_no_target_can_still_suggest_a_command(tmp_path, monkeypatch):
-    select_azd_environment(tmp_path, PROD)
-    monkeypatch.setenv("AzureWebJobsStorage", "UseDevelopmentStorage=true")
+def test_a_command_that_needs_no_target_can_still_suggest_a_command(tmp_path):
+    select_azd_environment(tmp_path, PROD).unlink()
     assert Invocation("cli", Output()).command_line(["topology"]) == "cli topology"
 
 
@@ -119,14 +121,57 @@ async def test_replay_writes_nothing_until_an_option_selects_the_database(hotel,
             return bool(await hotel.nights("1")), bool(await prod.runtime.stores["rooms"].read("1", "total"))
 
         try:
-            for command in (replay, (*APP_OPTION, "status"), (*APP_OPTION, "doctor")):
-                ran = await run(*command)
-                assert (ran.code, ran.out, "--from-env" in ran.err) == (2, "", True)
+            ran = await run(*replay)
+            assert (ran.code, ran.out, "--from-env" in ran.err) == (2, "", True)
             assert await written() == (False, False)
             assert ((await run(*replay, "--from-env")).code, await written()) == (0, (True, False))
             assert ((await run(*replay, "--settings", file)).code, await written()) == (0, (True, True))
         finally:
             await prod.close()
+
+
+@pytest.fixture
+async def conflict(hotel, tmp_path, monkeypatch):
+    await hotel.park(booking("2"), "e")
+    (tmp_path / "body.json").write_bytes(booking("1"))
+    (tmp_path / "m.jsonl").write_text(json.dumps({"messageId": "m", "body": {"room": "1"}}))
+    select_azd_environment(tmp_path, hotel.cli.settings)
+    monkeypatch.setenv("AzureWebJobsStorage", "UseDevelopmentStorage=true")
+
+
+@pytest.mark.parametrize(
+    ("command", "shown"),
+    [
+        ("status", "azd environment prod"),
+        ("parked list", "azd environment prod"),
+        ("parked discard --all --dry-run", "azd environment prod"),
+        ("replay bookings m.jsonl --dry-run", "Missing"),
+    ],
+)
+async def test_a_command_that_only_reads_uses_the_azd_environment_with_a_note(conflict, command, shown):
+    ran = await run(*APP_OPTION, *command.split(), "--json")
+    assert (ran.code in (0, 1), shown in ran.out, "error" in ran.json) == (True, True, False), ran
+    note = ran.err.splitlines()[0]
+    assert (note.startswith("Note: "), "AzureWebJobsStorage" in note) == (True, True)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["send bookings body.json", "replay bookings m.jsonl", "parked discard --all --why Fixed", "doctor"],
+)
+async def test_a_command_that_writes_is_refused(hotel, conflict, command):
+    ran = await run(*APP_OPTION, *command.split())
+    assert (ran.code, "--from-env" in ran.err.splitlines()[-1]) == (2, True), ran
+    assert (await find_actions(hotel.services), hotel.counts(), await hotel.nights("1")) == ([], (0, 0), 0)
+
+
+async def test_the_audit_that_every_change_in_the_console_needs_is_refused(conflict, tmp_path):
+    services = Services.of(app, find_target(tmp_path, os.environ))
+    try:
+        with pytest.raises(InvalidRequest, match="--from-env"):
+            await Audit.begin(services, "Fixed.")
+    finally:
+        await services.close()
 
 
 async def test_a_suggested_command_keeps_from_env(hotel, tmp_path, monkeypatch):
