@@ -1,6 +1,7 @@
 """Opens the app's Azure SDK clients on first use, and closes them when the app stops."""
 
 import asyncio
+import logging
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack, suppress
 from functools import partial
@@ -28,12 +29,14 @@ from .settings import (
     NamespaceSettings,
     ServiceBusSettings,
     StorageSettings,
+    is_secret_reference,
     read_all,
 )
 
 if TYPE_CHECKING:
     from ..stores.table import TableStore
 
+_logger = logging.getLogger("idempotency.app")
 _CONNECTIONS = (CosmosSettings, StorageSettings, ServiceBusSettings, EventHubsSettings)
 
 
@@ -56,11 +59,18 @@ class AzureClients:
         )
         self._opened.push_async_callback(self.brokers.close)
 
-    def check_settings(self) -> None:
-        """Validate every setting that the app uses. Raises one `SettingsError` that lists all problems."""
-        self._check_connections(
-            *(partial(each.read, self._environment) for each in self._declarations.settings.values())
-        )
+    def check_settings(self, *, skip_references: bool = False) -> None:
+        """Validate every setting that the app uses. Raises one `SettingsError` that lists all problems.
+
+        With `skip_references`, an `app.setting` that holds an unresolved reference is only logged.
+        """
+        checks = []
+        for name, setting in self._declarations.settings.items():
+            if skip_references and is_secret_reference(self._environment.get(name, "")):
+                _logger.error("App setting %s holds an unresolved reference. Handlers that read it will fail.", name)
+            else:
+                checks.append(partial(setting.read, self._environment))
+        self._check_connections(*checks)
 
     def settings[S: ConnectionSettings](self, kind: type[S]) -> S:
         """Return the settings of one connection. They are cached once they are valid."""

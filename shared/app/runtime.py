@@ -105,8 +105,9 @@ class Runtime:
             name: (adapters.store or self._azure_store)(each) for name, each in declarations.containers.items()
         }
         stores = self.stores
-        if check_all and declarations.settings and adapters.store is None:
-            stores = {name: self._with_settings_check(store) for name, store in stores.items()}
+        self._checks_settings = check_all and bool(declarations.settings) and adapters.store is None
+        if self._checks_settings:
+            stores = {name: self._with_settings_check(store, skip_references=True) for name, store in stores.items()}
         scope = Scope(stores, environment, self.on_close, adapters.settings_advice, dict(adapters.dependencies))
         self._factory = ConsumerFactory(
             topology=self.topology,
@@ -255,16 +256,17 @@ class Runtime:
 
     aclose = close  # `contextlib.aclosing` requires this name.
 
-    def _with_settings_check(self, store: SearchedStore) -> SearchedStore:
+    def _with_settings_check(self, store: SearchedStore, *, skip_references: bool) -> SearchedStore:
         """Wrap a consumer's store so that all settings are validated before its first use.
 
         Otherwise a missing setting could raise an error during a handler's external call, such as a payment. The
-        library would then be unable to tell whether the call took effect.
+        library would then be unable to tell whether the call took effect. So only a consumer without effects may start
+        while a reference is unresolved.
         """
 
         async def checked() -> SearchedStore:
             try:
-                self.clients.check_settings()
+                self.clients.check_settings(skip_references=skip_references)
             except SettingsError as error:
                 raise TransientFailure(str(error)) from error
             return store
@@ -289,6 +291,9 @@ class Runtime:
             consumer = self._factory.consumer(declaration)
             if isinstance(consumer, IdempotentConsumer) and any(to.send_immediately for to in consumer.publishes):
                 consumer = replace(consumer, dispatch=self.relays[declaration.container.name].dispatch)
+            if self._checks_settings and declaration.effects:
+                store = self._with_settings_check(self.stores[declaration.container.name], skip_references=False)
+                consumer = replace(consumer, store=store)
             if self._adapters.customize:
                 consumer = self._adapters.customize(declaration, consumer)
             return self._factory.transport(declaration, consumer)

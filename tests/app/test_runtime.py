@@ -62,6 +62,35 @@ async def test_a_missing_app_setting_stops_consumers_but_not_maintenance(app, re
             assert isinstance(await consumer.consume(delivery()), Processed)
 
 
+async def test_an_unresolved_reference_stops_only_its_readers_and_consumers_with_effects(
+    app, required_options, tmp_path, caplog
+):
+    mail_key = app.setting("MailKey", check=str.isalnum)
+    app.on_queue("q", **required_options)(deposit)
+
+    @app.on_queue("mails", **required_options)
+    async def mail(message: Deposit, work):
+        return mail_key.value
+
+    @app.on_queue("charges", **required_options, effects=[Effect(name="charge")])
+    async def charge(message: Deposit, work):
+        return None
+
+    (file := tmp_path / "topology.json").write_text(json.dumps(app.declarations.topology.to_json()))
+    async with Cosmos.serving(topology=file) as cosmos, ServiceBus.serving(file) as bus:
+        settings = {"CosmosConnection": cosmos.connection_string, "ServiceBusConnection": bus.connection_string}
+        settings["MailKey"] = "@Microsoft.KeyVault(VaultName=v;SecretName=mail)"
+        async with aclosing(Runtime(app, settings, check_all=True)) as runtime:
+            assert isinstance(await runtime.consumers["q"].consumer.consume(delivery(), patience=0), Processed)
+            assert "MailKey holds an unresolved reference" in caplog.text
+            for name in ("mails", "charges"):
+                with pytest.raises(TransientFailure, match=r"MailKey: .* unresolved"):
+                    await runtime.consumers[name].consumer.consume(delivery(), patience=0)
+            assert await runtime.ailment() == "SettingsError"
+            settings["MailKey"] = "resolved"
+            assert await runtime.consumers["charges"].consumer.consume(delivery()) == Processed(None)
+
+
 @pytest.mark.parametrize("batch", [1, 5])
 async def test_each_body_is_parsed_once_and_then_released(app, required_options, batch):
     parsed = []
