@@ -67,16 +67,16 @@ def check_topology() -> None:
 
 
 def ignored_variables() -> Iterator[str]:
-    """Describe each azd variable that the templates would ignore.
+    """Describe each azd variable that the templates would ignore, except those of the budget.
 
-    A variable that has its default value counts as unset. BUDGET_START is left out because this hook sets it.
+    A variable that has its default value counts as unset.
     """
     topology = azd.topology()
     private = azd.value("PRIVATE_NETWORKING").lower() in _TRUE
     app, endpoints = azd.value("APP_SUBNET_ID"), azd.value("ENDPOINT_SUBNET_ID")
     space = azd.value("ADDRESS_SPACE") not in ("", _DEFAULT_ADDRESS_SPACE)
     own_zones = azd.value("PRIVATE_DNS_ZONES").lower() in _FALSE
-    budget, throughput = (azd.value(name) not in ("", "0") for name in ("MONTHLY_BUDGET", "COSMOS_MAX_THROUGHPUT"))
+    throughput = azd.value("COSMOS_MAX_THROUGHPUT") not in ("", "0")
     lock, fixed_scaling = (
         azd.value("LOCK_DATABASE").lower() in _TRUE,
         azd.value("TARGET_BASED_SCALING").lower() in _FALSE,
@@ -90,7 +90,6 @@ def ignored_variables() -> Iterator[str]:
         ("ADDRESS_SPACE", space, private, "without PRIVATE_NETWORKING=true"),
         ("ADDRESS_SPACE", space, not (app and endpoints), "with your own subnets"),
         ("PRIVATE_DNS_ZONES", own_zones, private, "without PRIVATE_NETWORKING=true"),
-        ("MONTHLY_BUDGET", budget, azd.value("ALERT_EMAIL"), "without ALERT_EMAIL"),
         ("COSMOS_MAX_THROUGHPUT", throughput, cosmos, "in an app without a Cosmos DB container"),
         ("LOCK_DATABASE", lock, cosmos or topology.get("tables"), "in an app without a container or table"),
         ("TARGET_BASED_SCALING", fixed_scaling, bus, "in an app without a queue or topic"),
@@ -167,6 +166,8 @@ def set_variables(today: date) -> None:
     azd.run("env", "set", "VAULT_REFERENCES", encoded(key_vault.secrets_in(values.values())))
     azd.run("env", "set", "APP_VARIABLES", encoded({name: key_vault.setting_value(values[name]) for name in values}))
     if azd.value("MONTHLY_BUDGET") not in ("", "0"):
+        if not azd.value("ALERT_EMAIL"):
+            print("Warning: MONTHLY_BUDGET has no effect without ALERT_EMAIL.")
         azd.run("env", "set", "BUDGET_START", budget_start(today))
 
 

@@ -137,7 +137,6 @@ SUBNETS = {"PRIVATE_NETWORKING": "true", "APP_SUBNET_ID": "a", "ENDPOINT_SUBNET_
         (SUBNETS | {"ADDRESS_SPACE": "10.8.0.0/22"}, "ADDRESS_SPACE has no effect with your own subnets"),
         ({"ADDRESS_SPACE": "10.8.0.0/22"}, "ADDRESS_SPACE has no effect without PRIVATE_NETWORKING"),
         ({"PRIVATE_DNS_ZONES": "False"}, "PRIVATE_DNS_ZONES has no effect without PRIVATE_NETWORKING"),
-        ({"MONTHLY_BUDGET": "50"}, "MONTHLY_BUDGET has no effect without ALERT_EMAIL"),
         ({"COSMOS_MAX_THROUGHPUT": "1000"}, "COSMOS_MAX_THROUGHPUT has no effect in an app without"),
         ({"LOCK_DATABASE": "true"}, "LOCK_DATABASE has no effect in an app without"),
         ({"TARGET_BASED_SCALING": "false"}, "TARGET_BASED_SCALING has no effect in an app without"),
@@ -148,6 +147,13 @@ def test_a_variable_that_would_be_ignored_stops_provisioning(project, variables,
     with pytest.raises(SystemExit, match=error):
         import_module("preprovision").set_variables(date(2027, 1, 9))
     assert not Path("variables/APP_VARIABLES").exists()
+
+
+def test_a_budget_without_an_address_only_warns(project, capsys):
+    set_variables(MONTHLY_BUDGET="50")
+    import_module("preprovision").set_variables(date(2027, 1, 9))
+    assert "MONTHLY_BUDGET has no effect without ALERT_EMAIL" in capsys.readouterr().out
+    assert Path("variables/APP_VARIABLES").exists()
 
 
 def test_defaults_and_variables_that_take_effect_are_accepted(project):
