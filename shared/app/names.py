@@ -5,7 +5,7 @@ an Azure service resolves it.
 """
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -27,8 +27,12 @@ def resolve(name: str, environment: Mapping[str, str]) -> str:
 def name_settings(declarations: Declarations) -> list[str]:
     """Return the settings that the app's names and schedules refer to."""
     schedules = [each.source for each in declarations.consumers.values() if each.trigger is Trigger.TIMER]
-    names = (*names_in(declarations.topology), *schedules)
-    found = (setting for name in names for setting in SETTING_REFERENCE.findall(name))
+    return settings_in([*names_in(declarations.topology), *schedules])
+
+
+def settings_in(texts: Iterable[str]) -> list[str]:
+    """Return the name of each `%Setting%` in the texts, once."""
+    found = (setting for text in texts for setting in SETTING_REFERENCE.findall(text))
     return list(dict.fromkeys(setting.replace(":", "__") for setting in found))
 
 
@@ -39,8 +43,7 @@ def binding_settings(app: object) -> list[str]:
     """
     functions = [each._function for each in list.copy(getattr(app, "_function_builders", []))]
     values = [value for each in functions for text in each.get_raw_bindings() for value in json.loads(text).values()]
-    found = (setting for value in values if isinstance(value, str) for setting in SETTING_REFERENCE.findall(value))
-    return list(dict.fromkeys(setting.replace(":", "__") for setting in found))
+    return settings_in(value for value in values if isinstance(value, str))
 
 
 def missing_names(declarations: Declarations, environment: Mapping[str, str]) -> list[str]:

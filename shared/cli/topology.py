@@ -40,7 +40,7 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False, pred
         )
     output, app, run = invocation.output, invocation.load_app(), invocation.command_line(["topology"])
     update = plan_update(app, invocation.folder, accept_keys=accept_keys)
-    # Earlier releases recorded neither keys nor the settings of plain functions. Only a strict app fails for that.
+    # Earlier releases recorded neither keys nor the settings in bindings. Only a strict app fails for that.
     newer = update.binding_updates + update.key_updates
     changes = update.changes + (newer if not check or declarations_of(app).strict else [])
     if update.lacks_defaults and not changes:

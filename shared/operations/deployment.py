@@ -11,7 +11,7 @@ from pydantic.alias_generators import to_camel, to_snake
 
 from ..app.declarations import SETTING_REFERENCE, Declarations, Trigger
 from ..app.errors import SettingsError
-from ..app.names import missing_names, name_settings, names_in, resolved_topology
+from ..app.names import missing_names, name_settings, names_in, resolved_topology, settings_in
 from ..app.settings import Service
 from .errors import InvalidRequest
 from .sample_deployment import sample_entries
@@ -62,7 +62,7 @@ def deployment_section(declarations: Declarations, written: dict[str, Any] | Non
         errors = [f"deployment.{'.'.join(map(str, each['loc']))}: {each['msg']}." for each in error.errors()]
     if errors:
         raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(errors)}")
-    add_settings(own, [*declarations.settings, *name_settings(declarations)])
+    add_settings(own, [*declarations.settings, *settings_in(names_in(declarations.topology))])
     return derived | own
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from ..app import Connections, DeclarationError, declarations_of
 from ..app.declarations import Declarations
 from ..app.discovery import connect_once
-from ..app.names import binding_settings
+from ..app.names import binding_settings, name_settings
 from ..app.old_topology import OLD_FILE, old_file_conflict
 from ..app.topology import Topology
 from ..app.topology_checks import deployment_problems
@@ -45,7 +45,7 @@ class TopologyUpdate:
     key_updates: list[str] = field(default_factory=list)
     """A description of each change to the key records. None of them needs provisioning."""
     binding_updates: list[str] = field(default_factory=list)
-    """A description of each app setting that is added because a plain function's binding refers to it."""
+    """A description of each app setting that is added because a schedule or a plain function's binding refers to it."""
     lacks_defaults: bool = False
     """Whether the file lacks entries that are empty or that the app does not use. `changes` leaves them out."""
 
@@ -94,7 +94,8 @@ def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> Topo
     changes += _deployment_changes(written, content["deployment"])
     defaults = set(changes) & set(_default_changes(declarations, written, content["deployment"]))
     changes = [each for each in changes if each not in defaults]
-    bound = [name for name in binding_settings(app) if has_templates(folder) and not templates_set(folder, name)]
+    referenced = [*name_settings(declarations), *binding_settings(app)]
+    bound = [name for name in referenced if has_templates(folder) and not templates_set(folder, name)]
     binding_updates = [f"add deployment.appSettings.{name}" for name in add_settings(content["deployment"], bound)]
     keys, key_updates = compare_keys(declarations, written), []
     if keys.current != keys.recorded and (accept_keys or not keys.changes):

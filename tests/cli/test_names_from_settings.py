@@ -21,6 +21,15 @@ orders = app.container({container!r}, partition_key="/customer")
 @app.on_queue({queue}, container=orders, partition="customer")
 async def place(message: dict, work): ...
 """
+REPORTS = """
+from idempotent_consumers import Occurrence
+from idempotent_consumers.app import IdempotentApp
+
+app = IdempotentApp(database="plant", strict={strict})
+
+@app.on_timer("%ReportSchedule%", name="report", container=app.container("reports", partition_key="/schedule"))
+async def report(occurrence: Occurrence, work): ...
+"""
 
 
 def write_app(queue='"orders"', container="orders"):
@@ -31,6 +40,11 @@ def write_settings(file="local.settings.json", **values):
     Path(file).write_text(json.dumps({"Values": values}))
 
 
+def add_templates():
+    Path("infra").mkdir(exist_ok=True)
+    Path("infra/main.bicep").write_text((ROOT / "infra/main.bicep").read_text())
+
+
 def rename(section, old, new):
     content = json.loads(FILE.read_text())
     content[section][new] = content[section].pop(old)
@@ -39,6 +53,7 @@ def rename(section, old, new):
 
 def test_topology_keeps_the_declared_names_and_lists_their_settings(cli):
     Path("function_app.py").write_text(APP.read_text())
+    add_templates()
     assert cli("topology")[0] == 0
     content = json.loads(FILE.read_text())
     assert (list(content["queues"]), content["database"]) == (["%OrdersQueue%"], "%Shop:Database%")
@@ -49,6 +64,21 @@ def test_topology_keeps_the_declared_names_and_lists_their_settings(cli):
         assert cli("topology", "--check")[0] == 0
     write_settings(**SETTINGS | {"MailTable": "no-dashes"})
     assert "tables.%MailTable%: Input should be" in cli("topology", "--check")[1]["error"]
+
+
+@pytest.mark.parametrize(
+    ("has_templates", "strict", "code"), [(False, False, 0), (False, True, 0), (True, False, 0), (True, True, 1)]
+)
+def test_an_unlisted_schedule_setting_fails_only_a_strict_app_with_templates(cli, has_templates, strict, code):
+    Path("function_app.py").write_text(REPORTS.format(strict=strict))
+    if has_templates:
+        add_templates()
+    cli("topology")
+    content = json.loads(FILE.read_text())
+    listed = content["deployment"].pop("appSettings", {})
+    FILE.write_text(json.dumps(content))
+    assert cli("topology", "--check")[0] == code
+    assert ("ReportSchedule" in listed) is has_templates
 
 
 @pytest.mark.parametrize("command", ["init", "topology"])
@@ -126,5 +156,5 @@ def test_templates_that_cannot_resolve_names_are_refused_only_if_a_name_needs_it
     assert cli("topology")[0] == cli("topology", "--check")[0] == 0
     write_app('"%OrdersQueue%", renamed_from="orders"')
     assert "infra/main.bicep is from an earlier release" in cli("topology")[1]["error"]
-    Path("infra/main.bicep").write_text((ROOT / "infra/main.bicep").read_text())
+    add_templates()
     assert cli("topology")[0] == 0
