@@ -82,6 +82,8 @@ def command(
         output.line(f"Created in {folder.resolve()}: {_top_level(created)}")
     elif not failure:
         output.line("No file had to be created.")
+    if not infra:
+        output.line(f"No templates were written. To deploy with azd to new resources, run `{program} init --infra`.")
     if infra and "requirements.txt" in created and source.startswith("file:"):
         output.line(f"The requirements point to {source}. Other machines need a URL that they can reach.")
     if can_attach and LAUNCH_FILE not in created:

@@ -120,6 +120,14 @@ def existing(cli):
     Path("dist", WHEEL).write_bytes(b"PK\xff")
 
 
+def test_init_names_the_option_that_adds_the_templates(cli, existing):
+    Path("function_app.py").write_text(CONSUMER)
+    command = [sys.executable, "-m", "shared.cli", "init"]
+    output = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(ROOT)}, text=True)  # noqa: S603
+    assert ("init --infra" in output, Path("azure.yaml").exists()) == (True, False)
+    assert {"azure.yaml", "infra/main.bicep"} <= set(cli("init", "--infra")[1]["created"])
+
+
 def test_an_existing_app_gets_the_wheel_a_launch_file_and_no_advice_that_affects_its_functions(cli, existing):
     result = cli("init", "--source", f"dist/{WHEEL}")[1]
     assert result["created"] == [f"vendor/{WHEEL}", ".vscode/launch.json"]
