@@ -2,9 +2,9 @@
 
 import pytest
 
+from .__main__ import SEARCH
 from .oracle import Violation
 from .planted import PLANTED
-from .search import explain, run_seed, summarize
 from .world import World
 
 # Seed 686 exposes a takeover that ignores clock skew. The last two have commits that start and end simultaneously.
@@ -25,8 +25,8 @@ OUTCOMES = {"Processed", "Duplicate", "Busy", "Stale", "Refused", "Uncertain", "
 def test_the_guarantees_hold():
     reached = set()
     for seed in SEEDS:
-        covered, failure = summarize(seed)
-        assert failure is None, explain(seed)
+        covered, failure = SEARCH.summarize(seed)
+        assert failure is None, SEARCH.explain(seed)
         reached |= covered
     assert reached == FAULTS | OUTCOMES
 
@@ -35,7 +35,8 @@ def test_the_guarantees_hold():
 def test_a_planted_bug_is_found(monkeypatch, bug, owner, method, violation):
     original = getattr(owner, method)
     monkeypatch.setattr(owner, method, lambda *arguments, **options: bug(original, *arguments, **options))
-    assert any(isinstance(failure, Violation) and violation in str(failure) for _, failure in map(run_seed, SEEDS))
+    failures = (failure for _, failure in map(SEARCH.run_seed, SEEDS))
+    assert any(isinstance(failure, Violation) and violation in str(failure) for failure in failures)
 
 
 def test_a_violation_is_explained(monkeypatch):
@@ -43,9 +44,9 @@ def test_a_violation_is_explained(monkeypatch):
         raise Violation("planted")
 
     monkeypatch.setattr(World, "run", fail)
-    assert "Violation: planted" in explain(0)
+    assert "Violation: planted" in SEARCH.explain(0)
 
 
 def test_a_seed_gives_the_same_history_every_time():
     for seed in range(10):
-        assert run_seed(seed)[0].history == run_seed(seed)[0].history
+        assert SEARCH.run_seed(seed)[0].history == SEARCH.run_seed(seed)[0].history

@@ -48,8 +48,13 @@ class World:
 
     def __init__(self, scenario, choices):
         self.scenario, self.services = scenario, Services(scenario, choices)
-        self.history = self.services.history
+        self.history, self.log = self.services.history, self.services.log
         self._workers = count()
+
+    @property
+    def reached(self):
+        """The faults and outcomes that occurred."""
+        return {*self.services.faults, *(end for _, end, _, _ in self.history.outcomes)}
 
     async def run(self):
         """Raises `Violation`."""
