@@ -19,6 +19,7 @@ def searches():
         ["-m", "pytest", "-m", "hypothesis", *(str(path.relative_to(ROOT)) for path in files), "--hypothesis-seed"],
         ["-m", "tests.simulation", "--schedules", "5000", "--seed"],
         ["-m", "tests.simulation.generated", "--schedules", "2000", "--seed"],
+        ["-m", "tests.simulation.serial", "--schedules", "3000", "--seed"],
     ]
 
 

@@ -1,0 +1,186 @@
+"""Random handlers that keep the documented rules for serializability, and the scenario in which they run.
+
+A handler writes or guards whatever its decisions depend on. It guards the hotel before it finds, adds or removes a
+hold. Choice 0 is always the simplest.
+"""
+
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import combinations
+
+from shared.testing.choices import Choices
+
+HOTEL = "hotel"
+ACCOUNTS = ("a", "b")
+HOLDS = ("x", "y")
+HELD = {"status": "held"}
+INITIAL = {
+    HOTEL: {"id": HOTEL, "value": 0},
+    "a": {"id": "a", "value": 0},
+    "x": {"id": "x", "value": 0, **HELD},
+}
+_CONSUMERS = (("queue",) * 2, ("queue",) * 6, ("hub",), ("hub",), ("hub", "queue", "queue"), ("hub",) * 3)
+_QUERIES = ("count", "count", "find")
+_WRITES = ("update", "update", "toggle", "toggle", "toggle", "overwrite", "overwrite", "create")
+_CENSUS = (("guard", HOTEL), ("count", HELD), ("overwrite", "census"))
+"""A handler whose result only the guard on the hotel protects."""
+_EXITS = ("Refused", "Refused", "Stale", "Processed")
+_PAUSES = (0, 0, 0.01, 0.06, 0.255)
+"""Seconds. The last ends just after the handler has lost its turn, while its group is being committed."""
+
+type Program = tuple[tuple[str, object], ...]
+"""Each statement is a verb and its argument. `run` defines the verbs."""
+
+
+@dataclass(frozen=True)
+class Batch:
+    """The messages of one invocation. Only the consumer "hub" can get more than one."""
+
+    consumer: str
+    instance: int
+    arrives_at: float
+    programs: dict[str, Program]
+
+
+@dataclass(frozen=True)
+class Scenario:
+    consistency: str
+    batches: list[Batch]
+
+    @cached_property
+    def programs(self):
+        return {message: program for batch in self.batches for message, program in batch.programs.items()}
+
+    def __str__(self):
+        lines = [f"{self.consistency} consistency, starting with {list(INITIAL.values())}"]
+        for batch in self.batches:
+            lines.append(f"{batch.consumer} on instance {batch.instance} at {batch.arrives_at} s")
+            for message, program in batch.programs.items():
+                lines.append(f"  {message}: " + "; ".join(f"{verb} {argument}" for verb, argument in program))
+        return "\n".join(lines)
+
+
+def among(choices: Choices, options):
+    return options[choices.pick(len(options))]
+
+
+def draw(choices: Choices) -> Scenario:
+    consistency = among(choices, ("Strong", "Session"))
+    instances = among(choices, (1, 1, 2, 3))
+    # A scenario with few documents or one kind of consumer reaches rare races more often than an even mix.
+    ids = among(choices, (ACCOUNTS, HOLDS, HOLDS, ACCOUNTS + HOLDS))
+    consumers = among(choices, _CONSUMERS) + ("second writer",) * among(choices, (0, 1, 1, 2))
+    batches = []
+    for number, consumer in enumerate(consumers):
+        instance = choices.pick(instances)
+        if consumer == "second writer":
+            arrives_at = among(choices, (0.01, 0.02, 0.04, 0.15))
+            programs = [_draw_writer(choices, ids)]
+        else:
+            arrives_at = among(choices, (0, 0, 0.004, 0.03))
+            programs = _draw_hub_batch(choices, ids) if consumer == "hub" else [_draw_program(choices, ids)]
+        messages = {f"m{number}{position}": program for position, program in enumerate(programs)}
+        batches.append(Batch(consumer, instance, arrives_at, messages))
+    return Scenario(consistency, batches)
+
+
+def _draw_writer(choices, ids):
+    """A quick handler that changes one or two documents."""
+    changed = among(choices, [*combinations(ids, 1), *combinations(ids, 2)])
+    guard = () if ids == ACCOUNTS else (("guard", HOTEL),)
+    return (*guard, *((among(choices, ("toggle", "overwrite")), id) for id in changed))
+
+
+def _draw_hub_batch(choices, ids):
+    programs = []
+    for _ in range(among(choices, (1, 2, 3))):
+        if choices.pick(2):
+            programs.append(_draw_onlooker(choices, ids))
+        is_census = ids != ACCOUNTS and choices.pick(3) == 2
+        programs.append(_CENSUS if is_census else _draw_program(choices, ids))
+    return programs
+
+
+def _draw_onlooker(choices, ids):
+    """A handler that reads without a guard, and does not depend on what it has read."""
+    glances = [("glance", id) for id in ids]
+    reads = among(choices, (glances[:1], glances, glances, [("browse", HELD)]))
+    writes = among(choices, ([], [("overwrite", "last-view")]))
+    return (*reads, ("pause", among(choices, _PAUSES[-2:])), *writes)
+
+
+def _draw_program(choices, ids):
+    verbs = ("guard", "guard", "guard", *_WRITES, *(() if ids == ACCOUNTS else _QUERIES))
+    statements, written = [], set()
+    for _ in range(among(choices, (1, 2, 3, 4))):
+        verb, id = among(choices, verbs), among(choices, ids)
+        if id in written and verb in _WRITES:
+            continue  # the library refuses some second writes, such as a delete after a blind upsert
+        is_query = verb in _QUERIES
+        changes_matches = id in HOLDS and verb in ("toggle", "overwrite", "create")
+        if (is_query or changes_matches) and ("guard", HOTEL) not in statements:
+            statements.append(("guard", HOTEL))
+        statements.append((verb, HELD if is_query else id))
+        if verb == "create":
+            break  # if the document exists, only the commit finds out
+        if verb in _WRITES:
+            written.add(id)
+        seconds = among(choices, _PAUSES)
+        if seconds:
+            statements.append(("pause", seconds))
+        if choices.pick(3) == 2:
+            statements.append(("exit if odd", among(choices, _EXITS)))
+    return tuple(statements)
+
+
+async def run(message: str, program: Program, work, pause) -> tuple[str, list[int]]:
+    """Run a program on a unit of work or on the model. Return its ending, and the values that it depended on."""
+    seen = []
+    for verb, argument in program:
+        # What is written depends on the writer and on all that it has seen, so a wrong read spreads.
+        value = sum(seen) + int(message.removeprefix("m")) + 1
+        match verb:
+            case "pause":
+                await pause(argument)
+            case "exit if odd":
+                if sum(seen) % 2:
+                    return argument, seen
+            case "glance":
+                await work.get(argument)
+            case "browse":
+                await work.find(argument)
+            case "guard":
+                seen.append(_value_of(await work.get(argument, for_update=True)))
+            case "count":
+                seen.append(len(await work.find(argument)))
+            case "find":
+                seen.extend(map(_value_of, await work.find(argument, for_update=True)))
+            case "overwrite":
+                work.upsert(_document(argument, value))
+            case "create":
+                work.create(_document(argument, value))
+            case "update":
+                document = await work.get(argument)
+                seen.append(_value_of(document))
+                if document:
+                    work.replace(document | {"value": document["value"] + value})
+                else:
+                    await work.get(argument, for_update=True)
+            case "toggle":
+                document = await work.get(argument)
+                seen.append(_value_of(document))
+                if document is None:
+                    work.create(_document(argument, value))
+                elif document["value"] % 2:
+                    work.upsert(document | {"value": value, "status": "cancelled"})
+                else:
+                    work.delete(argument)
+    return "Processed", seen
+
+
+def _document(id, value):
+    return {"id": id, "value": value, **(HELD if id in HOLDS else {})}
+
+
+def _value_of(document):
+    return document["value"] if document else -1
