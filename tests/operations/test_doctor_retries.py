@@ -55,8 +55,8 @@ def doctor(tmp_path):
 @pytest.mark.parametrize("trigger", [("on_queue", "deposits"), ("on_subscription", "events", "mail")])
 async def test_the_retry_time_is_given_with_and_without_releases(doctor, trigger):
     assert await doctor(app_with(ROOMY, trigger)) == (
-        "ok   retries of deposit: a failing message is dead-lettered after 60 minutes. While the database or an "
-        "external service is down, it is retried for about 5.8 hours (100 deliveries)."
+        "ok   retries of deposit: a failing message is dead-lettered after 60 minutes. While the database is down, "
+        "or several messages' external calls fail, it is retried for about 5.8 hours (100 deliveries)."
     )
 
 

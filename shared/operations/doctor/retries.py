@@ -62,7 +62,7 @@ async def _check(
     text = f"{source}a failing message is dead-lettered after {limit}"
     if longest and longest < total:
         text = f"{source}a failing message is dead-lettered after {_duration(longest)}. "
-        text += f"While the database or an external service is down, it is retried for {limit}"
+        text += f"While the database is down, or several messages' external calls fail, it is retried for {limit}"
     if limits and not limits.obstacle and deliveries < limits.max_deliveries:
         raise CheckFailed(
             f"{text}. The app counts on the {limits.max_deliveries} deliveries in topology.json when it releases a "
