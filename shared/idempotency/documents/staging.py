@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from inspect import markcoroutinefunction
 from typing import Any
 
+from ..conflicts import already_exists
 from ..errors import TooLarge, TransientFailure, Unresolved
 from ..markers.marker import FIELD
 from ..markers.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
@@ -151,6 +152,15 @@ class Documents:
         for id in self._unanswered:
             if id not in self._read and isinstance(self._staged.get(id), Upsert):
                 raise Unresolved(f"The handler stopped waiting for document {id}, and would have overwritten it.")
+
+    def check_creations(self) -> None:
+        """Raise `AlreadyExists` if the handler has created a document although it had read that it exists.
+
+        The commit would succeed if that document were deleted in the meantime, with a result that rests on it.
+        """
+        for id, staged in self._staged.items():
+            if isinstance(staged, Create | _Fleeting) and existing(self._read.get(id)):
+                raise already_exists(id)
 
     @property
     def operations(self) -> list[Operation]:

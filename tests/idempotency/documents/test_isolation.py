@@ -6,7 +6,19 @@ from decimal import Decimal
 
 import pytest
 
-from shared.idempotency import Create, Delete, Processed, Refused, Rejected, Replace, Superseded, UnitOfWork, Upsert
+from shared.idempotency import (
+    Create,
+    Delete,
+    Duplicate,
+    Processed,
+    Reason,
+    Refused,
+    Rejected,
+    Replace,
+    Superseded,
+    UnitOfWork,
+    Upsert,
+)
 from tests.counter import Bench, delivery, kinds, many
 from tests.effect_bench import virtual_time
 from tests.idempotency.slow_store import slow_bench
@@ -86,7 +98,8 @@ class Race:
         self.rivals, self.documents = [rival], documents
 
     async def run(self, *messages):
-        await self.bench.memory.commit("1", [Create(id, body) for id, body in self.documents.items()])
+        for id, body in self.documents.items():
+            await self.bench.memory.commit("1", [Create(id, body)])
         batch = [delivery({"steps": steps}, message_id=f"m{n}") for n, steps in enumerate(messages)]
         return await self.consumer.consume_all(batch)
 
@@ -98,12 +111,16 @@ class Race:
                     await self.bench.consumer().consume(delivery({"steps": self.rivals.pop()}, message_id="other"))
                 case ["view", id]:
                     await work.get(id)
-                case ["guard", id]:
-                    cents += (await work.get(id, for_update=True))["cents"]
+                case ["guard" | "add" as verb, id]:
+                    cents += (await work.get(id, for_update=verb == "guard"))["cents"]
                 case ["find"]:
                     cents += sum(each["cents"] for each in await work.find({"kind": "pot"}))
                 case ["put", id, amount]:
                     work.upsert({"id": id, "kind": "pot", "cents": int(amount)})
+                case ["create", id]:
+                    work.create({"id": id, "cents": cents})
+                case ["delete", id]:
+                    work.delete(id)
                 case ["close", id]:
                     work.upsert({"id": id, "kind": "closed"})
                 case ["refuse", "unless", amount] if cents != int(amount):
@@ -207,3 +224,28 @@ async def test_find_returns_a_match_behind_many_documents_that_earlier_events_ha
     await bench.memory.commit("1", [Create(id, {"status": "held"}) for id in "abcde"])
     batch = [delivery({"free": id}, message_id=id) for id in "abcd"] + [delivery({})]
     assert (await bench.consumer().consume_all(batch))[-1] == Processed(["e"])
+
+
+@virtual_time
+async def test_no_commit_rests_on_a_deleted_document_that_it_creates_again():
+    race = Race("guard a, delete a", a=pot(7))
+    (outcome,) = await race.run("view a, other, create a")
+    assert outcome.reason is Reason.ALREADY_EXISTS
+    assert await race.bench.memory.read("1", "a") is None
+
+
+@virtual_time
+async def test_a_copy_that_creates_what_it_has_read_is_a_duplicate():
+    race = Race("")
+    assert kinds([*await race.run("view a, create a"), *await race.run("view a, create a")]) == [Processed, Duplicate]
+
+
+@virtual_time
+async def test_a_confirmation_does_not_vouch_for_what_an_earlier_event_has_read():
+    async def latest_bookmark(partition):
+        return "latest"
+
+    race = Race("put a 1", a=pot(0), b=pot(0))
+    race.bench.faults.latest_bookmark = latest_bookmark
+    outcomes = await race.run("view a, other, put log 0", "view b", "add a")
+    assert outcomes[-1] == Processed(1)

@@ -1,5 +1,11 @@
 """The quick set of seeds for the comparison with a sequential model."""
 
+import pytest
+
+from shared.idempotency.committer import Committer
+from shared.idempotency.documents.reads import Reads
+
+from ..generated.oracle import Violation
 from .__main__ import SEARCH
 
 SEEDS = range(800)
@@ -14,6 +20,24 @@ def test_every_outcome_is_that_of_a_serial_order():
         assert failure is None, SEARCH.explain(seed)
         reached |= covered
     assert reached == FAULTS | OUTCOMES
+
+
+async def confirm_only_with_a_bookmark(reads):
+    await reads.confirm()
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "bug"),
+    [
+        (Reads, "confirm_simultaneous", confirm_only_with_a_bookmark),
+        (Reads, "start_run", lambda reads: None),
+        (Committer, "accepts", lambda committer, unit: True),
+    ],
+    ids=["a rejection is not confirmed", "a batch has one read set", "every unit may follow its group"],
+)
+def test_a_planted_bug_is_found(monkeypatch, owner, method, bug):
+    monkeypatch.setattr(owner, method, bug)
+    assert any(isinstance(failure, Violation) for _, failure in map(SEARCH.run_seed, SEEDS))
 
 
 def test_a_seed_gives_the_same_history_every_time():
