@@ -2,8 +2,9 @@
 
 import pytest
 
-from shared.idempotency import Conflict, Create, EntityAsMarker, Processed, Reason, Rejected
-from tests.counter import Bench, delivery, kinds, many
+from shared.idempotency import Conflict, Create, Delete, EntityAsMarker, Processed, Reason, Rejected, Replace
+from shared.idempotency.documents.merging import merge
+from tests.counter import DAY, Bench, delivery, kinds, many
 
 
 def recording_commits(bench):
@@ -91,3 +92,23 @@ async def test_a_unique_key_violation_rejects_only_the_event_that_causes_it(bodi
     assert outcomes["b"].reason is Reason.ALREADY_EXISTS
     assert "unique key" in outcomes["b"].description
     assert sum(bench.clock.slept) < 1
+
+
+@pytest.mark.parametrize("later", [Replace("a", {}, "stored"), Delete("a", "stored")])
+def test_a_write_that_would_conflict_with_an_earlier_one_is_not_merged(later):
+    assert merge([Replace("a", {"n": 1}, "stored")], [later]) is None
+
+
+async def test_an_entity_that_is_created_and_deleted_in_one_batch_leaves_a_tombstone_that_expires():
+    async def handler(message, work):
+        work.create({"id": work.delivery.message_id})
+        if "deletes" in message:
+            await work.get(message["deletes"])
+            work.delete(message["deletes"])
+
+    bench = Bench(handler=handler, placement=EntityAsMarker(lambda each: each.message_id, DAY))
+    sizes = recording_commits(bench)
+    batch = [delivery({}, message_id="a"), delivery({"deletes": "a"}, message_id="b")]
+    assert kinds(await bench.consumer().consume_all(batch)) == [Processed] * 2
+    assert sizes == [2]
+    assert (await bench.memory.read("1", "a")).ttl == DAY.seconds

@@ -340,14 +340,14 @@ async def test_a_group_shrinks_after_a_lost_commit_and_grows_again():
     assert [len(operations) - 1 for operations in bench.store.commits] == [40, 10, 12, 15, 3, 24, 16, 38, 2, 40]
 
 
-@pytest.mark.parametrize("seconds", [0.005, 0.04])
+@pytest.mark.parametrize(("seconds", "requests"), [(0.005, 0.5), (0.04, 0.5), (0.2, 1.2)])
 @virtual_time
-async def test_slow_handlers_on_a_busy_key_cost_under_half_a_request_for_each_message(seconds):
+async def test_slow_handlers_on_a_busy_key_share_requests_as_far_as_a_turn_allows(seconds, requests):
     bench = slow_bench(handler=deposit)
     await in_slots(
         bench.consumer(), [delivery({"amount": 1, "seconds": seconds}, message_id=f"m{n}") for n in range(300)]
     )
-    assert bench.store.requests.total() <= 0.5 * 300
+    assert bench.store.requests.total() <= requests * 300
 
 
 @pytest.mark.parametrize(
@@ -383,3 +383,42 @@ async def test_after_one_duplicate_the_other_members_of_its_group_read_their_mar
     bench.store.requests.clear()
     assert kinds(await asyncio.gather(*start(consumer, *amounts(1, 2, 4)))) == [Duplicate] * 3
     assert bench.store.requests == {"read": 1 + 3, "commit": 1}
+
+
+async def report(message, work):
+    """Deposit, or copy the account's total into another document without guarding the account."""
+    if "report" not in message:
+        return await deposit(message, work)
+    total = (await work.get("account"))["total"]
+    await asyncio.sleep(message["report"])
+    work.upsert({"id": "report", "total": total})
+    return total
+
+
+@pytest.mark.parametrize("commit_seconds", [0, 2], ids=["before it ends", "after it has ended"])
+@virtual_time
+async def test_a_member_that_lost_its_turn_does_not_commit_if_its_group_fails(commit_seconds):
+    async def throttled():
+        await asyncio.sleep(commit_seconds)
+        raise TransientFailure("429")
+
+    bench, consumer = await contended(report)
+    bench.faults.on_commit = [throttled]
+    ends = await asyncio.gather(*start(consumer, {"amount": 1}, {"report": 1}), return_exceptions=True)
+    assert kinds(ends) == [TransientFailure, Processed]
+    assert ends[1].result == await bench.total() == 0
+
+
+@virtual_time
+async def test_a_member_that_is_cancelled_just_as_its_turn_arrives_passes_the_turn_on():
+    async def handler(message, work):
+        result = await deposit(message, work)
+        if message["amount"] == 1:  # the cancellation follows the end of this turn, before the next member has woken
+            asyncio.get_running_loop().call_soon(tasks[1].cancel)
+        return result
+
+    bench, consumer = await contended(handler)
+    tasks = start(consumer, *amounts(1, 2, 4))
+    assert await asyncio.gather(tasks[0], tasks[2]) == [Processed(1), Processed(5)]
+    assert tasks[1].cancelled()
+    assert len(bench.store.commits) == 1

@@ -135,6 +135,19 @@ async def test_a_timeout_does_not_interrupt_an_external_call():
 
 
 @virtual_time
+async def test_a_cancellation_that_coincides_with_the_timeout_is_not_swallowed():
+    async def cancelled_too(message, work):
+        response = asyncio.get_running_loop().create_future()
+        response.add_done_callback(lambda _: task.cancel())  # this runs before the timeout has woken the handler
+        await response
+
+    consumer = slow_bench(handler=cancelled_too).consumer(timeout=5)
+    task = asyncio.create_task(consumer.consume(hanging(), patience=0))
+    await asyncio.wait([task])
+    assert task.cancelled()
+
+
+@virtual_time
 async def test_cancelling_an_invocation_is_no_timeout():
     task = asyncio.create_task(slow_bench(handler=handler).consumer(timeout=5).consume(hanging()))
     await asyncio.sleep(1)
