@@ -120,7 +120,7 @@ class ConsumerFactory:
             return _construct(LatestStateConsumer, values, state=declaration.handler)
         retention = self._retention(declaration)
         cache_size = options.get("cache_size", _CACHE_SIZE if declaration.trigger in SOURCE_KINDS else 0)
-        entity_id = options.get("entity_id")
+        entity_id, legacy_parser = options.get("entity_id"), _legacy_parser(declaration)
         return _construct(
             IdempotentConsumer,
             values,
@@ -132,6 +132,7 @@ class ConsumerFactory:
             line=self._line(declaration),
             renamed=renaming(declaration),
             salvage=functools.partial(_salvage, reader, declaration.message_type),
+            legacy_fields=functools.partial(reader.copy_if_read_differently, legacy_parser) if legacy_parser else None,
             cache=CompletedMarkers(cache_size, retention.duration) if cache_size else None,
             traceparent=self.telemetry.traceparent,
             invocation_limit=self.invocation_limit,
@@ -274,12 +275,20 @@ def _parser(declaration: ConsumerDeclaration) -> Callable[[Delivery], Any]:
     return lambda delivery: parse(delivery.body)
 
 
-def _key_parser(declaration: ConsumerDeclaration, path: str) -> Callable[[bytes], Any] | None:
-    """A field needs its own parser only if it can hold a decimal. The type of a property is unknown, so it can."""
-    message_type = declaration.message_type
-    if "parse" in declaration.options or message_type in (Delivery, Occurrence):
+def _legacy_parser(declaration: ConsumerDeclaration) -> Callable[[bytes], Any] | None:
+    """Return the parser of version 0.2.0, if that can read a decimal of the message differently."""
+    if "parse" in declaration.options or declaration.message_type in (Delivery, Occurrence):
         return None
-    return key_parser(message_type) if {Decimal, Any} & {*field_types(message_type, path)} else None
+    return key_parser(declaration.message_type)
+
+
+def _key_parser(declaration: ConsumerDeclaration, path: str) -> Callable[[bytes], Any] | None:
+    """A field that is itself a decimal has kept the key of version 0.2.0. The type of a property is unknown, so it has.
+
+    A field that is derived from a decimal has had another key since 0.3.0, and `legacy_fields` finds its old marker.
+    """
+    parser = _legacy_parser(declaration)
+    return parser if parser and {Decimal, Any} & {*field_types(declaration.message_type, path)} else None
 
 
 def _parse_with(parse: Callable[[Delivery], Any], message_type: Any, delivery: Delivery) -> Any:

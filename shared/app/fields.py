@@ -55,6 +55,13 @@ class MessageReader:
         self._remember(copy, {path: _value(message, path) for path in self._paths}, [])
         return copy
 
+    def copy_if_read_differently(self, parse_body: Callable[[bytes], Any], delivery: Delivery) -> Delivery | None:
+        """Return a copy of a delivery whose fields are read with `parse_body`, or None if they have the same values."""
+        if not self._paths:
+            return None
+        copy = self.copy_with_fields(delivery, parse_body(delivery.body))
+        return None if self._read(copy).fields == self._read(delivery).fields else copy
+
     def _read(self, delivery: Delivery) -> _Parsed:
         if (parsed := self._parsed.get(id(delivery))) is not None:
             return parsed

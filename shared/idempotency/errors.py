@@ -4,7 +4,7 @@ A `Rejection` means that no retry can help, so the message is dead-lettered at o
 queue, the message is parked, which means that it is stored for an operator.
 
 A `TransientFailure` is retried, and never counts as a duplicate. The message is rejected as `Failed` after
-`Holding.longest`, unless the database or the provider of an external call is down.
+`Holding.longest`, unless the database is down, or the external calls of several messages fail and none succeeds.
 
 Any other exception is unexpected. The message is retried, and then rejected as retries/policy.py decides.
 """
@@ -160,8 +160,8 @@ class TransientFailure(Exception):
     """A temporary failure, such as throttling or an outage. The message is retried.
 
     `retry_after` is the delay in seconds that the service asked for. If the failure lasts for `Holding.longest`, the
-    message is rejected as `Failed`. That limit does not apply while the database or the provider of an external call is
-    down.
+    message is rejected as `Failed`. That limit does not apply while the database is down, or while the external calls
+    of several messages fail and none succeeds.
     """
 
     def __init__(self, message: str, *, retry_after: float | None = None) -> None:

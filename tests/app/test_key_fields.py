@@ -1,6 +1,7 @@
 """Tests that a field of any type, named in any option, either identifies messages or is refused at import."""
 
 import dataclasses
+import json
 import warnings
 from collections.abc import Sequence
 from datetime import date, datetime, time, timedelta
@@ -16,9 +17,11 @@ import pytest
 from pydantic import AfterValidator, BaseModel, Field, HttpUrl, RootModel, SecretStr, create_model, v1
 from pydantic_core import core_schema
 
-from shared.app import DeclarationError, IdempotentApp
-from shared.idempotency import Duplicate, LikelyMistake, Processed, Versions
+from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
+from shared.idempotency import Delivery, Duplicate, LikelyMistake, Processed, Versions
+from shared.stores.memory import MemoryStore
 from shared.testing import Harness
+from tests.faulty_store import FaultyStore
 
 
 class Email:
@@ -265,3 +268,71 @@ async def test_a_decimal_in_a_strict_model_keeps_its_released_key(field, number,
 
     outcome = await Harness(app).send("q", b'{"price": %b}' % number.encode())
     assert outcome == Processed([key, key, number.strip('"')])
+
+
+class StatementLine(BaseModel):
+    account: pydantic.StrictStr
+    amount: Decimal
+    amounts: list[Decimal]
+    wrapped: RootModel[Decimal]
+    reference: str = ""
+
+    @pydantic.model_validator(mode="after")
+    def with_reference(self):
+        self.reference = f"line-{self.amount}"
+        return self
+
+
+def line_consumer(store, **options):
+    app = IdempotentApp(database="d")
+
+    @app.on_queue("q", container=app.container("c", partition_key="/p"), **{"partition": "account"} | options)
+    async def book(line: StatementLine, work):
+        if "entity_id" in options:
+            work.create({"id": line.reference})
+        return [work.origin.partition, work.origin.key.text]
+
+    return Runtime(app, {}, Adapters(store=lambda _: store)).consumers["q"].consumer
+
+
+def line(number, account="a"):
+    body = f'{{"account": "{account}", "amount": {number}, "amounts": [{number}], "wrapped": {number}}}'
+    return Delivery(source="q", message_id="1", body=body.encode())
+
+
+def as_version_0_2(delivery):
+    """That version passed each number through a float."""
+    return StatementLine.model_validate_json(json.dumps(json.loads(delivery.body)))
+
+
+@pytest.mark.parametrize(
+    ("option", "field"),
+    [
+        ("identity", "reference"),
+        ("identity", "amounts"),
+        ("identity", "wrapped"),
+        ("partition", "reference"),
+        ("entity_id", "reference"),
+    ],
+)
+async def test_a_copy_is_a_duplicate_if_version_0_2_derived_another_key_from_a_decimal(option, field):
+    store = MemoryStore("p")
+    first = await line_consumer(store, parse=as_version_0_2, **{option: field}).consume(line("12.50"))
+    copy = await line_consumer(store, **{option: field}).consume(line("12.50"))
+    assert (type(first), type(copy), copy.result) == (Processed, Duplicate, first.result)
+
+
+@pytest.mark.parametrize(
+    ("number", "options", "calls"),
+    [("12.50", {}, ["read", "commit"]), ("12.5", {}, ["commit"]), ("12.50", {"legacy_markers": False}, ["commit"])],
+)
+async def test_a_new_message_keeps_its_exact_key_and_costs_a_read_only_if_the_old_one_differs(number, options, calls):
+    store = FaultyStore(MemoryStore("p"))
+    outcome = await line_consumer(store, identity="reference", partition="reference", **options).consume(line(number))
+    assert (outcome, store.calls) == (Processed([f"line-{number}"] * 2), calls)
+
+
+async def test_another_message_under_the_old_key_does_not_make_a_message_a_duplicate():
+    consumer = line_consumer(MemoryStore("p"), identity="reference", partition="reference")
+    outcomes = [await consumer.consume(each) for each in (line("12.5"), line("12.50", account="b"))]
+    assert [type(each) for each in outcomes] == [Processed, Processed]

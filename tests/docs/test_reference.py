@@ -9,6 +9,7 @@ import pytest
 
 import shared
 import shared.app
+import shared.telemetry
 import shared.testing
 from docs.site.reference import COMMAND, ROOT, pages
 from docs.site.reference.commands import CommandLine
@@ -48,7 +49,7 @@ def test_every_public_name_has_a_section_or_a_row(generated):
     described = {name for name, body in sections(text).items() if re.sub(r"(?s)```.*?```", "", body).strip()}
     for table in re.findall(r"^\| Name \| Meaning \|\n(?:\|.*\n)+", text, re.M):
         described |= {name for name, meaning in rows(table) if meaning and not meaning.startswith("Type:")}
-    public = {*shared.__all__, *shared.app.__all__, *shared.testing.__all__}
+    public = {*shared.__all__, *shared.app.__all__, *shared.testing.__all__, *shared.telemetry.__all__}
     public |= {f"app.{name}" for name in public_members(ConsumerApi)}
     methods = [name for name, _ in inspect.getmembers(shared.SyncUnitOfWork, inspect.isfunction) if name[0] != "_"]
     public |= {f"work.{name}" for name in methods}

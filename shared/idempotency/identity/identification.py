@@ -6,7 +6,7 @@ exists, the message keeps its old identity, so that its unfinished external call
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -83,12 +83,14 @@ class Identifier[M]:
             own_variant = () if delivery.rejection or state.key else ((delivery,),)
             old = await self._with_legacy(None, (*delivery.legacy, *own_variant))
             if not old and isinstance(rejection, Malformed) and not delivery.rejection:
-                old = await self._processed_while_valid(delivery)
+                # The model may have become stricter since the first copy, or one of its rules may depend on the time.
+                old = await self._recorded_as(config.salvage, delivery, latest=True)
             if not old:
                 raise
             message = old
         else:
-            message = await self._with_legacy(message, delivery.legacy) or message
+            old = await self._recorded_as(config.legacy_fields, delivery) if config.legacy_markers else None
+            message = old or await self._with_legacy(message, delivery.legacy) or message
         state.key, state.attempt_id = message.key, message.attempt_id
         return message
 
@@ -121,21 +123,20 @@ class Identifier[M]:
                 return _as_redelivery(old)
         return message
 
-    async def _processed_while_valid(self, delivery: Delivery) -> IdentifiedMessage | None:
-        """Identify a message with an invalid body, if a marker proves that it was valid when it first arrived.
-
-        The model may have become stricter since then, or one of its rules may depend on the time.
-        """
+    async def _recorded_as(
+        self, reading: Callable[[Delivery], Delivery | None] | None, delivery: Delivery, *, latest: bool = False
+    ) -> IdentifiedMessage | None:
+        """Identify a delivery by another reading of its fields, if a marker proves that it was processed like that."""
         config = self.config
         try:
-            if config.salvage is None:
+            other = reading(delivery) if reading else None
+            if other is None:
                 return None
-            readable = config.salvage(delivery)
-            key = DeduplicationKey.of(config.name, readable.source, config.identity(readable))
-            message = await self._message(readable, key)
-        except Exception:  # noqa: BLE001 - the reason for the rejection stays the invalid body
+            key = DeduplicationKey.of(config.name, other.source, config.identity(other))
+            message = await self._message(other, key)
+        except Exception:  # noqa: BLE001 - that reading cannot have led to a marker
             return None
-        marker = await self._read(message, latest=True)
+        marker = await self._read(message, latest=latest)
         return _as_redelivery(message) if marker and message.is_copy_of(marker) else None
 
     async def _legacy_message(self, delivery: Delivery) -> IdentifiedMessage | None:
