@@ -28,7 +28,7 @@ from ..idempotency import (
     RetentionWindow,
     Versions,
 )
-from ..idempotency.mistakes import Mistakes
+from ..idempotency.diagnostics.mistakes import Mistakes
 from ..idempotency.ordering.versions import entity_name, whole_partition
 from ..telemetry import Telemetry
 from ..transports.event_hubs import StreamConsumer

@@ -11,7 +11,7 @@ from azure.functions.decorators.function_app import FunctionBuilder
 from pydantic import BaseModel
 
 from ..idempotency import Body, DestinationKind, WhenRefused
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from .declarations import ROUTE_PARAMETER, Declarations, Endpoint, ResourceDeclaration, Trigger
 from .errors import DeclarationError, require
 from .handles import Container, Dependency, Entity, Setting, Table

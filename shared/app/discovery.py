@@ -7,7 +7,7 @@ from weakref import WeakKeyDictionary
 
 from pydantic import ValidationError
 
-from ..idempotency.mistakes import Mistakes
+from ..idempotency.diagnostics.mistakes import Mistakes
 from .declarations import Declarations
 from .errors import DeclarationError
 from .once.bindings import connect

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 from typing import Any, get_type_hints
 
 from ..idempotency import Done, LookUp, SyncUnitOfWork, UnitOfWork
+from ..idempotency.diagnostics.mistakes import Mistakes
 from ..idempotency.effects.callables import start_look_up
 from ..idempotency.errors import ordinary
-from ..idempotency.mistakes import Mistakes
-from ..idempotency.serialization import to_json
+from ..idempotency.storage.serialization import to_json
 from ..idempotency.threads.handler_thread import HandlerThread
 from ..idempotency.threads.handler_threads import HandlerThreads
 from .context import Scope

@@ -24,7 +24,7 @@ from ..idempotency import Rejection, Versions
 from ..idempotency.documents.ids import document_id
 from ..idempotency.identity.keys import DeduplicationKey
 from ..idempotency.ordering.versions import checked_version, entity_name
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from .declarations import ConsumerDeclaration
 from .errors import DeclarationError
 from .fields import SECRETS, FieldType, alternatives, declared_types, is_hook, key_value

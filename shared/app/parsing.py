@@ -10,8 +10,8 @@ from pydantic import PydanticUserError, TypeAdapter, ValidationError
 from pydantic_core.core_schema import ErrorType
 
 from ..idempotency import Malformed
-from ..idempotency.mistakes import current_mistakes
-from ..idempotency.serialization import to_json
+from ..idempotency.diagnostics.mistakes import current_mistakes
+from ..idempotency.storage.serialization import to_json
 from .core_schemas import Schema
 from .exact_decimals import DecimalQuoter, Number
 from .json_reader import InvalidJson, finite_float, read_json, read_text

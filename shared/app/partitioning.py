@@ -1,6 +1,6 @@
 """Checks, when the app is imported, that a consumer's options are compatible with its container's partition key."""
 
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from .declarations import ConsumerDeclaration
 from .errors import DeclarationError
 

@@ -7,8 +7,8 @@ from pydantic import BaseModel
 
 from ..idempotency import Body, Json, Malformed, Rejection
 from ..idempotency.documents.ids import document_id
-from ..idempotency.partition_key import PartitionKey
-from ..idempotency.serialization import to_json
+from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.storage.serialization import to_json
 from .handles import Container
 from .parsing import body_parser
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from pydantic import BaseModel, Secret, SecretBytes, SecretStr, TypeAdapter, ValidationError
 
-from ..idempotency.serialization import to_json
+from ..idempotency.storage.serialization import to_json
 from .core_schemas import Schema
 from .model_faults import Class, Fault, Field, Inspection
 from .parsing import json_validator

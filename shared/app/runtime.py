@@ -20,9 +20,9 @@ from ..idempotency import (
     TransientFailure,
     reconcile,
 )
-from ..idempotency.mistakes import LikelyMistake, Mistakes
+from ..idempotency.diagnostics.mistakes import LikelyMistake, Mistakes
 from ..idempotency.once import Once
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from ..parking.table import TableParkingLot
 from ..relay.outlet import Outlet
 from ..relay.relay import OutboxRelay

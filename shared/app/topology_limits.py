@@ -20,7 +20,7 @@ from pydantic import AfterValidator, BeforeValidator, ConfigDict, Field, PlainSe
 from pydantic.alias_generators import to_camel
 from pydantic_core import PydanticCustomError
 
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from .json_reader import read_json
 
 FILE_FORMAT = ConfigDict(alias_generator=to_camel, extra="forbid", strict=True)

@@ -10,7 +10,7 @@ from typing import Any
 
 from aiohttp import web
 
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from ..operations import documents
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.seeding import put_documents

@@ -1,12 +1,13 @@
 """Idempotent consumers: at-least-once delivery, effectively-once result, within the retention window.
 
-`__all__` is the public API. This package needs only the standard library. Start reading at `pipeline.py`. Each
-subpackage implements one concept of the manual.
+`__all__` is the public API. This package needs only the standard library. Start reading at
+`processing/pipeline.py`. Each subpackage says in its first line what belongs there.
 """
 
 from .clock import Clock, SystemClock
 from .config import Handler
 from .consumer import IdempotentConsumer
+from .diagnostics.mistakes import LikelyMistake, Mistakes
 from .documents.unit_of_work import UnitOfWork
 from .effects.declaration import CannotSay, Claims, Done, Effect, LookUp, NotPerformed, Perform
 from .effects.reconciliation import reconcile
@@ -67,7 +68,6 @@ from .markers.claims import StepState
 from .markers.marker import Marker
 from .markers.placement import EntityAsMarker, InboxMarker, Placement
 from .markers.retention import RetentionWindow
-from .mistakes import LikelyMistake, Mistakes
 from .ordering.latest_state import LatestStateConsumer, State
 from .ordering.session_gaps import unblock
 from .ordering.sessions import AfterRejection, Line
@@ -77,7 +77,7 @@ from .outbox.origin import Origin, downstream_headers
 from .outbox.stored_messages import Outgoing, Unsent
 from .outcome import Busy, Duplicate, Ignored, Json, Outcome, Processed, Rejected, Stale
 from .retries.policy import Holding
-from .store import (
+from .storage.store import (
     Body,
     ClaimStore,
     Create,

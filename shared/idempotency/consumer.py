@@ -1,20 +1,20 @@
-"""Joins a declaration with the state of its process. `pipeline.py` shows how it processes a message."""
+"""Joins a declaration with the state of its process. `processing/pipeline.py` shows what happens to a message."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from .config import ConsumerConfig
-from .delivery_state import DeliveryState, reporting
 from .identity.delivery import Delivery
 from .identity.resend import identified
-from .invocation import Invocation
 from .markers.cache import CompletedMarkers
 from .markers.duplicate_rate import DuplicateRate
 from .ordering.session_gaps import Sessions
 from .outcome import Outcome
-from .process_state import ProcessState
+from .processing.invocation import Invocation
+from .processing.process_state import ProcessState
 from .retries.loop import Retries
 from .retries.policy import QueueLimits
+from .state.delivery_state import DeliveryState, reporting
 from .supervision.crashes import Crashes
 from .supervision.time_limit import deadlines_of
 from .threads.handler_threads import HandlerThreads

@@ -13,7 +13,6 @@ from typing import Any, cast
 from uuid import uuid4
 
 from .clock import Clock
-from .conflicts import MarkerConflict
 from .effects.declaration import Claims, Done
 from .effects.lease import Lease, over_claim
 from .errors import CommitConflict, Contended, FingerprintMismatch, Rejection, TransientFailure, Uncertain, Unresolved
@@ -25,9 +24,10 @@ from .identity.keys import DeduplicationKey
 from .markers.marker import MARKER_PREFIX, Marker
 from .markers.placement import InboxMarker, marker_in
 from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected
-from .partition_key import PartitionKey
 from .retries.backoff import Backoff
-from .store import Delete, Document, Operation, Store
+from .state.conflicts import MarkerConflict
+from .storage.partition_key import PartitionKey
+from .storage.store import Delete, Document, Operation, Store
 
 SOURCE = "once"
 """The source in every key of a `once` function. Only the function's name and the identity tell keys apart."""

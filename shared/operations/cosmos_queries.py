@@ -21,7 +21,7 @@ from ..idempotency.documents.ids import OUTBOX_PREFIX
 from ..idempotency.markers.earlier import EXPIRES_AT, earlier_markers
 from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.markers.tombstones import marker_field
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from ..stores import cosmos_sql
 from ..stores.cosmos_paging import Query
 from ..stores.items import has_expired

@@ -12,13 +12,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ..idempotency import Delete, Document, Operation, pipeline
+from ..idempotency import Delete, Document, Operation
 from ..idempotency.documents.filters import matches
 from ..idempotency.documents.merging import ttl_of
-from ..idempotency.handler_run import Unit
 from ..idempotency.markers.marker import FIELD
 from ..idempotency.markers.tombstones import is_tombstone
 from ..idempotency.outbox.stored_messages import Unsent
+from ..idempotency.processing import pipeline
+from ..idempotency.processing.handler_run import Unit
 
 FOLDER = Path(".idempotent-consumers/recordings")
 """Holds one file for each waiting command. Its name starts with the command's process id and a hyphen."""

@@ -14,7 +14,7 @@ from ..idempotency import Document, TooLarge
 from ..idempotency.documents.filters import matches
 from ..idempotency.documents.ids import is_reserved
 from ..idempotency.markers.marker import FIELD
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from ..stores.items import check_id, check_partition, document_of
 from .errors import Gaps, InvalidRequest
 from .services import Services

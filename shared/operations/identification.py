@@ -11,7 +11,7 @@ from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Outgoi
 from ..idempotency.errors import Unwanted
 from ..idempotency.identity.named import named_partition
 from ..idempotency.identity.resend import identified
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from ..transports.cloud_events import deliveries_in, in_binary
 from ..transports.event_hubs import StreamConsumer
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer

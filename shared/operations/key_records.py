@@ -19,7 +19,7 @@ from ..app.renaming import earlier_parameters
 from ..idempotency import Ignore, Include, Versions
 from ..idempotency.identity.selectors import Selector
 from ..idempotency.ordering.versions import whole_partition
-from ..idempotency.serialization import to_json
+from ..idempotency.storage.serialization import to_json
 from .code_digest import code_digest, source_parts
 
 type KeyRecord = dict[str, str]

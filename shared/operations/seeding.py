@@ -9,11 +9,11 @@ from typing import Any
 from ..app import Service
 from ..app.json_reader import InvalidJson, read_json
 from ..idempotency import CommitConflict, Create, Operation, Rejection, Replace
+from ..idempotency.diagnostics.mistakes import Mistakes, ReportingTo
 from ..idempotency.documents.filters import matches
 from ..idempotency.documents.ids import document_id
 from ..idempotency.documents.staging import Documents
-from ..idempotency.mistakes import Mistakes, ReportingTo
-from ..idempotency.partition_key import PartitionKey, field_at
+from ..idempotency.storage.partition_key import PartitionKey, field_at
 from ..stores import table_rows
 from ..stores.items import Intake, Limits
 from .documents import key_of

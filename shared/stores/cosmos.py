@@ -31,8 +31,8 @@ from ..idempotency import (
     silent,
 )
 from ..idempotency.documents.filters import matches
-from ..idempotency.partition_key import PartitionKey
-from ..idempotency.store import Where
+from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.storage.store import Where
 from . import cosmos_sql
 from .cosmos_errors import commit_failure, is_absence, is_behind_session, partition_failure, read_failure, status_of
 from .cosmos_paging import READ_SECONDS, Query

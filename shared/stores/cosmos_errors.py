@@ -12,7 +12,7 @@ from azure.core.exceptions import ClientAuthenticationError, HttpResponseError
 from azure.cosmos.exceptions import CosmosBatchOperationError, CosmosResourceNotFoundError
 
 from ..idempotency import CommitConflict, Conflict, Doubtful, PreconditionFailed, TooLarge, TransientFailure
-from ..idempotency.partition_key import PartitionKey
+from ..idempotency.storage.partition_key import PartitionKey
 from .cosmos_session import SESSION_TOKEN
 from .errors import PartitionFull
 

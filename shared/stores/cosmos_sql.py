@@ -6,8 +6,8 @@ from typing import Any
 
 from ..idempotency.documents.ids import OUTBOX_DIGITS, OUTBOX_PREFIX
 from ..idempotency.markers.marker import MARKER_PREFIX
-from ..idempotency.partition_key import PartitionKey
-from ..idempotency.store import Place, Where
+from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.storage.store import Place, Where
 
 type Sql = tuple[str, dict[str, Any]]
 _SELECT = "SELECT * FROM c WHERE "

@@ -12,8 +12,8 @@ from typing import Any
 from ..idempotency import Delete, Document, Malformed, Operation, Place, TooLarge, Upsert
 from ..idempotency.documents.filters import matches
 from ..idempotency.errors import Unstorable
-from ..idempotency.partition_key import MAX_EXACT_INTEGER, PartitionKey
-from ..idempotency.store import TTL
+from ..idempotency.storage.partition_key import MAX_EXACT_INTEGER, PartitionKey
+from ..idempotency.storage.store import TTL
 
 _MEBIBYTE = 1024 * 1024
 _MAX_PARTITION_BYTES = 2048

@@ -18,9 +18,9 @@ from ..idempotency import (
     OutboxStore,
     Place,
     TransientFailure,
-    store_features,
 )
-from ..idempotency.store import Where
+from ..idempotency.storage import store_features
+from ..idempotency.storage.store import Where
 from .errors import ContainerUnusable
 
 _log = logging.getLogger("idempotency.store")

@@ -27,8 +27,8 @@ from ..idempotency import (
     silent,
 )
 from ..idempotency.documents.filters import matches
-from ..idempotency.partition_key import PartitionKey
-from ..idempotency.store import TTL, Where
+from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.storage.store import TTL, Where
 from .items import (
     MOST_WAITING,
     Intake,

@@ -26,8 +26,8 @@ from ..idempotency import (
     silent,
 )
 from ..idempotency.documents.filters import matches
-from ..idempotency.partition_key import PartitionKey
-from ..idempotency.store import Where
+from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.storage.store import Where
 from .items import Intake, check_ids, check_partition, check_places
 from .table_requests import RowMismatch, TableRequests, for_each
 from .table_rows import FIRST_MARKER, LIMITS, SCHEMA, Row, document_etag, encode_key, row_key

@@ -17,8 +17,8 @@ from urllib.parse import quote
 from ..idempotency import Document, TransientFailure
 from ..idempotency.errors import Unresolved
 from ..idempotency.markers.marker import FIELD, MARKER_PREFIX
-from ..idempotency.partition_key import field_at
-from ..idempotency.store import TTL
+from ..idempotency.storage.partition_key import field_at
+from ..idempotency.storage.store import TTL
 from .items import Limits, as_json, document_of
 
 SCHEMA, EXPIRES_AT, MESSAGE_ID = "DocumentSchema", "ExpiresAt", "MessageId"

@@ -3,8 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ..idempotency import Document, Place, Store, store_features
+from ..idempotency import Document, Place, Store
 from ..idempotency.markers.tombstones import existing
+from ..idempotency.storage import store_features
 
 
 class WithoutTombstones:

@@ -9,7 +9,7 @@ import traceback
 from functools import lru_cache
 
 from ..idempotency import DeliveryEnded, Event, Held, Reason, Rejected, Retrying, TransientFailure, once
-from ..idempotency.places import is_own
+from ..idempotency.diagnostics.code_locations import is_own
 from .bounded import bounded_id
 
 SETTING = "IDEMPOTENCY_LOG_TRACEBACKS"

@@ -8,7 +8,7 @@ from typing import Any
 
 from ..idempotency import Outgoing, Property, Reason
 from ..idempotency.effects.declaration import step_id
-from ..idempotency.serialization import to_json
+from ..idempotency.storage.serialization import to_json
 
 _BATCH = "application/cloudevents-batch+json"
 

@@ -13,9 +13,9 @@ from ..idempotency import Clock, Delete, Document, Operation, Place, Unsent, Ups
 from ..idempotency.documents.ids import document_id, is_reserved
 from ..idempotency.markers.marker import FIELD, MARKER_PREFIX
 from ..idempotency.markers.tombstones import is_tombstone
-from ..idempotency.partition_key import PartitionKey
-from ..idempotency.serialization import to_json
-from ..idempotency.store import Where
+from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.storage.serialization import to_json
+from ..idempotency.storage.store import Where
 from ..stores import table_rows
 from ..stores.items import Limits
 from ..stores.memory import MemoryStore

@@ -28,13 +28,13 @@ from ..idempotency import (
     Store,
     TooLarge,
 )
-from ..idempotency.delivery_state import DeliveryState
 from ..idempotency.identity.fields import json_of
 from ..idempotency.identity.identification import Identifier
 from ..idempotency.markers.placement import marker_for
 from ..idempotency.markers.tombstones import existing, recreate
-from ..idempotency.partition_key import partition_key_of
-from ..idempotency.store_features import latest_bookmark, read_latest
+from ..idempotency.state.delivery_state import DeliveryState
+from ..idempotency.storage.partition_key import partition_key_of
+from ..idempotency.storage.store_features import latest_bookmark, read_latest
 from .http import PATIENCE, response_to
 from .http_answers import Answer, Problem, answered, granted, refused
 from .http_requests import body_of, properties_of

@@ -35,7 +35,7 @@ def install(folder, azure, version):
         shutil.copy(ROOT / name, folder)
     (folder / "local").symlink_to(ROOT / "local")
     edit(folder / "infra/hooks/azd.py", "https://management.azure.com", azure.url)
-    for name in ("shared/idempotency/pipeline.py", "infra/smoke.py", "infra/hooks/prepackage.py"):
+    for name in ("shared/idempotency/processing/pipeline.py", "infra/smoke.py", "infra/hooks/prepackage.py"):
         append(folder / name, f"# version {version}\n")
     (folder / "helper-0.dist-info").mkdir()
     (folder / "helper-0.dist-info/METADATA").write_text(f"Name: helper\nVersion: {version}\n")

@@ -14,7 +14,7 @@ from pydantic import BaseModel
 from shared import Occurrence
 from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint
 from shared.app.host_rules import host_problems
-from shared.idempotency.mistakes import LikelyMistake
+from shared.idempotency.diagnostics.mistakes import LikelyMistake
 from shared.transports import service_bus
 from shared.transports.settlement import SettlementConverter
 from shared.transports.timer import Every

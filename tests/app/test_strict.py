@@ -7,7 +7,7 @@ import pytest
 
 from shared.app import IdempotentApp, IdempotentBlueprint, declarations_of
 from shared.idempotency import LikelyMistake, Processed
-from shared.idempotency.mistakes import current_mistakes
+from shared.idempotency.diagnostics.mistakes import current_mistakes
 from shared.testing import Harness
 
 

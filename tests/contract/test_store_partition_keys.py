@@ -8,7 +8,7 @@ from azure import cosmos as sdk
 
 from local.cosmos.faults import Fault
 from shared.idempotency import Create, Duplicate, EntityAsMarker, Processed, Reason, TransientFailure, UnitOfWork
-from shared.idempotency.partition_key import PartitionKey
+from shared.idempotency.storage.partition_key import PartitionKey
 from shared.stores.cosmos_account import ContainerUnusable, check_container, check_contents, open_container
 from shared.stores.errors import PartitionFull
 from shared.stores.late import LateStore

@@ -15,8 +15,8 @@ def test_every_page_is_in_the_navigation():
 
 def test_a_linked_source_file_becomes_a_page(tmp_path):
     copy_linked(ROOT, tmp_path)
-    assert "](shared/idempotency/pipeline.py.md)" in (tmp_path / "CONTRIBUTING.md").read_text()
-    assert "async def process" in (tmp_path / "shared/idempotency/pipeline.py.md").read_text()
+    assert "](shared/idempotency/processing/pipeline.py.md)" in (tmp_path / "CONTRIBUTING.md").read_text()
+    assert "class Pipeline" in (tmp_path / "shared/idempotency/processing/pipeline.py.md").read_text()
 
 
 @pytest.mark.parametrize("link", ["[a](gone.md#b)", '<img src="gone.png">'])

@@ -14,7 +14,8 @@ from shared.app import Adapters, IdempotentApp, Runtime
 from shared.cli.invocation import Invocation
 from shared.cli.output import Output
 from shared.cli.send_results import show_results
-from shared.idempotency import Delivery, Processed, pipeline
+from shared.idempotency import Delivery, Processed
+from shared.idempotency.processing import pipeline
 from shared.operations import dev_recorder
 from shared.operations.dev_commits import Recording
 from shared.operations.dev_deliveries import Commit, Published, Result, Written

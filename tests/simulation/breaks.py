@@ -38,17 +38,15 @@ from shared.idempotency import (
     UnitOfWork,
     Unsent,
     Upsert,
-    batch,
-    committer,
-    turns,
 )
-from shared.idempotency.committer import Committer
-from shared.idempotency.delivery_state import DeliveryState
 from shared.idempotency.documents.merging import merge
-from shared.idempotency.handler_run import Committed
 from shared.idempotency.outbox.stored_messages import ready_to_commit
+from shared.idempotency.processing import batch, committer, turns
+from shared.idempotency.processing.committer import Committer
+from shared.idempotency.processing.handler_run import Committed
 from shared.idempotency.retries import loop, policy
 from shared.idempotency.retries.policy import Action, decide
+from shared.idempotency.state.delivery_state import DeliveryState
 from shared.relay.relay import OutboxRelay
 from shared.testing.loop import Loop
 

@@ -9,7 +9,7 @@ from idempotent_consumers.testing import LikelyMistakeWarning, verify
 from pydantic import BaseModel, SecretStr
 
 from idempotent_consumers import Effect, LikelyMistake
-from shared.idempotency.mistakes import current_mistakes
+from shared.idempotency.diagnostics.mistakes import current_mistakes
 
 from .apps import TWO, add, bank, deposit, failure, queue_app, real_call
 

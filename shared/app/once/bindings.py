@@ -7,7 +7,7 @@ from typing import Any
 
 from azure.functions.decorators.function_app import Function, FunctionBuilder
 
-from ...idempotency.mistakes import LikelyMistake, Mistakes
+from ...idempotency.diagnostics.mistakes import LikelyMistake, Mistakes
 from ..errors import DeclarationError
 from .callers import guarded, refers_to
 from .protected import ATTRIBUTE, Protected

@@ -15,7 +15,7 @@ import azure.functions as func
 
 from ...idempotency import DeduplicationKey, Delivery, Fingerprint, Malformed, NoStableKey, Rejected, Rejection
 from ...idempotency.once import NO_FINGERPRINT, SOURCE
-from ...idempotency.serialization import to_json
+from ...idempotency.storage.serialization import to_json
 from ...transports.parking import ParkedEvent, Position
 from .declaration import OnceDeclaration
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from ..store import TTL
+from ..storage.store import TTL
 
 
 class _StoredTtl(int):

@@ -2,8 +2,8 @@
 
 from ..markers.marker import MARKER_PREFIX
 from ..markers.tombstones import is_tombstone
-from ..partition_key import MAX_EXACT_INTEGER, field_at
-from ..store import Body, Where
+from ..storage.partition_key import MAX_EXACT_INTEGER, field_at
+from ..storage.store import Body, Where
 from .ids import OUTBOX_PREFIX, is_reserved
 
 MAX_FOUND = 1000

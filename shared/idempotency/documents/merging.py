@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ..markers.marker import FIELD
-from ..store import Create, Delete, Operation, Replace, Upsert
+from ..storage.store import Create, Delete, Operation, Replace, Upsert
 
 UNCOMMITTED = "uncommitted"
 """The ETag of a document that an earlier message of the group has written. It is never sent to the store."""

@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from .. import store_features
 from ..errors import TransientFailure
-from ..store import MOST_PLACES, Document, Operation, Place, Store, Where
+from ..storage import store_features
+from ..storage.store import MOST_PLACES, Document, Operation, Place, Store, Where
 
 _MAX_CONCURRENT_REQUESTS = 8
 """This many concurrent requests hide the round-trip time without overloading one connection pool or instance."""

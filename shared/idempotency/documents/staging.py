@@ -6,15 +6,15 @@ from dataclasses import dataclass
 from inspect import markcoroutinefunction
 from typing import Any
 
-from ..conflicts import already_exists
+from ..diagnostics.mistakes import current_mistakes
+from ..diagnostics.warn_once import warn_once
 from ..errors import TooLarge, TransientFailure, Unresolved
 from ..markers.marker import FIELD
 from ..markers.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
-from ..mistakes import current_mistakes
-from ..partition_key import partition_key_of
-from ..serialization import to_json
-from ..store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
-from ..warn_once import warn_once
+from ..state.conflicts import already_exists
+from ..storage.partition_key import partition_key_of
+from ..storage.serialization import to_json
+from ..storage.store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
 from .awaits import Awaits, Pending
 from .expiry import has_inherited_ttl, with_ttl_tied_to_id
 from .filters import check_filter, matches

@@ -15,7 +15,7 @@ from ..outbox.messages import Destination, OutboxMessage
 from ..outbox.origin import Origin
 from ..outbox.stored_messages import message_id, outgoing_of, unsent_document
 from ..outcome import Json
-from ..store import Store, Upsert
+from ..storage.store import Store, Upsert
 from ..threads.handler_thread import HandlerThread
 from .awaits import Pending
 from .ids import OUTBOX_PREFIX

@@ -9,11 +9,11 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ..config import ConsumerConfig
-from ..conflicts import MarkerConflict
 from ..errors import Rejection, Superseded, TransientFailure, Unaccounted, Uncertain
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.marker import Marker
-from ..store import Document, Operation
+from ..state.conflicts import MarkerConflict
+from ..storage.store import Document, Operation
 from ..threads.handler_thread import HandlerThread
 from .declaration import unaccounted
 from .lease import Lease, provider_failure

@@ -13,12 +13,12 @@ from datetime import timedelta
 from typing import Any
 
 from ..clock import Clock, until_done
-from ..conflicts import MarkerConflict
 from ..errors import CommitConflict, Doubtful, Rejection, TransientFailure, ordinary
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import Claim, EffectRecord
 from ..markers.placement import Placement, marker_in
-from ..store import Create, Operation, Replace, Store
+from ..state.conflicts import MarkerConflict
+from ..storage.store import Create, Operation, Replace, Store
 from ..supervision.blocked_loop import blocked_seconds
 from .declaration import worth_storing
 

@@ -15,7 +15,7 @@ from ..config import ConsumerConfig, passed
 from ..errors import CommitConflict, Rejection, TransientFailure
 from ..hooks import ClaimLeft
 from ..markers.marker import FIELD
-from ..store import ClaimStore, Store
+from ..storage.store import ClaimStore, Store
 from .callables import start_look_up
 from .declaration import CannotSay, Done, Effect, effect_of, idempotency_key, uncertain, with_result
 from .resolution import resolve

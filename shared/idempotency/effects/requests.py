@@ -19,7 +19,7 @@ from types import FunctionType
 from typing import Any
 from uuid import UUID
 
-from ..serialization import to_json
+from ..storage.serialization import to_json
 
 _MAX_BOUND = 16
 """The maximum number of variables and arguments to record for one step, so that 500 steps fit in a claim."""

@@ -11,7 +11,7 @@ from typing import cast
 from ..config import ConsumerConfig, passed
 from ..errors import Refused, Rejection, Unaccounted, Uncertain
 from ..markers.claims import EffectRecord, StepState
-from ..store import ClaimStore, Store
+from ..storage.store import ClaimStore, Store
 from .declaration import Done, effect_of, idempotency_key, uncertain
 from .lease import over_claim
 from .results import storable

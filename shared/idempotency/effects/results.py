@@ -6,7 +6,7 @@ from types import UnionType
 from typing import get_args
 
 from ..outcome import Json
-from ..serialization import to_json
+from ..storage.serialization import to_json
 
 type Shape = type | UnionType | Mapping[str, Shape]
 """A JSON type such as `str` or `int | None`, or the required fields of an object with their shapes."""

@@ -10,11 +10,11 @@ from functools import partial
 from typing import cast
 
 from ..config import ConsumerConfig
-from ..conflicts import DocumentConflict, MarkerConflict
+from ..diagnostics.mistakes import LikelyMistake
 from ..errors import TooLarge, Unaccounted, Uncertain
 from ..markers.claims import EffectRecord
-from ..mistakes import LikelyMistake
 from ..outcome import Json
+from ..state.conflicts import DocumentConflict, MarkerConflict
 from .callables import EffectCallable, call_problem
 from .declaration import MAX_STEPS, Done, Effect, Perform, other_request, step_id
 from .steps import Steps

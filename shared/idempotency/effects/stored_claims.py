@@ -15,7 +15,7 @@ from ..markers.claims import CLAIMED_UNTIL, Claim, EffectRecord, StepState
 from ..markers.marker import FIELD, Marker
 from ..markers.placement import marker_in
 from ..outcome import Json
-from ..store import ClaimStore, Document, Replace, Store
+from ..storage.store import ClaimStore, Document, Replace, Store
 from .declaration import effect_name, idempotency_key, unaccounted, uncertain
 
 EXPIRING_SCHEMA = 2

@@ -13,13 +13,13 @@ from functools import partial
 from secrets import token_hex
 
 from ..config import ConsumerConfig
-from ..delivery_state import DeliveryState
 from ..errors import IdentityMismatch, Malformed, Rejection, TooLarge, TransientFailure, Unwanted
 from ..markers.marker import LEGACY_IDENTITY, Marker
 from ..markers.placement import marker_for
 from ..markers.subjects import digest_of
 from ..retries.backoff import Backoff
-from ..store_features import read_latest
+from ..state.delivery_state import DeliveryState
+from ..storage.store_features import read_latest
 from .delivery import Delivery
 from .fields import without_boundary
 from .fingerprint import INLINE_BYTES, Fingerprint

@@ -1,7 +1,7 @@
 """Validates the partition key value and entity id that a message supplies. An invalid value rejects the message."""
 
 from ..errors import NoStableKey, TooLarge
-from ..partition_key import partition_key_of
+from ..storage.partition_key import partition_key_of
 
 _MAX_PARTITION_BYTES = 2048
 """The maximum size of a partition key value in Cosmos DB (Microsoft Learn, "Azure Cosmos DB service quotas")."""

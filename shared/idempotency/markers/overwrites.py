@@ -2,7 +2,7 @@
 
 from ..documents.ids import is_outbox_id
 from ..documents.reads import Reads
-from ..store import Create, Document, Operation, Replace, Upsert
+from ..storage.store import Create, Document, Operation, Replace, Upsert
 from .tombstones import marker_field, recreate
 
 

@@ -10,7 +10,7 @@ from ..errors import IdentityMismatch, NoStableKey, Unresolved
 from ..identity.delivery import Delivery
 from ..identity.keys import DeduplicationKey
 from ..identity.named import named
-from ..store import Create, Document, Operation, Upsert
+from ..storage.store import Create, Document, Operation, Upsert
 from .claims import CLAIMED_UNTIL
 from .earlier import earlier_markers
 from .marker import FIELD, MARKER_PREFIX, Marker, is_newer

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ..mistakes import current_mistakes
-from ..store import TTL, Body, Document, Replace
+from ..diagnostics.mistakes import current_mistakes
+from ..storage.store import TTL, Body, Document, Replace
 from .marker import FIELD
 
 TOMBSTONE = "tombstone"

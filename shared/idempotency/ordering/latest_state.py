@@ -13,7 +13,7 @@ from datetime import datetime
 from functools import partial
 
 from ..clock import Clock, SystemClock
-from ..delivery_state import DeliveryState, reporting
+from ..diagnostics.mistakes import Mistakes
 from ..documents.ids import document_id
 from ..errors import CommitConflict, Doubtful, IdentityMismatch, Malformed, TooLarge, TransientFailure, ordinary
 from ..hooks import Hook, silent
@@ -22,15 +22,15 @@ from ..identity.named import named_partition
 from ..identity.resend import identified
 from ..markers.marker import FIELD
 from ..markers.tombstones import marker_field
-from ..mistakes import Mistakes
 from ..outcome import Outcome, Processed, Stale
 from ..retries.backoff import Backoff
 from ..retries.loop import Retries
 from ..retries.policy import Holding, QueueLimits
 from ..routing import Routing
-from ..serialization import to_json
-from ..store import Body, Create, Replace, Store
-from ..store_features import latest_bookmark
+from ..state.delivery_state import DeliveryState, reporting
+from ..storage.serialization import to_json
+from ..storage.store import Body, Create, Replace, Store
+from ..storage.store_features import latest_bookmark
 from ..supervision.crashes import Crashed, Crashes
 from .version_numbers import VERSION, version_fields, version_number, version_or_time
 

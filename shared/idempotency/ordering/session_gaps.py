@@ -6,15 +6,15 @@ from functools import partial
 from typing import Any
 
 from ..config import ConsumerConfig
-from ..delivery_state import DeliveryState
+from ..diagnostics.code_locations import place_of
 from ..errors import CommitConflict, Contended, Failed, Reason, Rejection, TransientFailure
 from ..hooks import LineBroken
 from ..identity.named import named_partition
 from ..outcome import Duplicate, Rejected, Stale
-from ..places import place_of
 from ..retries.backoff import Backoff
-from ..store import Create, Document, Replace, Store
-from ..store_features import read_latest
+from ..state.delivery_state import DeliveryState
+from ..storage.store import Create, Document, Replace, Store
+from ..storage.store_features import read_latest
 from .sessions import AWAITED, AfterRejection, Line, LineFull, line_id, with_missing, without_done
 
 type _Change = Callable[[Document | None], dict[str, Any] | None]

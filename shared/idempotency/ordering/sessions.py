@@ -15,7 +15,7 @@ from typing import Any
 from ..documents.unit_of_work import UnitOfWork
 from ..errors import Blocked, Reason, TransientFailure
 from ..identity.delivery import Delivery
-from ..store import Document
+from ..storage.store import Document
 
 AWAITED = "awaited"
 """The field of the session document that lists, in order, the messages to resubmit before any other can run."""

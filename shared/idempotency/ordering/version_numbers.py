@@ -5,7 +5,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
-from ..partition_key import MAX_EXACT_INTEGER
+from ..storage.partition_key import MAX_EXACT_INTEGER
 
 VERSION = "version"
 """The field of a document that holds its version."""

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from typing import cast
 from uuid import UUID
 
+from ..diagnostics.mistakes import current_mistakes
 from ..documents.unit_of_work import UnitOfWork
 from ..errors import FingerprintMismatch, NoStableKey, Superseded, TransientFailure
 from ..identity.delivery import Delivery
 from ..identity.fingerprint import Fingerprint
 from ..identity.named import named
-from ..mistakes import current_mistakes
 from .version_numbers import version_fields, version_number, version_or_time
 
 type _Select = Callable[[Delivery], object]

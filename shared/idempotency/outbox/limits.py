@@ -3,9 +3,9 @@
 The limits come from Microsoft Learn, "Service Bus quotas" and "Azure Event Hubs quotas and limits".
 """
 
+from ..diagnostics.mistakes import LikelyMistake, current_mistakes
 from ..errors import Unstorable
 from ..identity.delivery import Property
-from ..mistakes import LikelyMistake, current_mistakes
 from .messages import Destination, DestinationKind
 from .stored_messages import Outgoing
 

@@ -11,10 +11,10 @@ import re
 from collections.abc import Mapping
 from datetime import datetime
 
+from ..diagnostics.mistakes import LikelyMistake, Mistakes
 from ..errors import Failed
 from ..identity.delivery import Delivery, Property
 from ..identity.keys import DeduplicationKey
-from ..mistakes import LikelyMistake, Mistakes
 from .messages import CAUSATION_ID, OutboxMessage
 from .origin import Origin
 

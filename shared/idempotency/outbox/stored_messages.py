@@ -17,8 +17,8 @@ from typing import Any
 from ..documents.ids import OUTBOX_PREFIX, is_outbox_id
 from ..errors import SendRefusal
 from ..identity.delivery import Property
-from ..partition_key import PartitionKey
-from ..store import Body, Operation, Upsert
+from ..storage.partition_key import PartitionKey
+from ..storage.store import Body, Operation, Upsert
 from .inherited import without_library_properties
 from .messages import CAUSATION_ID, TRACE_PARENTS, OutboxMessage
 from .origin import Origin

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from ..clock import Clock
 from ..hooks import Hook
-from ..store import Store
+from ..storage.store import Store
 from .policy import Holding
 
 

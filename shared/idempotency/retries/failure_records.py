@@ -11,8 +11,8 @@ from datetime import datetime, timedelta
 from ..errors import CommitConflict
 from ..identity.delivery import Delivery
 from ..markers.marker import MARKER_PREFIX
-from ..partition_key import partition_key_of
-from ..store import Create, Store
+from ..storage.partition_key import partition_key_of
+from ..storage.store import Create, Store
 from .history import name_of
 
 PREFIX = MARKER_PREFIX + "failing-"

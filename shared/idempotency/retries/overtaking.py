@@ -6,8 +6,8 @@ Without such a success, a bad message cannot be told from an outage.
 from collections.abc import Callable, Sequence
 from itertools import islice
 
-from ..delivery_state import DeliveryState
 from ..outcome import Processed
+from ..state.delivery_state import DeliveryState
 from .history import TryOnce
 
 _PROBES = 3

@@ -1,7 +1,7 @@
 """What an operator reads when the retry policy rejects a message. No text quotes the message."""
 
+from ..diagnostics.code_locations import place_of
 from ..errors import Failed, TransientFailure, Unresolved
-from ..places import place_of
 
 
 def gave_up(failure: TransientFailure, *, after: str) -> Failed:

@@ -11,8 +11,8 @@ from secrets import token_hex
 
 from ..errors import CommitConflict
 from ..markers.marker import MARKER_PREFIX
-from ..partition_key import field_at, partition_key_of
-from ..store import Create, Delete, Document, Operation, Replace, Store
+from ..storage.partition_key import field_at, partition_key_of
+from ..storage.store import Create, Delete, Document, Operation, Replace, Store
 
 PREFIX = MARKER_PREFIX + "attempts-"
 """Handlers can neither read nor find a document whose id begins like that of a marker."""

@@ -13,8 +13,8 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import dropwhile
 
 from ..clock import Clock, SystemClock
-from ..places import blocking_line
-from ..warn_once import warn_once
+from ..diagnostics.code_locations import blocking_line
+from ..diagnostics.warn_once import warn_once
 
 _INTERVAL = 0.1
 _BUSY = 0.2

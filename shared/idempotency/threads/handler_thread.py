@@ -17,8 +17,8 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, cast
 
+from ..diagnostics.code_locations import innermost_own_line
 from ..errors import TransientFailure
-from ..places import innermost_own_line
 from . import pool
 
 type WaitForThread = Callable[[threading.Event], None]

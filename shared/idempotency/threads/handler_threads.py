@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 from ..documents.unit_of_work import UnitOfWork
 from ..errors import Contended
-from ..pending_message import PendingMessage
+from ..state.pending_message import PendingMessage
 from .handler_thread import HandlerThread, WaitForThread
 
 

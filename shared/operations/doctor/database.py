@@ -13,7 +13,7 @@ from azure.cosmos.exceptions import CosmosResourceNotFoundError
 from ...app import Service
 from ...app.once.declaration import DEFAULT_TABLE
 from ...idempotency import Conflict, Create, Delete, PreconditionFailed, Replace, Store
-from ...idempotency.partition_key import PartitionKey
+from ...idempotency.storage.partition_key import PartitionKey
 from ..services import Services
 from .checks import Check, CheckFailed, Role
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ...app.host_settings import read_host_settings
 from ...idempotency.outbox.stored_messages import field_of
-from ...idempotency.partition_key import field_at
+from ...idempotency.storage.partition_key import field_at
 from ...idempotency.supervision import attempt_records
 from ..app_health import State, ask_app
 from ..errors import InvalidRequest, ServiceUnavailable, gather

@@ -26,8 +26,8 @@ from shared.idempotency import (
     lift_refusal,
     resolve_effect,
 )
+from shared.idempotency.diagnostics.mistakes import Mistakes
 from shared.idempotency.effects.requests import bound_digests, request_digest
-from shared.idempotency.mistakes import Mistakes
 from tests.counter import delivery
 from tests.effect_bench import EffectBench, ending, virtual_time
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from shared.idempotency import CompletedMarkers, Duplicate, Effect, Processed, Reason, Rejected
-from shared.idempotency.mistakes import Mistakes
+from shared.idempotency.diagnostics.mistakes import Mistakes
 from tests.counter import DAY, FIVE, delivery, kinds
 
 

@@ -18,7 +18,7 @@ from shared.idempotency import (
     UnitOfWork,
     Upsert,
 )
-from shared.idempotency.mistakes import Mistakes
+from shared.idempotency.diagnostics.mistakes import Mistakes
 from tests.counter import DAY, Bench, delivery, kinds
 
 

@@ -10,8 +10,8 @@ import pytest
 
 from shared.idempotency import Effect, Held, Holding, NotPerformed, Retrying, TransientFailure
 from shared.idempotency.ordering.latest_state import LatestStateConsumer, State
-from shared.idempotency.partition_key import PartitionKey
 from shared.idempotency.retries.failure_records import first_failure
+from shared.idempotency.storage.partition_key import PartitionKey
 from shared.stores.memory import MemoryStore
 from tests.counter import delivery, parse
 from tests.effect_bench import START, LoopClock, virtual_time

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from shared.idempotency import Holding
-from shared.idempotency.delivery_state import DeliveryState
 from shared.idempotency.retries.history import History
 from shared.idempotency.retries.policy import Action, Situation, decide
+from shared.idempotency.state.delivery_state import DeliveryState
 from tests.clock import ManualClock
 from tests.counter import delivery
 

@@ -17,9 +17,9 @@ from shared.idempotency import (
     Upsert,
     Versions,
 )
+from shared.idempotency.diagnostics.warn_once import warn_once
 from shared.idempotency.errors import Released
 from shared.idempotency.ordering.latest_state import LatestStateConsumer, State
-from shared.idempotency.warn_once import warn_once
 from shared.stores.memory import MemoryStore
 from tests.counter import delivery, parse
 from tests.effect_bench import LoopClock, virtual_time

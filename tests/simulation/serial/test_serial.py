@@ -2,8 +2,8 @@
 
 import pytest
 
-from shared.idempotency.committer import Committer
 from shared.idempotency.documents.reads import Reads
+from shared.idempotency.processing.committer import Committer
 
 from ..generated.oracle import Violation
 from .__main__ import SEARCH

@@ -4,12 +4,12 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from .config import ConsumerConfig
+from ..config import ConsumerConfig
+from ..effects.claiming import Claiming
+from ..identity.identified_message import IdentifiedMessage
+from ..storage.store import Document
 from .conflicts import DocumentConflict
 from .delivery_state import DeliveryState
-from .effects.claiming import Claiming
-from .identity.identified_message import IdentifiedMessage
-from .store import Document
 
 
 class Stage(Enum):

@@ -5,26 +5,26 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 
-from .config import ConsumerConfig
-from .conflicts import DocumentConflict
-from .documents.reads import Reads, StaleRead
-from .documents.unit_of_work import UnitOfWork
-from .errors import Rejection, Superseded, TransientFailure, ordinary
-from .identity.identified_message import IdentifiedMessage
-from .markers.earlier import reuse_id
-from .markers.marker import Marker
-from .markers.overwrites import keeping_markers
-from .mistakes import ReportingTo
-from .ordering.sessions import keep_in_line
-from .ordering.versions import advance
-from .outbox.origin import Origin
-from .outcome import Json
-from .pending_message import PendingMessage
-from .retries.classification import classify
-from .store import Create, Document, Operation
-from .supervision.blocked_loop import watching_loop
-from .supervision.time_limit import TimeLimit
-from .threads.handler_threads import HandlerThreads
+from ..config import ConsumerConfig
+from ..diagnostics.mistakes import ReportingTo
+from ..documents.reads import Reads, StaleRead
+from ..documents.unit_of_work import UnitOfWork
+from ..errors import Rejection, Superseded, TransientFailure, ordinary
+from ..identity.identified_message import IdentifiedMessage
+from ..markers.earlier import reuse_id
+from ..markers.marker import Marker
+from ..markers.overwrites import keeping_markers
+from ..ordering.sessions import keep_in_line
+from ..ordering.versions import advance
+from ..outbox.origin import Origin
+from ..outcome import Json
+from ..retries.classification import classify
+from ..state.conflicts import DocumentConflict
+from ..state.pending_message import PendingMessage
+from ..storage.store import Create, Document, Operation
+from ..supervision.blocked_loop import watching_loop
+from ..supervision.time_limit import TimeLimit
+from ..threads.handler_threads import HandlerThreads
 
 _NOTHING = nullcontext()
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from .clock import Clock
-from .errors import (
+from ..clock import Clock
+from ..errors import (
     Contended,
     Failed,
     HandlerTimeout,
@@ -16,10 +16,10 @@ from .errors import (
     Unstorable,
     Unwanted,
 )
-from .hooks import DeliveryEnded, Hook, Retrying
-from .identity.delivery import Delivery
-from .identity.keys import DeduplicationKey
-from .outcome import Busy, Ignored, Outcome, Rejected, Stale
+from ..hooks import DeliveryEnded, Hook, Retrying
+from ..identity.delivery import Delivery
+from ..identity.keys import DeduplicationKey
+from ..outcome import Busy, Ignored, Outcome, Rejected, Stale
 
 _LONGEST_DESCRIPTION = 2_000
 """Half of the length that Service Bus accepts as a dead-letter description."""

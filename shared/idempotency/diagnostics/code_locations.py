@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from types import FrameType
 
 _OWN_PACKAGES = tuple(
-    f"{__name__.rsplit('.', 2)[0]}.{name}."
+    f"{__name__.rsplit('.', 3)[0]}.{name}."
     for name in ("app", "idempotency", "parking", "relay", "stores", "telemetry", "transports")
 )
 

@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from .documents.merging import UNCOMMITTED, builds_on_uncommitted, merge
+from ..documents.merging import UNCOMMITTED, builds_on_uncommitted, merge
+from ..storage.store import Delete, Operation, Replace
 from .handler_run import Unit
-from .store import Delete, Operation, Replace
 
 MAX_OPERATIONS = 100
 """Both Cosmos DB and Table storage accept this many operations in a batch."""

@@ -7,16 +7,16 @@ it succeeded or failed, and its message runs again. ETags remain the only protec
 from collections.abc import Sequence
 from typing import cast
 
+from ..config import ConsumerConfig
+from ..documents.merging import UNCOMMITTED, builds_on_uncommitted, ttl_of
+from ..errors import CommitConflict, Conflict, Doubtful, Rejection, Superseded, TransientFailure
+from ..markers.marker import Marker
+from ..outbox.stored_messages import ready_to_commit, unsent_in
+from ..state.conflicts import DocumentConflict, MarkerConflict
+from ..storage.store import Delete, Document, Store, Upsert
 from .batch import MAX_OPERATIONS, Batch
-from .config import ConsumerConfig
-from .conflicts import DocumentConflict, MarkerConflict
-from .documents.merging import UNCOMMITTED, builds_on_uncommitted, ttl_of
-from .errors import CommitConflict, Conflict, Doubtful, Rejection, Superseded, TransientFailure
 from .group_sizes import GroupSizes
 from .handler_run import Committed, Discarded, Unit
-from .markers.marker import Marker
-from .outbox.stored_messages import ready_to_commit, unsent_in
-from .store import Delete, Document, Store, Upsert
 
 
 class Committer[M]:

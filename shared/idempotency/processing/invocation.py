@@ -4,16 +4,16 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 
-from .config import ConsumerConfig
-from .delivery_state import DeliveryState
-from .documents.shared_reads import SharedReads
-from .effects.claiming import Claiming
-from .errors import ordinary
-from .identity.identification import Identifier
-from .pending_message import PendingMessage
+from ..config import ConsumerConfig
+from ..documents.shared_reads import SharedReads
+from ..effects.claiming import Claiming
+from ..errors import ordinary
+from ..identity.identification import Identifier
+from ..state.delivery_state import DeliveryState
+from ..state.pending_message import PendingMessage
+from ..supervision.time_limit import Deadlines
 from .pipeline import Pipeline
 from .process_state import ProcessState
-from .supervision.time_limit import Deadlines
 
 _EFFECTS_AT_ONCE = 8
 """How many partitions of a batch make external calls concurrently, so that a provider is not flooded."""

@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass, field
 
+from ..markers.cache import CompletedMarkers
+from ..markers.duplicate_rate import DuplicateRate
+from ..supervision.crashes import Crashes
+from ..threads.handler_threads import HandlerThreads
 from .group_sizes import GroupSizes
-from .markers.cache import CompletedMarkers
-from .markers.duplicate_rate import DuplicateRate
-from .supervision.crashes import Crashes
-from .threads.handler_threads import HandlerThreads
 from .turns import Turns
 
 

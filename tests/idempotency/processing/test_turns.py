@@ -20,12 +20,11 @@ from shared.idempotency import (
     TransientFailure,
     Upsert,
 )
-from shared.idempotency.turns import LONGEST_TURN
+from shared.idempotency.processing.turns import LONGEST_TURN
 from tests.counter import delivery, kinds, many, spread
 from tests.effect_bench import virtual_time
+from tests.idempotency.slow_store import LATENCY, in_slots, slow_bench
 from tests.relaying import EVENTS, unsent_in
-
-from .slow_store import LATENCY, in_slots, slow_bench
 
 
 async def deposit(message, work):

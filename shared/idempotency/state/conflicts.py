@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from .errors import AlreadyExists, CommitConflict, Conflict, Unresolved
+from ..errors import AlreadyExists, CommitConflict, Conflict, Unresolved
 
 _QUICK_RERUNS = 5
 """How often a handler runs again at once. After that, the conflicts count as a transient failure of the message."""

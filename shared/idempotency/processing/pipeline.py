@@ -33,24 +33,24 @@ A single message and a batch take the same steps. The messages of one partition 
 
 from collections.abc import Callable, Sequence
 
-from .config import ConsumerConfig
-from .conflicts import DocumentConflict, MarkerConflict, pause_after
-from .delivery_state import final_form
-from .errors import Doubtful, Rejection, Superseded, TransientFailure, Unresolved
+from ..config import ConsumerConfig
+from ..errors import Doubtful, Rejection, Superseded, TransientFailure, Unresolved
+from ..hooks import OutboxStaged
+from ..markers.check import Finding, MarkerCheck, NoOutcome
+from ..markers.marker import Marker
+from ..outbox.relay_check import check_relay
+from ..outbox.rescheduling import is_duplicate_of_its_cause, report_rescheduling
+from ..outcome import Duplicate, Processed
+from ..retries.backoff import Backoff
+from ..state.conflicts import DocumentConflict, MarkerConflict, pause_after
+from ..state.delivery_state import final_form
+from ..state.pending_message import PendingMessage, Stage
+from ..storage.store import MOST_PLACES, Store
+from ..supervision.crashes import Crashed
+from ..supervision.time_limit import Deadlines
 from .groups import Groups
 from .handler_run import Committed, Discarded, Unit
-from .hooks import OutboxStaged
-from .markers.check import Finding, MarkerCheck, NoOutcome
-from .markers.marker import Marker
-from .outbox.relay_check import check_relay
-from .outbox.rescheduling import is_duplicate_of_its_cause, report_rescheduling
-from .outcome import Duplicate, Processed
-from .pending_message import PendingMessage, Stage
 from .process_state import ProcessState
-from .retries.backoff import Backoff
-from .store import MOST_PLACES, Store
-from .supervision.crashes import Crashed
-from .supervision.time_limit import Deadlines
 
 commit_observers: list[Callable[[Unit], None]] = []
 """Development tools can add a function that is called with each committed unit. It must not raise."""

@@ -21,8 +21,8 @@ from shared.idempotency import (
     Superseded,
     TransientFailure,
     UnitOfWork,
-    batch,
 )
+from shared.idempotency.processing import batch
 from tests.counter import DAY, Bench, delivery
 from tests.relaying import EVENTS, unsent_in
 

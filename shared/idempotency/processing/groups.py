@@ -3,16 +3,16 @@
 from collections.abc import Sequence
 from functools import partial
 
+from ..config import ConsumerConfig
+from ..documents.reads import Reads
+from ..errors import Rejection
+from ..state.pending_message import PendingMessage, Stage
+from ..storage.store import Store
+from ..supervision.crashes import Crashes
+from ..threads.handler_threads import HandlerThreads
 from .committer import Committer
-from .config import ConsumerConfig
-from .documents.reads import Reads
-from .errors import Rejection
 from .group_sizes import GroupSizes
 from .handler_run import Unit, run_handler
-from .pending_message import PendingMessage, Stage
-from .store import Store
-from .supervision.crashes import Crashes
-from .threads.handler_threads import HandlerThreads
 from .turns import Turns
 
 

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
+from ..state.pending_message import PendingMessage
 from .committer import Committer
 from .handler_run import Unit
-from .pending_message import PendingMessage
 
 LONGEST_TURN = 0.25
 """Seconds after which a handler loses its turn, and after which a group accepts no more members."""

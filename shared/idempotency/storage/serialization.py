@@ -8,7 +8,7 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-from .errors import Unstorable
+from ..errors import Unstorable
 
 _PLAIN = frozenset({str, int, float, bool, type(None)})
 _MAX_EXPONENT = 100
