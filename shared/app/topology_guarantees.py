@@ -6,8 +6,7 @@ from datetime import timedelta
 from enum import Enum, auto
 
 from ..idempotency import DestinationKind, EntityAsMarker, IdempotentConsumer, InboxMarker, LatestStateConsumer
-from ..idempotency.diagnostics.mistakes import LikelyMistake
-from ..idempotency.diagnostics.warn_once import warn_once
+from ..idempotency.diagnostics.mistakes import LikelyMistake, warn_once
 from .declarations import ConsumerDeclaration, Declarations, Trigger
 from .errors import DeclarationError
 from .runtime import Runtime

@@ -66,8 +66,7 @@ from .identity.selectors import ApplicationProperty, BodyField, EventAttribute, 
 from .markers.cache import CompletedMarkers
 from .markers.claims import StepState
 from .markers.marker import Marker
-from .markers.placement import EntityAsMarker, InboxMarker, Placement
-from .markers.retention import RetentionWindow
+from .markers.placement import EntityAsMarker, InboxMarker, Placement, RetentionWindow
 from .ordering.latest_state import LatestStateConsumer, State
 from .ordering.session_gaps import unblock
 from .ordering.sessions import AfterRejection, Line

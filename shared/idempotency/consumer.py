@@ -10,7 +10,7 @@ from .markers.cache import CompletedMarkers
 from .markers.duplicate_rate import DuplicateRate
 from .ordering.session_gaps import Sessions
 from .outcome import Outcome
-from .processing.invocation import Invocation
+from .processing.pipeline import Invocation
 from .processing.process_state import ProcessState
 from .retries.loop import Retries
 from .retries.policy import QueueLimits

@@ -31,8 +31,7 @@ from ..idempotency import (
 )
 from ..idempotency.diagnostics.code_locations import place_of
 from ..idempotency.errors import Unwanted
-from ..idempotency.storage.store import MOST_PLACES
-from ..idempotency.storage.store_features import read_across, read_many
+from ..idempotency.storage.store import MOST_PLACES, read_across, read_many
 from ..transports.consuming import Consumes
 from .identification import marker_id_of, partition_of
 

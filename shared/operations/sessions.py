@@ -9,8 +9,7 @@ from ..app import Declared
 from ..idempotency import Delivery, IdempotentConsumer
 from ..idempotency import unblock as unblock_line
 from ..idempotency.ordering.sessions import AWAITED, line_id, position
-from ..idempotency.storage.store import MOST_PLACES
-from ..idempotency.storage.store_features import read_across
+from ..idempotency.storage.store import MOST_PLACES, read_across
 from .audit import Audit
 from .failed_messages import FailedMessage
 from .identification import key_of, partition_of

@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import timedelta
 
 from ..idempotency import CommitConflict, Delete, Document, Operation, OutboxStore, TransientFailure, Unsent, Upsert
-from ..idempotency.storage.store_features import latest_bookmark, read_latest
+from ..idempotency.storage.store import latest_bookmark, read_latest
 from .backlog import Backlog, entries_of
 from .partitions import side_by_side
 

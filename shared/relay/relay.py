@@ -26,7 +26,7 @@ from ..idempotency import (
     silent,
 )
 from ..idempotency.outbox.relay_check import register_relay
-from ..idempotency.storage.store_features import latest_bookmark
+from ..idempotency.storage.store import latest_bookmark
 from .backlog import entries_of
 from .dispatcher import Dispatcher
 from .marks import Marks

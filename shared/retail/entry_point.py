@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ..app import ConsumerDeclaration, IdempotentApp
-from ..idempotency.diagnostics.warn_once import warn_once
+from ..idempotency.diagnostics.mistakes import warn_once
 from .other_consumers import DECLARED_IN_FUNCTION_APP
 from .shop import shop
 

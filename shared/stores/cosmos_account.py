@@ -12,7 +12,7 @@ from azure.cosmos.aio import ContainerProxy, CosmosClient
 from azure.cosmos.documents import DatabaseAccount
 from azure.identity.aio import DefaultAzureCredential, ManagedIdentityCredential
 
-from ..idempotency.diagnostics.warn_once import warn_once
+from ..idempotency.diagnostics.mistakes import warn_once
 from ..idempotency.storage.partition_key import PartitionKey, field_at
 from .cosmos_errors import read_failure, status_of
 from .errors import ContainerUnusable as ContainerUnusable

@@ -19,8 +19,7 @@ from ..idempotency import (
     Place,
     TransientFailure,
 )
-from ..idempotency.storage import store_features
-from ..idempotency.storage.store import Where
+from ..idempotency.storage.store import Where, find, latest_bookmark, read_across, read_many
 from .errors import ContainerUnusable
 
 _log = logging.getLogger("idempotency.store")
@@ -58,19 +57,19 @@ class LateStore:
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
         store = await self._opened()
-        return await store_features.read_many(store, partition, ids, bookmark=bookmark)
+        return await read_many(store, partition, ids, bookmark=bookmark)
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         store = await self._opened()
-        return await store_features.read_across(store, places)
+        return await read_across(store, places)
 
     async def find(
         self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
     ) -> Sequence[Document]:
-        return await store_features.find(await self._opened(), partition, where, limit=limit, bookmark=bookmark)
+        return await find(await self._opened(), partition, where, limit=limit, bookmark=bookmark)
 
     async def latest_bookmark(self, partition: str) -> str | None:
-        return await store_features.latest_bookmark(await self._opened(), partition)
+        return await latest_bookmark(await self._opened(), partition)
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         store = await self._opened()

@@ -5,7 +5,7 @@ from typing import Any
 
 from ..idempotency import Document, Place, Store
 from ..idempotency.markers.tombstones import existing
-from ..idempotency.storage import store_features
+from ..idempotency.storage.store import read_across, read_many
 
 
 class WithoutTombstones:
@@ -23,9 +23,9 @@ class WithoutTombstones:
     async def read_many(
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
-        found = await store_features.read_many(self._store, partition, ids, bookmark=bookmark)
+        found = await read_many(self._store, partition, ids, bookmark=bookmark)
         return {id: document for id, document in found.items() if existing(document)}
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
-        found = await store_features.read_across(self._store, places)
+        found = await read_across(self._store, places)
         return {place: document for place, document in found.items() if existing(document)}

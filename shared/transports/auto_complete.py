@@ -7,7 +7,7 @@ succeeded.
 
 import azure.functions as func
 
-from ..idempotency.diagnostics.warn_once import warn_once
+from ..idempotency.diagnostics.mistakes import warn_once
 
 _SUCCESSES = 3
 """The warning is logged when the function has succeeded this many times for the same message.

@@ -34,7 +34,7 @@ from ..idempotency.markers.placement import marker_for
 from ..idempotency.markers.tombstones import existing, recreate
 from ..idempotency.state.delivery_state import DeliveryState
 from ..idempotency.storage.partition_key import partition_key_of
-from ..idempotency.storage.store_features import latest_bookmark, read_latest
+from ..idempotency.storage.store import latest_bookmark, read_latest
 from .http import PATIENCE, response_to
 from .http_answers import Answer, Problem, answered, granted, refused
 from .http_requests import body_of, properties_of

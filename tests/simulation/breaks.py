@@ -41,7 +41,7 @@ from shared.idempotency import (
 )
 from shared.idempotency.documents.merging import merge
 from shared.idempotency.outbox.stored_messages import ready_to_commit
-from shared.idempotency.processing import batch, committer, turns
+from shared.idempotency.processing import committer, turns
 from shared.idempotency.processing.committer import Committer
 from shared.idempotency.processing.handler_run import Committed
 from shared.idempotency.retries import loop, policy
@@ -448,9 +448,11 @@ BREAKS = {
         "turns", Committer, "commit", _later_failures_kept, seed=4
     ),
     "a lost turn committed after its group fails": Break("turns", Committer, "commit", _failed_group_forgotten, seed=3),
-    "writes merged without an ETag": Break("turns", batch, "merge", _merged_without_etag),
-    "writes merged under the last ETag": Break("turns", batch, "merge", _merged_with_last_etag),
-    "a condition lost in a merge with an upsert": Break("turns", batch, "merge", _merged_with_last_condition, seed=9),
+    "writes merged without an ETag": Break("turns", committer, "merge", _merged_without_etag),
+    "writes merged under the last ETag": Break("turns", committer, "merge", _merged_with_last_etag),
+    "a condition lost in a merge with an upsert": Break(
+        "turns", committer, "merge", _merged_with_last_condition, seed=9
+    ),
     "a rejection final before earlier writes commit": Break("turns", Committer, "add", _rejected_at_once, seed=5),
     "a member that cancels the shared commit": Break("turns", turns._Queue, "use_turn", _cancels_the_commit, seed=2),
     "a handler that never loses its turn": Break("turns", Loop, "call_later", _timer_that_never_fires),

@@ -4,7 +4,7 @@ import pytest
 
 from shared.app import IdempotentApp
 from shared.idempotency import Destination, DestinationKind, OutboxMessage, UnitOfWork
-from shared.idempotency.diagnostics.warn_once import warn_once
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.relay.outlet import Outlet
 from shared.relay.relay import OutboxRelay
 from shared.testing import Harness

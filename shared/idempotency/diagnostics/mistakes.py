@@ -3,10 +3,23 @@
 Each report is one warning by default, and an error under `IdempotentApp(strict=True)`.
 """
 
+import logging
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from contextvars import ContextVar, Token
+from functools import cache
 
-from .warn_once import warn_once
+_logger = logging.getLogger("idempotency.configuration")
+
+
+@cache
+def warn_once(message: str, *args: str) -> None:
+    """Log a warning once per process. The arguments are kept, so pass declared names, never data from a message.
+
+    It bypasses the hook, because the default hook ignores all events.
+    """
+    with suppress(Exception):  # A broken log handler must not fail a message.
+        _logger.warning(message, *args)
 
 
 class LikelyMistake(ValueError):

@@ -4,8 +4,7 @@ from collections.abc import Mapping, Sequence
 from itertools import batched
 
 from ..errors import PreconditionFailed
-from ..storage.store import MOST_PLACES, Document, Store, Where
-from ..storage.store_features import find, latest_bookmark, read_many
+from ..storage.store import MOST_PLACES, Document, Store, Where, find, latest_bookmark, read_many
 
 
 class StaleRead(PreconditionFailed):

@@ -4,8 +4,18 @@ import asyncio
 from collections.abc import Mapping, Sequence
 
 from ..errors import TransientFailure
-from ..storage import store_features
-from ..storage.store import MOST_PLACES, Document, Operation, Place, Store, Where
+from ..storage.store import (
+    MOST_PLACES,
+    Document,
+    Operation,
+    Place,
+    Store,
+    Where,
+    find,
+    latest_bookmark,
+    read_across,
+    read_many,
+)
 
 _MAX_CONCURRENT_REQUESTS = 8
 """This many concurrent requests hide the round-trip time without overloading one connection pool or instance."""
@@ -44,21 +54,21 @@ class SharedReads:
         self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
     ) -> Mapping[str, Document]:
         async with self._request_slots:
-            return await store_features.read_many(self._store, partition, ids, bookmark=bookmark)
+            return await read_many(self._store, partition, ids, bookmark=bookmark)
 
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
         async with self._request_slots:
-            return await store_features.read_across(self._store, places)
+            return await read_across(self._store, places)
 
     async def find(
         self, partition: str, where: Where, *, limit: int, bookmark: str | None = None
     ) -> Sequence[Document]:
         async with self._request_slots:
-            return await store_features.find(self._store, partition, where, limit=limit, bookmark=bookmark)
+            return await find(self._store, partition, where, limit=limit, bookmark=bookmark)
 
     async def latest_bookmark(self, partition: str) -> str | None:
         async with self._request_slots:
-            return await store_features.latest_bookmark(self._store, partition)
+            return await latest_bookmark(self._store, partition)
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         async with self._request_slots:

@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from inspect import markcoroutinefunction
 from typing import Any
 
-from ..diagnostics.mistakes import current_mistakes
-from ..diagnostics.warn_once import warn_once
+from ..diagnostics.mistakes import current_mistakes, warn_once
 from ..errors import TooLarge, TransientFailure, Unresolved
 from ..markers.marker import FIELD
 from ..markers.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
@@ -16,7 +15,6 @@ from ..storage.partition_key import partition_key_of
 from ..storage.serialization import to_json
 from ..storage.store import TTL, Body, Create, Delete, Document, Operation, Replace, Store, Upsert, Where
 from .awaits import Awaits, Pending
-from .expiry import has_inherited_ttl, with_ttl_tied_to_id
 from .filters import check_filter, matches
 from .ids import document_id
 from .merging import UNCOMMITTED
@@ -296,3 +294,44 @@ def _body_of(document: object) -> tuple[str, dict[str, Any]]:
 def _without_marker(body: Body) -> dict[str, Any]:
     """The handler's own deep copy of a document."""
     return with_ttl_tied_to_id({name: to_json(value) for name, value in body.items() if name != FIELD})
+
+
+# Keeps a document's `ttl` from spreading to a copy with another id, such as an order that is made from a cart.
+
+
+class _StoredTtl(int):
+    """A `ttl` that was read from the store. Copying the document with `|`, `**` or `dict` preserves this object."""
+
+    document_id: str
+
+
+class _ExpiringDocument(dict[str, Any]):
+    """Returns a plain number when the handler asks for `ttl` by name, so that an explicit copy takes effect."""
+
+    def __getitem__(self, name: str) -> Any:
+        return _plain(super().__getitem__(name))
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return _plain(super().get(name, default))
+
+    def pop(self, name: str, *default: Any) -> Any:
+        return _plain(super().pop(name, *default))
+
+
+def with_ttl_tied_to_id(document: dict[str, Any]) -> dict[str, Any]:
+    if not isinstance(seconds := document.get(TTL), int) or seconds <= 0:
+        return document
+    ttl = _StoredTtl(seconds)
+    ttl.document_id = document["id"]
+    return _ExpiringDocument(document | {TTL: ttl})
+
+
+def has_inherited_ttl(document: object, id: str) -> bool:
+    """Return whether `ttl` was copied along with the other fields from a document that has a different id."""
+    fields = getattr(document, "model_extra", document)  # A pydantic model keeps undeclared fields there.
+    ttl = dict.get(fields, TTL) if isinstance(fields, dict) else None
+    return isinstance(ttl, _StoredTtl) and ttl.document_id != id
+
+
+def _plain(value: Any) -> Any:
+    return int(value) if isinstance(value, _StoredTtl) else value

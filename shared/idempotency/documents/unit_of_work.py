@@ -9,11 +9,10 @@ from inspect import markcoroutinefunction
 from ..effects.callables import EffectCallable
 from ..effects.declaration import Done, Effects, Perform, RecordedEffects
 from ..identity.delivery import Delivery
-from ..outbox.inherited import without_inherited
 from ..outbox.limits import check_limits
 from ..outbox.messages import Destination, OutboxMessage
 from ..outbox.origin import Origin
-from ..outbox.stored_messages import message_id, outgoing_of, unsent_document
+from ..outbox.stored_messages import message_id, outgoing_of, unsent_document, without_inherited
 from ..outcome import Json
 from ..storage.store import Store, Upsert
 from ..threads.handler_thread import HandlerThread

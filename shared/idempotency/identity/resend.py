@@ -6,7 +6,7 @@ the two uses, so each consumer chooses with `trust_original_message_id`.
 
 from dataclasses import replace
 
-from ..diagnostics.warn_once import warn_once
+from ..diagnostics.mistakes import warn_once
 from .delivery import Delivery
 
 

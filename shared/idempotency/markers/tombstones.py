@@ -8,7 +8,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..diagnostics.mistakes import current_mistakes
-from ..storage.store import TTL, Body, Document, Replace
+from ..documents.ids import is_outbox_id
+from ..documents.reads import Reads
+from ..storage.store import TTL, Body, Create, Document, Operation, Replace, Upsert
 from .marker import FIELD
 
 TOMBSTONE = "tombstone"
@@ -83,3 +85,21 @@ def _longest_retention(marker: Mapping[str, Any]) -> int:
 
 def _expires_within(body: Body, seconds: int) -> bool:
     return isinstance(ttl := body.get(TTL), int) and 0 < ttl < seconds
+
+
+async def keeping_markers(operations: list[Operation], reads: Reads) -> list[Operation]:
+    """Read the documents that would be overwritten unseen, and make those writes conditional on what is stored.
+
+    Otherwise an `upsert` without a read would erase the marker that an entity or its tombstone holds.
+    """
+    blind = {each.id: each for each in operations if isinstance(each, Upsert) and not is_outbox_id(each.id)}
+    if not blind:
+        return operations
+    await reads.load_all(list(blind))
+    return [_over(reads.version(each.id), blind[each.id]) if each.id in blind else each for each in operations]
+
+
+def _over(stored: Document | None, upsert: Upsert) -> Operation:
+    if stored is None:
+        return Create(upsert.id, upsert.body)
+    return recreate(stored, upsert.body) if marker_field(stored.body) else Replace(upsert.id, upsert.body, stored.etag)

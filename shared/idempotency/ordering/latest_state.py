@@ -29,10 +29,9 @@ from ..retries.policy import Holding, QueueLimits
 from ..routing import Routing
 from ..state.delivery_state import DeliveryState, reporting
 from ..storage.serialization import to_json
-from ..storage.store import Body, Create, Replace, Store
-from ..storage.store_features import latest_bookmark
+from ..storage.store import Body, Create, Replace, Store, latest_bookmark
 from ..supervision.crashes import Crashed, Crashes
-from .version_numbers import VERSION, version_fields, version_number, version_or_time
+from .versions import VERSION, version_fields, version_number, version_or_time
 
 _MAX_CONCURRENT_WRITES = 8
 """The maximum number of documents that are written concurrently. Batches of other consumers use the same limit."""

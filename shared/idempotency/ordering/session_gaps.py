@@ -13,8 +13,7 @@ from ..identity.named import named_partition
 from ..outcome import Duplicate, Rejected, Stale
 from ..retries.backoff import Backoff
 from ..state.delivery_state import DeliveryState
-from ..storage.store import Create, Document, Replace, Store
-from ..storage.store_features import read_latest
+from ..storage.store import Create, Document, Replace, Store, read_latest
 from .sessions import AWAITED, AfterRejection, Line, LineFull, line_id, with_missing, without_done
 
 type _Change = Callable[[Document | None], dict[str, Any] | None]

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from ..diagnostics.warn_once import warn_once
+from ..diagnostics.mistakes import warn_once
 
 _relayed: set[str] = set()
 

@@ -4,17 +4,17 @@ Each unit has seen the writes of the units before it. So if one does not commit,
 it succeeded or failed, and its message runs again. ETags remain the only protection against other workers.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import cast
 
 from ..config import ConsumerConfig
-from ..documents.merging import UNCOMMITTED, builds_on_uncommitted, ttl_of
+from ..documents.merging import UNCOMMITTED, builds_on_uncommitted, merge, ttl_of
 from ..errors import CommitConflict, Conflict, Doubtful, Rejection, Superseded, TransientFailure
 from ..markers.marker import Marker
 from ..outbox.stored_messages import ready_to_commit, unsent_in
 from ..state.conflicts import DocumentConflict, MarkerConflict
-from ..storage.store import Delete, Document, Store, Upsert
-from .batch import MAX_OPERATIONS, Batch
+from ..storage.store import MAX_OPERATIONS, Delete, Document, Operation, Replace, Store, Upsert
 from .group_sizes import GroupSizes
 from .handler_run import Committed, Discarded, Unit
 
@@ -135,7 +135,7 @@ class Committer[M]:
             self._sizes.shrink(self._partition, len(self._added_at), self._added_at[-1] - self._added_at[0])
             culprit.result = DocumentConflict(conflict, id)
 
-    async def _write(self, batch: Batch) -> None:
+    async def _write(self, batch: "Batch") -> None:
         config, operations = self._config, batch.operations
         if config.publishes:
             operations = ready_to_commit(operations, config.clock.now(), getattr(self._store, "partition_property", ""))
@@ -159,3 +159,56 @@ def _fail_together(units: Sequence[Unit], failure: TransientFailure) -> None:
         else:
             unit.result = failure
         previous = unit
+
+
+class Batch:
+    """One transactional batch, with as many consecutive units as fit."""
+
+    def __init__(self, units: Sequence[Unit], etags: Mapping[str, str]) -> None:
+        """Take units from the front. `etags` are those of the documents that earlier units have committed.
+
+        The batch is empty if the first unit needs an ETag that the store did not return.
+        """
+        self.units: list[Unit] = []
+        self._etags = etags
+        self._writes: dict[str, list[Operation]] = {}
+        self._writers: dict[str, list[Unit]] = {}
+        self._size = 0
+        if len(units) == 1 and not any(map(builds_on_uncommitted, units[0].operations)):
+            self.units, self.operations = list(units), units[0].operations  # the usual case has nothing to merge
+            return
+        for unit in units:
+            if not self._add(unit):
+                break
+        markers = {unit.operations[0].id: self._writes[unit.operations[0].id] for unit in self.units}
+        # The markers come first, so that a duplicate conflicts on its marker and not on one of its documents.
+        self.operations = [operation for writes in (markers | self._writes).values() for operation in writes]
+
+    def writers_of(self, index: int) -> Sequence[Unit]:
+        """Return the units that wrote the document of an operation. The operation has the first one's condition."""
+        return self._writers.get(self.operations[index].id, self.units)
+
+    def _add(self, unit: Unit) -> bool:
+        own: dict[str, list[Operation]] = {}
+        for operation in unit.operations:
+            own.setdefault(operation.id, []).append(operation)
+        size = self._size
+        for id, later in own.items():
+            earlier = self._writes.get(id, ())
+            merged = merge(earlier, later) if earlier else self._with_stored_etag(later)
+            if merged is None:
+                return False
+            own[id], size = merged, size + len(merged) - len(earlier)
+        if self.units and (size > MAX_OPERATIONS or unit.operations[0].id in self._writes):
+            return False
+        self.units.append(unit)
+        self._writes.update(own)
+        self._size = size
+        for id in own:
+            self._writers.setdefault(id, []).append(unit)
+        return True
+
+    def _with_stored_etag(self, writes: list[Operation]) -> list[Operation] | None:
+        if isinstance(write := writes[0], Replace | Delete) and write.etag == UNCOMMITTED:
+            return [replace(write, etag=etag)] if (etag := self._etags.get(write.id)) else None
+        return writes

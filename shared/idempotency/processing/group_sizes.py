@@ -2,7 +2,7 @@
 
 import math
 
-from .batch import MAX_OPERATIONS
+from ..storage.store import MAX_OPERATIONS
 
 _SHRINKING, _GROWTH = 4, 1.25
 """A group shrinks fast and grows slowly, because a lost commit wastes the runs of all its members."""

@@ -13,7 +13,7 @@ from ..errors import Rejection, Superseded, TransientFailure, ordinary
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.earlier import reuse_id
 from ..markers.marker import Marker
-from ..markers.overwrites import keeping_markers
+from ..markers.tombstones import keeping_markers
 from ..ordering.sessions import keep_in_line
 from ..ordering.versions import advance
 from ..outbox.origin import Origin

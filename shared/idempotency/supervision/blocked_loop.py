@@ -14,7 +14,7 @@ from itertools import dropwhile
 
 from ..clock import Clock, SystemClock
 from ..diagnostics.code_locations import blocking_line
-from ..diagnostics.warn_once import warn_once
+from ..diagnostics.mistakes import warn_once
 
 _INTERVAL = 0.1
 _BUSY = 0.2

@@ -14,12 +14,11 @@ from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import Any, cast
 
 from ..diagnostics.code_locations import innermost_own_line
 from ..errors import TransientFailure
-from . import pool
 
 type WaitForThread = Callable[[threading.Event], None]
 """Blocks the event loop until the thread has set the event. Tests use it to run one thread at a time."""
@@ -81,7 +80,7 @@ class HandlerThread:
 
     async def run[R](self, function: Callable[[], R]) -> R:
         """Call `function` in a thread, with a copy of the current context."""
-        pool.submit(partial(copy_context().run, self._main, function), self._finish)
+        _submit(partial(copy_context().run, self._main, function), self._finish)
         self._is_started = True
         try:
             result = await self._serve()
@@ -184,3 +183,47 @@ class HandlerThread:
         except RuntimeError:  # The event loop has been closed.
             raise asyncio.CancelledError(_ABANDONED) from None
         self._has_posted.set()
+
+
+# Starts and reuses the threads of `def` handlers.
+#
+# They are daemon threads, because a handler that hangs must not keep the process from exiting, as it would in a
+# `ThreadPoolExecutor`. The event loop's default executor is also unsuitable, because DNS look-ups need it.
+
+_IDLE_SECONDS = 60.0
+"""A thread ends after this long without work."""
+
+type _Job = tuple[Callable[[], object], Callable[[], object]]
+
+_idle: dict[threading.Thread, SimpleQueue[_Job]] = {}
+_lock = threading.Lock()
+
+
+def _submit(function: Callable[[], object], on_done: Callable[[], object]) -> None:
+    """Call `function` in a free thread, and `on_done` once that thread is free again. Neither may raise."""
+    with _lock:
+        while _idle:
+            thread, jobs = _idle.popitem()
+            if thread.is_alive():  # a forked process inherits the list, but not the threads
+                jobs.put((function, on_done))
+                return
+    jobs = SimpleQueue()
+    jobs.put((function, on_done))
+    threading.Thread(target=_work, args=(jobs,), name="idempotent-handler", daemon=True).start()
+
+
+def _work(jobs: SimpleQueue[_Job]) -> None:
+    thread = threading.current_thread()
+    while True:
+        try:
+            function, on_done = jobs.get(timeout=_IDLE_SECONDS)
+        except Empty:
+            with _lock:
+                if _idle.pop(thread, None):
+                    return
+            continue
+        function()
+        with _lock:
+            _idle[thread] = jobs
+        on_done()
+        del function, on_done  # an idle thread must not keep a message in memory

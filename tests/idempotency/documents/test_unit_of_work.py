@@ -7,7 +7,7 @@ import pytest
 from pydantic import BaseModel
 
 from shared.idempotency import Create, Delete, PreconditionFailed, Replace, UnitOfWork, Upsert
-from shared.idempotency.diagnostics.warn_once import warn_once
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.stores.memory import MemoryStore
 from tests.faulty_store import FaultyStore
 

@@ -11,7 +11,7 @@ import pytest
 from pydantic import BaseModel
 
 from shared.idempotency import DeduplicationKey, NotPerformed, Processed, Refused, TransientFailure
-from shared.idempotency.diagnostics.warn_once import warn_once
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.effects.declaration import idempotency_key
 from tests.counter import delivery
 from tests.effect_bench import EffectBench, ending, virtual_time

@@ -7,7 +7,7 @@ import pytest
 
 from shared.app import IdempotentApp
 from shared.idempotency import Delivery, DeliveryEnded, Replace, State, UnitOfWork
-from shared.idempotency.diagnostics.warn_once import warn_once
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.operations.edits import Edit
 from shared.operations.identification import deliveries_of
 from shared.operations.prediction import Advice, predict

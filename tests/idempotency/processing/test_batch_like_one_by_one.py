@@ -22,7 +22,7 @@ from shared.idempotency import (
     TransientFailure,
     UnitOfWork,
 )
-from shared.idempotency.processing import batch
+from shared.idempotency.processing import committer
 from tests.counter import DAY, Bench, delivery
 from tests.relaying import EVENTS, unsent_in
 
@@ -162,7 +162,7 @@ async def test_a_batch_ends_as_its_deliveries_one_by_one(entities, came, before,
     arrivals = [arrival(message, entities) for message in came]
     for bench in (apart, batched):
         await one_by_one(bench, [arrival(message, entities) for message in before])
-    with patch.object(batch, "MAX_OPERATIONS", room):
+    with patch.object(committer, "MAX_OPERATIONS", room), patch.object(committer.Committer, "is_full", False):
         ends = await together(batched, arrivals)
     assert ends == await one_by_one(apart, arrivals)
     assert await left(batched) == await left(apart)

@@ -17,7 +17,7 @@ from shared.idempotency import (
     Upsert,
     Versions,
 )
-from shared.idempotency.diagnostics.warn_once import warn_once
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.errors import Released
 from shared.idempotency.ordering.latest_state import LatestStateConsumer, State
 from shared.stores.memory import MemoryStore
