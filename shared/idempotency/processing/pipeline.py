@@ -146,16 +146,10 @@ class Pipeline[M]:
         pending = self._undecided(self._messages)
         unannounced = self._plan_reads(pending)
         while pending:
-            first = pending[0]
-            try:
-                if first.stage is Stage.READY:
-                    await self._run_group(pending)
-                else:
-                    await self._read_markers(pending)
-            except Crashed as rejection:
-                first.state.fail(rejection)
-            except Exception as failure:  # noqa: BLE001
-                await self._recover(first, failure)
+            if pending[0].stage is Stage.READY:
+                await self._run_group(pending)
+            else:
+                await self._read_markers(pending)
             pending = self._undecided(pending)
         self._process.duplicate_rate.count(message.state.outcome for message in unannounced)
         for message in self._messages:
@@ -184,19 +178,28 @@ class Pipeline[M]:
         """Read the first message's marker, and in the same request those of the messages behind it."""
         first = pending[0]
         unchecked = [each for each in pending[:MOST_PLACES] if each.stage is not Stage.READY]
-        if len(unchecked) > 1 and not first.claim:
-            findings = await self._markers.check_many(unchecked)
+        try:
+            findings = await self._markers.check_many(unchecked) if len(unchecked) > 1 and not first.claim else {}
             for message, finding in findings.items():
                 _apply(message, finding)
-            if first in findings:
-                return
-        _apply(first, await self._markers.check(first))
+            if first not in findings:
+                _apply(first, await self._markers.check(first))
+        except Exception as failure:  # noqa: BLE001
+            await self._recover(first, failure)
 
     async def _run_group(self, pending: Sequence[PendingMessage]) -> None:
         """Run the handlers of as many messages from the front as can share a commit, and commit their units."""
-        units = await self._groups.run_and_commit(pending)
+        first = pending[0]
+        try:
+            units = await self._groups.run_and_commit(pending)
+        except Crashed as rejection:
+            first.state.fail(rejection)
+            return
+        except Exception as failure:  # noqa: BLE001 - a redelivered message's run could not be recorded
+            await self._recover(first, failure)
+            return
         if not units:  # a concurrent invocation had a copy of the first message
-            pending[0].stage = Stage.UNCHECKED
+            first.stage = Stage.UNCHECKED
         for unit in units:
             match unit.result:
                 case Committed(marker):
@@ -206,9 +209,9 @@ class Pipeline[M]:
                     unit.message.stage = Stage.UNCHECKED if may_be_duplicate else Stage.READY
         for unit in units:
             if isinstance(unit.result, Exception) and unit.message.state.is_open:
-                failure = await self._investigate(unit, unit.result)
+                cause = await self._investigate(unit, unit.result)
                 if unit.message.state.is_open:
-                    await self._recover(unit.message, failure)
+                    await self._recover(unit.message, cause)
 
     def _complete(self, unit: Unit, marker: Marker) -> None:
         config, state = self._config, unit.message.state
