@@ -1,52 +1,61 @@
 """What a run of the handler has read: one version of each document, and whether those versions were current."""
 
 from collections.abc import Mapping, Sequence
-from itertools import batched
+from itertools import batched, count
 
 from ..errors import PreconditionFailed
 from ..storage.store import MOST_PLACES, Document, Store, Where, find, latest_bookmark, read_many
 
+type ReadSet = Mapping[str, Document | None]
+"""Documents by id. An absent one is None."""
+
+_SNAPSHOT = 0
+"""The number of the request that returned a snapshot. It precedes all others."""
+
 
 class StaleRead(PreconditionFailed):
-    """A document is no longer as the handler read it."""
+    """A document is no longer as the handler read it. `snapshot` has documents that were current at the same time."""
 
-    def __init__(self, document: str, bookmark: str | None) -> None:
+    def __init__(self, document: str, bookmark: str | None, snapshot: ReadSet) -> None:
         super().__init__(f"Document {document} changed after it was read.", index=0, bookmark=bookmark)
         self.document = document
+        self.snapshot = snapshot
 
 
 class Reads:
-    """Serves consecutive runs of one group. Every method raises the store's `TransientFailure`."""
+    """Serves consecutive runs of one group. Every method raises the store's `TransientFailure`.
+
+    Requests are numbered. A run reuses what an earlier run has read, unless it has already seen a later response. An
+    older version could miss a change that the run's guard was meant to exclude.
+    """
 
     def __init__(
         self,
         store: Store,
         partition: str,
         bookmark: str | None,
-        uncommitted: Mapping[str, Document | None] | None = None,
+        uncommitted: ReadSet | None = None,
+        snapshot: ReadSet | None = None,
     ) -> None:
-        """`uncommitted` holds the writes of earlier messages of the group. They take precedence over the store."""
+        """`uncommitted` holds the writes of earlier messages of the group. They take precedence over the store.
+
+        `snapshot` comes from a `StaleRead`. With it, the next run can be rejected even if its documents keep changing.
+        """
+        self.documents: dict[str, Document | None] = {}
+        """The stored documents that this run has read."""
         self._uncommitted = {} if uncommitted is None else uncommitted
         self._store = store
         self._partition = partition
         self._bookmark = bookmark
         self._queries: list[tuple[Where, int, Mapping[str, str]]] = []
-        self._requests = 0
-        self._of_earlier_runs: dict[str, Document | None] = {}
+        self._numbers = count(_SNAPSHOT + 1)
+        self._requests: set[int] = set()  # those on which this run rests
+        self._reusable = {id: (_SNAPSHOT, document) for id, document in snapshot.items()} if snapshot else {}
         self._is_current = False
         self._latest: str | None = None
-        self.documents: dict[str, Document | None] = {}
-        """The stored documents that this run has read, by id. An absent one is None."""
 
     def start_run(self) -> None:
-        """Begin an empty read set. A document that an earlier run has read is still loaded without a request."""
-        self._of_earlier_runs |= self.documents
-        self.documents, self._queries, self._requests = {}, [], 0
-
-    def assume(self, documents: Mapping[str, Document]) -> None:
-        """Add documents that were read before this run."""
-        self.documents |= documents
-        self._requests += 1
+        self.documents, self._queries, self._requests = {}, [], set()
 
     @property
     def has_queries(self) -> bool:
@@ -56,41 +65,52 @@ class Reads:
         """Return a document that has been loaded, or None if it is absent."""
         return self._uncommitted[id] if id in self._uncommitted else self.documents[id]
 
+    def assume(self, documents: ReadSet) -> None:
+        """Add documents that were read before this run."""
+        self.documents |= documents
+        self._requests.add(next(self._numbers))
+
     async def load(self, id: str) -> None:
         """Read a document unless it is known. Of two concurrent reads, the first response counts."""
-        if self._unknown([id]):
-            self._requests += 1
-            self.documents.setdefault(id, await self._store.read(self._partition, id, bookmark=self._bookmark))
+        if not self._is_known(id):
+            self._add({id: await self._store.read(self._partition, id, bookmark=self._bookmark)})
 
     async def load_all(self, ids: Sequence[str]) -> None:
         """Like `load`, with one request for up to 100 documents."""
-        unknown = self._unknown(ids)
+        unknown = [id for id in ids if not self._is_known(id)]
         if len(unknown) == 1:
             await self.load(unknown[0])  # a point read is cheaper than a query
         else:
             for some in batched(unknown, MOST_PLACES):
-                self._requests += 1
-                self.documents |= {**dict.fromkeys(some), **await self.peek(some, self._bookmark)}
-
-    def _unknown(self, ids: Sequence[str]) -> list[str]:
-        """Take over what earlier runs have read of these documents, and return the ids that need a request."""
-        missing = [id for id in ids if id not in self.documents and id not in self._uncommitted]
-        self.documents |= {id: self._of_earlier_runs[id] for id in missing if id in self._of_earlier_runs}
-        return [id for id in missing if id not in self.documents]
+                self._add({**dict.fromkeys(some), **await self.peek(some, self._bookmark)})
 
     async def load_matching(self, where: Where, limit: int) -> list[Document]:
-        """Read the documents that match a filter, and return them with the others that this run knows.
-
-        Those keep their version. What earlier runs have read is not used, because it may be older than a guard.
-        """
-        self._requests += 1
+        """Read the documents that match a filter, and return all that this run knows. Known ones keep their version."""
         limit += len(self.documents.keys() | self._uncommitted.keys())  # each may match in the store and not here
         found = await find(self._store, self._partition, where, limit=limit, bookmark=self._bookmark)
         self._queries.append((dict(where), limit, {document.id: document.etag for document in found}))
-        for document in found:
-            self.documents.setdefault(document.id, document)
+        self._add({document.id: document for document in found})
         known = map(self.version, self.documents.keys() | self._uncommitted.keys())
         return [each for each in known if each]
+
+    def _is_known(self, id: str) -> bool:
+        """Whether this run has a document without a request. It takes an earlier run's version if it may."""
+        if id not in self.documents and id in self._reusable:
+            request, document = self._reusable[id]
+            if id in self._uncommitted:
+                self._requests.add(request)  # the earlier run's write is conditional on that response
+            elif request >= max(self._requests, default=_SNAPSHOT):
+                self._requests.add(request)
+                self.documents[id] = document
+        return id in self.documents or id in self._uncommitted
+
+    def _add(self, response: ReadSet) -> None:
+        request = next(self._numbers)
+        self._requests.add(request)
+        for id, document in response.items():
+            if id not in self.documents:
+                self.documents[id] = document
+                self._reusable[id] = request, document
 
     async def peek(self, ids: Sequence[str], bookmark: str | None) -> Mapping[str, Document]:
         """Read documents without adding them to the read set."""
@@ -107,8 +127,10 @@ class Reads:
             return
         bookmark = await self.latest_bookmark()
         if bookmark:
-            self._bookmark, self._of_earlier_runs = bookmark, {}
             await self._read_again(bookmark)
+            self._bookmark = bookmark
+            confirmed = self.documents.keys() | self._uncommitted.keys()
+            self._reusable = {id: read for id, read in self._reusable.items() if id in confirmed}
         self._is_current = True
 
     async def confirm_simultaneous(self) -> None:
@@ -118,21 +140,26 @@ class Reads:
         """
         if self._uncommitted:
             return  # the committer accepts the run only if it has read nothing from the store
-        bookmark = await self.latest_bookmark() if self._requests else None
-        if bookmark or self._requests > 1:
+        if self._requests <= {_SNAPSHOT}:
+            return
+        bookmark = await self.latest_bookmark()
+        if bookmark or len(self._requests) > 1:
             await self._read_again(bookmark)
 
     async def _read_again(self, bookmark: str | None) -> None:
         for ids in batched(list(self.documents), MOST_PLACES):
             current = await self.peek(ids, bookmark)
+            # The next run must see the writes of the group, which are committed after this request.
+            snapshot = {} if self._uncommitted else {id: current.get(id) for id in ids}
             before = {id: document.etag for id in ids if (document := self.documents[id])}
-            _compare(before, {id: document.etag for id, document in current.items()}, bookmark)
+            _compare(before, {id: document.etag for id, document in current.items()}, bookmark, snapshot)
         for where, limit, etags in self._queries:
             found = await find(self._store, self._partition, where, limit=limit, bookmark=bookmark)
             if min(len(found), len(etags)) < limit:  # two truncated results need not be the same ones
-                _compare(etags, {document.id: document.etag for document in found}, bookmark)
+                _compare(etags, {document.id: document.etag for document in found}, bookmark, {})
 
 
-def _compare(before: Mapping[str, str], now: Mapping[str, str], bookmark: str | None) -> None:
-    if changed := before.items() ^ now.items():
-        raise StaleRead(min(changed)[0], bookmark)
+def _compare(before: Mapping[str, str], now: Mapping[str, str], bookmark: str | None, snapshot: ReadSet) -> None:
+    changed = before.items() ^ now.items()
+    if changed:
+        raise StaleRead(min(changed)[0], bookmark, snapshot)

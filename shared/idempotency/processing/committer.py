@@ -69,7 +69,7 @@ class Committer[M]:
         before = len(self.documents)
         for each in unit.operations:
             self.is_contended |= builds_on_uncommitted(each)
-            if isinstance(each, Upsert) and each.id not in self.documents:
+            if isinstance(each, Upsert):
                 self._overwritten.add(each.id)
             written = None if isinstance(each, Delete) else Document(each.id, each.body, UNCOMMITTED, ttl_of(each))
             self.documents[each.id] = written

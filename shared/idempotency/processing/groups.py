@@ -55,7 +55,8 @@ class Groups[M]:
     async def _run_handlers(self, messages: Sequence[PendingMessage], committer: Committer[M]) -> list[Unit]:
         """Run handlers in order. Each sees the writes before it."""
         first = messages[0]
-        reads = Reads(self._store, first.identified.partition, first.bookmark, committer.documents)
+        snapshot = None if committer.documents else first.snapshot  # the writes of other invocations are newer
+        reads = Reads(self._store, first.identified.partition, first.bookmark, committer.documents, snapshot)
         units: dict[str, Unit] = {}
         for message in messages:
             marker_id = message.identified.marker_id

@@ -142,4 +142,4 @@ async def _confirm_reads(work: UnitOfWork, *, rejected: bool = False) -> None:
     try:
         await work.confirm_reads(rejected=rejected)
     except StaleRead as stale:
-        raise DocumentConflict(stale, stale.document) from stale
+        raise DocumentConflict(stale, stale.document, stale.snapshot) from stale

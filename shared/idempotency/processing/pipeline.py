@@ -2,12 +2,15 @@
 
     identify → (read the marker) → run the handler → commit → outcome
 
-The handler stages its writes, and they are committed together with a marker in one transactional batch.
+The handler stages its writes, and they are committed together with a marker in one transactional batch. A *partition*
+is a logical partition of the database. One run of the handler gives a *unit*, and a *group* of units shares a commit.
 
 * A **new message** is `READY` from the start. Its handler runs and its commit succeeds, in one round trip.
-* A **duplicate** that nothing announced starts in the same way, but its commit fails because the marker exists. The
-  marker is then read and compared, and the outcome is `Duplicate`. If a duplicate is likely, the marker is read first.
-* After a **conflict** on a document, nothing has been written. The handler runs again on the current documents.
+* A **duplicate** is decided without a request if this process has cached its marker, and with one read if there is a
+  sign of it, such as a redelivery. Otherwise its handler runs, and its commit fails because the marker exists. The
+  marker is then read and compared. In each case the outcome is `Duplicate`, or `Rejected` if the content differs.
+* After a **conflict** on a document, nothing of the message has been written, and the units behind it in its group are
+  discarded. The handler runs again after a short pause. Concurrent invocations for that partition now take turns.
 
 Each step returns or raises what happened. Only this module decides what comes next:
 
@@ -15,18 +18,23 @@ Each step returns or raises what happened. Only this module decides what comes n
 |--------------|--------------------------------------------------|--------------------------------------------------|
 | `READY`      | its identification, or a read of its marker that | its handler runs, and its group is committed.    |
 |              | shows it to be new. A conflict on a document, a  |                                                  |
-|              | discarded run and an outage leave it `READY`.    |                                                  |
-| `UNCHECKED`  | a sign of a duplicate, such as a redelivery, or  | its marker is read. If there is none, the        |
-|              | a commit whose response was lost.                | message is `READY`.                              |
-| `CONFLICTED` | a commit that failed on its marker.              | its marker is read. If there is none, the read   |
-|              |                                                  | was outdated, and the message has failed.        |
+|              | discarded unit and an outage leave it `READY`.   |                                                  |
+| `UNCHECKED`  | a sign of a duplicate, or a commit whose         | its marker is read. If there is none, the        |
+|              | response was lost.                               | message is `READY`.                              |
+| `CONFLICTED` | a commit that failed on its marker.              | its marker is read. If there is none, it has     |
+|              |                                                  | failed, or its entity may violate a unique key:  |
+|              |                                                  | it is then `READY` once more, and next rejected. |
 | decided      | its commit (`Processed`), its marker             | the transport completes, dead-letters or parks   |
 |              | (`Duplicate`), or an exception that no retry can | it.                                              |
-|              | cure (`Rejected`, `Stale`, `Ignored`).           |                                                  |
-| failed       | any other exception, too many conflicts, or an   | this try is over, and `retries/` decides whether |
-|              | outage that outlasts the retry budget.           | there is another.                                |
+|              | cure (`Rejected`, `Stale`, `Ignored`). A create  |                                                  |
+|              | that keeps conflicting is such an exception.     |                                                  |
+| failed       | any other exception, other repeated conflicts,   | this try is over, and `retries/` decides whether |
+|              | or an outage that outlasts the retry budget.     | there is another.                                |
 | waiting      | the failure of an earlier message of its         | it is tried again behind that message.           |
 |              | partition.                                       |                                                  |
+
+`DeliveryState.fail` leaves a message decided or failed, depending on the exception. A *bookmark* is a session token,
+and a *claim* is a marker that is written early, to reserve a message that makes external calls.
 
 A single message and a batch take the same steps. The messages of one partition keep their order and share commits.
 """
@@ -198,7 +206,7 @@ class Pipeline[M]:
         except Exception as failure:  # noqa: BLE001 - a redelivered message's run could not be recorded
             await self._recover(first, failure)
             return
-        if not units:  # a concurrent invocation had a copy of the first message
+        if not units:  # it did not run, because a concurrent invocation has just tried to commit its marker
             first.stage = Stage.UNCHECKED
         for unit in units:
             match unit.result:
@@ -210,7 +218,7 @@ class Pipeline[M]:
         for unit in units:
             if isinstance(unit.result, Exception) and unit.message.state.is_open:
                 cause = await self._investigate(unit, unit.result)
-                if unit.message.state.is_open:
+                if cause:
                     await self._recover(unit.message, cause)
 
     def _complete(self, unit: Unit, marker: Marker) -> None:
@@ -223,9 +231,9 @@ class Pipeline[M]:
             check_relay(config.name, destination)
             config.hook(OutboxStaged(consumer=config.name, key=marker.key, destination=destination, message_id=id))
 
-    async def _investigate(self, unit: Unit, failure: Exception) -> Exception:
-        """Read what may explain a failure. Return the failure, or the exception that those reads have led to."""
-        message, work = unit.message, unit.work
+    async def _investigate(self, unit: Unit, failure: Exception) -> Exception | None:
+        """Read what may explain a failure. Return what to recover from, or None if the failure no longer counts."""
+        message, work, key = unit.message, unit.work, unit.message.identified.key
         is_from_store = failure is work.failure or (isinstance(failure, TransientFailure) and bool(unit.operations))
         try:
             if isinstance(failure, MarkerConflict):
@@ -240,15 +248,17 @@ class Pipeline[M]:
                 _apply(message, await self._markers.check(message))
         except Exception as error:  # noqa: BLE001
             return error
-        return failure
+        # A keyless event gets a second key if another event has its position. It then runs again under that key.
+        return failure if message.state.is_open and message.identified.key == key else None
 
     async def _recover(self, message: PendingMessage, failure: Exception) -> None:
         """Prepare a message to run again after a conflict or during a database outage. Otherwise end its try."""
         config, failure = self._config, final_form(failure)
+        message.snapshot = failure.snapshot if isinstance(failure, DocumentConflict) else None
         if isinstance(failure, DocumentConflict):
             self._process.turns.start(message.identified.partition)
             message.conflicts.append(failure)
-            message.ticket = None
+            message.ticket = None  # it queues behind the invocations that are waiting for a turn
             try:
                 await config.clock.sleep(pause_after(message.conflicts, config.name, config.random()))
             except (Rejection, Unresolved) as too_many_conflicts:

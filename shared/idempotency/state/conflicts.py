@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from ..documents.reads import ReadSet
 from ..errors import AlreadyExists, CommitConflict, Conflict, Unresolved
 
 _QUICK_RERUNS = 5
@@ -24,12 +25,13 @@ class MarkerConflict(Exception):
 class DocumentConflict(Exception):
     """A business document changed after the handler read it, or a document that it creates already exists."""
 
-    def __init__(self, conflict: CommitConflict, document: str) -> None:
+    def __init__(self, conflict: CommitConflict, document: str, snapshot: ReadSet | None = None) -> None:
         super().__init__(str(conflict))
         self.__cause__ = conflict
         self.document = document
         self.already_exists = isinstance(conflict, Conflict)
         self.bookmark = conflict.bookmark
+        self.snapshot = snapshot
 
 
 def pause_after(conflicts: Sequence[DocumentConflict], consumer: str, jitter: float) -> float:

@@ -5,6 +5,7 @@ from enum import Enum, auto
 from typing import Any
 
 from ..config import ConsumerConfig
+from ..documents.reads import ReadSet
 from ..effects.claiming import Claiming
 from ..identity.identified_message import IdentifiedMessage
 from ..storage.store import Document
@@ -31,6 +32,8 @@ class PendingMessage:
     stage: Stage = Stage.READY
     bookmark: str | None = None
     """Makes its reads see the write that its last commit conflicted with."""
+    snapshot: ReadSet | None = None
+    """What its last run had read, as the documents were when that run turned out to be outdated."""
     tombstones: dict[str, Document] = field(default_factory=dict)
     """The tombstones of deleted entities whose ids the next run may reuse."""
     conflicts: list[DocumentConflict] = field(default_factory=list)

@@ -112,7 +112,7 @@ class Race:
                 case ["view", id]:
                     await work.get(id)
                 case ["guard" | "add" as verb, id]:
-                    cents += (await work.get(id, for_update=verb == "guard"))["cents"]
+                    cents += (await work.get(id, for_update=verb == "guard") or pot(0))["cents"]
                 case ["find"]:
                     cents += sum(each["cents"] for each in await work.find({"kind": "pot"}))
                 case ["put", id, amount]:
@@ -196,11 +196,18 @@ async def test_only_a_rejection_after_several_reads_costs_a_confirmation(batch, 
     [
         ["view ada, other", "guard hotel, find"],
         ["put hotel 0", "guard hotel, find, other"],
+        ["view ada, other", "guard hotel, add ada"],
+        ["view ada, other", "guard hotel", "guard hotel, add ada"],
     ],
-    ids=["an earlier event read the match", "an earlier event overwrote the guard"],
+    ids=[
+        "an earlier event read the match",
+        "an earlier event overwrote the guard",
+        "read by id",
+        "read by id behind a guard",
+    ],
 )
 @virtual_time
-async def test_a_guarded_find_in_a_batch_misses_no_match(batch):
+async def test_a_read_behind_a_guard_in_a_batch_misses_no_change(batch):
     outcomes = await Race("guard hotel, put ada 1", hotel=pot(0)).run(*batch)
     assert outcomes[-1] == Processed(1)
 
@@ -249,3 +256,55 @@ async def test_a_confirmation_does_not_vouch_for_what_an_earlier_event_has_read(
     race.bench.faults.latest_bookmark = latest_bookmark
     outcomes = await race.run("view a, other, put log 0", "view b", "add a")
     assert outcomes[-1] == Processed(1)
+
+
+@virtual_time
+async def test_a_guard_still_protects_a_find_if_its_group_needs_two_batches():
+    """The second event overwrites a document that holds a marker, so its write is not merged with the first's."""
+    race = Race("", hotel=pot(0) | {"marker": {}})
+
+    async def add_a_match():
+        hotel = await race.bench.memory.read("1", "hotel")
+        await race.bench.memory.commit("1", [Replace("hotel", hotel.body, hotel.etag), Create("ada", pot(1))])
+
+    race.bench.faults.on_commit = ["commit as usual", add_a_match]
+    assert (await race.run("guard hotel", "put hotel 0", "guard hotel, find"))[-1] == Processed(1)
+
+
+@virtual_time
+async def test_the_events_of_a_batch_share_the_read_of_a_document_that_they_do_not_write():
+    race = Race("", a=pot(0), prices=pot(1))
+    assert await race.run(*["add prices, guard a"] * 20) == [Processed(1)] * 20
+    assert race.bench.store.requests == {"read": 2, "commit": 1}
+
+
+@pytest.mark.parametrize("bookmark", [None, "latest"], ids=["Strong", "Session"])
+@virtual_time
+async def test_a_rejection_ends_although_a_document_that_it_read_changes_during_every_run(bookmark):
+    async def latest_bookmark(partition):
+        return bookmark
+
+    async def handler(message, work):
+        runs.append([await work.get("statistics"), await work.get("customer")])
+        await bench.memory.commit("1", [Upsert("statistics", {"runs": len(runs)})])
+        raise Refused("Unknown customer.")
+
+    bench, runs = slow_bench(handler=handler), []
+    bench.faults.latest_bookmark = latest_bookmark
+    assert await bench.consumer().consume(delivery()) == Rejected(Reason.REFUSED, "Unknown customer.")
+    assert len(runs) == 2
+
+
+@virtual_time
+async def test_an_event_that_runs_again_sees_what_its_batch_has_committed():
+    async def latest_bookmark(partition):
+        return "latest"
+
+    async def handler(message, work):
+        is_rerun = not race.rivals
+        return await race.handle({"steps": "add a, refuse unless 1"} if is_rerun else message, work)
+
+    race = Race("put b 10", a=pot(0), b=pot(0))
+    race.bench.faults.latest_bookmark = latest_bookmark
+    race.consumer = race.bench.consumer(handler=handler)
+    assert (await race.run("put a 1", "find, other"))[-1] == Processed(1)

@@ -2,7 +2,7 @@
 
 from contextlib import nullcontext
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from uuid import uuid4
 
 import pytest
@@ -213,3 +213,13 @@ async def test_an_entity_whose_marker_was_removed_does_not_get_blind_advice(benc
     outcome = await creating(bench).consume(message())
     assert outcome.reason is Reason.IDENTITY_MISMATCH
     assert "another writer has removed the field 'marker'" in outcome.description
+
+
+async def test_a_keyless_event_of_a_recreated_hub_creates_its_entity_although_it_read_the_earlier_one(bench):
+    async def handler(message, work):
+        await work.get(work.delivery.message_id)
+        work.create({"id": work.delivery.message_id})
+
+    consumer = bench.consumer(handler=handler, placement=EntityAsMarker(lambda each: each.message_id))
+    events = [replace(delivery(), position_enqueued_at=bench.clock.now() + timedelta(hours=n)) for n in (0, 1)]
+    assert kinds([await consumer.consume(event) for event in events]) == [Processed, Processed]
