@@ -241,8 +241,8 @@ class World:
         PAY.set(call.process.charge)
         HANG.set(call.process.hang)
         consumer, patience = call.process.consumer(call.consumer), self.plan.patience
-        if self.plan.starts_in_turns and not consumer._turns._queues:
-            consumer._turns.start("p")
+        if self.plan.starts_in_turns and not consumer._process_state.turns._queues:
+            consumer._process_state.turns.start("p")
         try:
             if self.plan.queue:
                 call.outcomes = await consumer.consume_all(call.deliveries, patience=patience, queue=self.plan.queue)
