@@ -5,9 +5,6 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 
-from ..idempotency import UnitOfWork
-from .unit_of_work import read_in
-
 _CORE = {
     "batch": ["processing.committer"],
     "cache": ["markers.cache"],
@@ -114,7 +111,6 @@ class _Importer:
 
 def install() -> None:
     """Make the old paths importable. Those of the core are also attributes of their packages, as they used to be."""
-    UnitOfWork.read_in = read_in  # type: ignore[attr-defined]
     sys.meta_path.append(_Importer())
     for old in _CORE:
         import_module(f"{_ROOT}.idempotency.{old}")

@@ -39,7 +39,8 @@ class Reads:
     ) -> None:
         """`uncommitted` holds the writes of earlier messages of the group. They take precedence over the store.
 
-        `snapshot` comes from a `StaleRead`. With it, the next run can be rejected even if its documents keep changing.
+        `snapshot` holds documents that were current at the same time, after the first message had arrived. A run that
+        reads no others needs no confirmation, so it can be rejected even if they keep changing.
         """
         self.documents: dict[str, Document | None] = {}
         """The stored documents that this run has read."""

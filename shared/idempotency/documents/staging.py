@@ -1,7 +1,7 @@
 """The document half of a unit of work: reads, staged writes, and the conditions that tie the writes to the reads."""
 
 import traceback
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import dataclass
 from inspect import markcoroutinefunction
 from typing import Any
@@ -197,6 +197,17 @@ class Documents:
         """Treat documents as read, because their stored version is known."""
         self._reads.assume(committed)
         self._read.update({id: self._reads.version(id) for id in committed})
+
+    def read_in(self, operations: Sequence[Operation], etags: Sequence[str] | None) -> dict[str, Document]:
+        """The documents that were read here, as a commit left them. Empty if the store returns no etags."""
+        left: dict[str, Document] = {}
+        for operation, etag in zip(operations, etags, strict=True) if etags else ():
+            if isinstance(operation, Delete):
+                left.pop(operation.id, None)
+            elif operation.id in self._read:
+                ttl = None if isinstance(operation, Upsert) else operation.ttl
+                left[operation.id] = Document(operation.id, self._as_stored(operation.body), etag, ttl)
+        return left
 
     async def _ask[T](self, request: Awaitable[T]) -> T:
         try:

@@ -25,6 +25,8 @@ class Committer[M]:
     def __init__(self, config: ConsumerConfig[M], store: Store, partition: str, sizes: GroupSizes) -> None:
         self.documents: dict[str, Document | None] = {}
         """The documents as the added units leave them. A deleted one is None."""
+        self.etags: dict[str, str] = {}
+        """The ETags of the documents that it has committed."""
         self.is_contended = False
         """Whether a unit changed what an earlier one wrote, so that the two would have conflicted outside a group.
 
@@ -40,7 +42,6 @@ class Committer[M]:
         self._rejected_on_writes: list[Unit] = []
         self._batches = 0
         self._growth = 0
-        self._etags: dict[str, str] = {}
         self._is_broken = False
 
     @property
@@ -96,7 +97,7 @@ class Committer[M]:
         """Stop at the first unit that cannot be committed."""
         size = len(units)
         while units:
-            batch = Batch(units[:size], self._etags)
+            batch = Batch(units[:size], self.etags)
             if not batch.units:
                 return
             try:
@@ -144,7 +145,7 @@ class Committer[M]:
         self._sizes.grow(self._partition)
         for unit in batch.units:
             unit.result = Committed(cast(Marker, unit.marker))
-        self._etags.update(zip((each.id for each in operations), etags, strict=False))
+        self.etags.update(zip((each.id for each in operations), etags, strict=False))
         if config.publishes and config.dispatch and etags:
             config.dispatch(unsent_in(self._partition, operations, etags))
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from ..config import ConsumerConfig
-from ..documents.reads import Reads
+from ..documents.reads import Reads, ReadSet
 from ..errors import Rejection
 from ..state.pending_message import PendingMessage, Stage
 from ..storage.store import Store
@@ -12,7 +12,7 @@ from ..supervision.crashes import Crashes
 from ..threads.handler_threads import HandlerThreads
 from .committer import Committer
 from .group_sizes import GroupSizes
-from .handler_run import Unit, run_handler
+from .handler_run import Committed, Unit, run_handler
 from .turns import Turns
 
 
@@ -36,6 +36,7 @@ class Groups[M]:
         self._crashes = crashes
         self._threads = threads
         self._ends_at = ends_at
+        self._left_for: dict[PendingMessage, ReadSet] = {}
 
     async def run_and_commit(self, messages: Sequence[PendingMessage]) -> list[Unit]:
         """Run as many messages from the front as can share a commit, and return their units, each with its result.
@@ -46,11 +47,29 @@ class Groups[M]:
         first = messages[0]
         committer = Committer(self._config, self._store, first.identified.partition, self._sizes)
         if self._crashes and self._crashes.must_watch(first):
-            async with self._crashes.watch(first):  # it runs alone, with a record in case it kills the worker
-                units = await self._run_handlers([first], committer)
-                await committer.commit()
-            return units
+            return await self._run_alone(messages, committer, self._crashes)
+        self._left_for.clear()
         return await self._turns.run_and_commit(first, committer, partial(self._run_handlers, messages))
+
+    async def _run_alone(
+        self, messages: Sequence[PendingMessage], committer: Committer[M], crashes: Crashes
+    ) -> list[Unit]:
+        """Run the first message with a record, because it was redelivered and may kill the worker.
+
+        All events of a redelivered batch run like this. Each starts from the documents that the one before it has
+        committed, which saves a read for every event.
+        """
+        message = messages[0]
+        snapshot = self._left_for.pop(message, message.snapshot)
+        reads = Reads(self._store, message.identified.partition, message.bookmark, snapshot=snapshot)
+        async with crashes.watch(message):
+            unit = await self._run_handler(message, reads)
+            committer.add(unit)
+            await committer.commit()
+        if isinstance(unit.result, Committed) and committer.etags and len(messages) > 1:
+            etags = [committer.etags[each.id] for each in unit.operations]
+            self._left_for = {messages[1]: unit.work.read_in(unit.operations, etags)}
+        return [unit]
 
     async def _run_handlers(self, messages: Sequence[PendingMessage], committer: Committer[M]) -> list[Unit]:
         """Run handlers in order. Each sees the writes before it."""

@@ -12,6 +12,7 @@ from shared.idempotency import (
     Replace,
     Stale,
     Superseded,
+    Upsert,
 )
 from tests.counter import Bench, add, delivery, kinds, many, spread
 
@@ -275,3 +276,19 @@ async def test_a_refusing_handler_is_asked_in_its_turn(bench):
     events = [delivery({"amount": 10}, message_id="early"), *many(2)]
     assert kinds(await bench.consumer(handler=needs_two).consume_all(events)) == [Rejected, Processed, Processed]
     assert await bench.total() == 2
+
+
+@pytest.mark.parametrize(("changed_by_another", "reads"), [(0, 1), (1000, 3)])
+async def test_the_events_of_a_redelivered_batch_share_a_read_although_they_run_alone(bench, changed_by_another, reads):
+    plain_commit = bench.store.commit
+
+    async def commit(partition, operations):
+        etags = await plain_commit(partition, operations)
+        if changed_by_another and any(each.id == "entry-2" for each in operations):
+            await bench.memory.commit(partition, [Upsert("account", {"total": 2 + changed_by_another})])
+        return etags
+
+    bench.store.commit = commit
+    outcomes = await bench.consumer(counts_crashes=True).consume_all(many(5, attempt=2))
+    assert kinds(outcomes) == [Processed] * 5
+    assert (bench.store.calls.count("read"), await bench.total()) == (reads, 5 + changed_by_another)
