@@ -153,14 +153,14 @@ class Runtime:
             self._tables[name] = self.clients.open_table(table, self._hook, self._adapters.clock)
         return self._tables[name]
 
-    def once(self, declaration: OnceDeclaration) -> Once:
-        """Return the keys of a function that is protected with `once`."""
+    def once(self, declaration: OnceDeclaration, wait: float) -> Once:
+        """Return the keys of a function that is protected with `once`, for a call that may wait `wait` seconds."""
         return Once(
             name=declaration.name,
             store=self.stores[declaration.container.name],
             placement=InboxMarker(declaration.retention_window),
-            wait=declaration.wait.total_seconds(),
-            stop_in_doubt=declaration.in_doubt == "stop",
+            wait=wait,
+            stop_in_doubt=declaration.in_doubt != "repeat",
             clock=self._adapters.clock,
             random=self._adapters.random,
             hook=self._hook,

@@ -94,4 +94,5 @@ async def resolve(services: Services, item: Pending, audit: Audit | None, result
 
 
 def _keys(services: Services, function: str) -> Once:
-    return services.runtime.once(services.runtime.declarations.once[function].declaration)
+    declaration = services.runtime.declarations.once[function].declaration
+    return services.runtime.once(declaration, declaration.wait.total_seconds())

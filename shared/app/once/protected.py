@@ -87,7 +87,8 @@ class _Call:
         self._outputs = {name: each for name, each in self._others.items() if name in outputs or _is_output(each)}
         self._key: DeduplicationKey | None = None
         self._event: ParkedEvent | None = None
-        self.run = Run(self._runtime.once(self._declaration), messages.delivery_of(self._message), self._park)
+        once = self._runtime.once(self._declaration, self._declaration.wait.total_seconds())
+        self.run = Run(once, messages.delivery_of(self._message), self._park)
 
     def __enter__(self) -> "_Call":
         return self
