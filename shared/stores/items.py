@@ -104,13 +104,13 @@ class Intake:
         own_ttl = body.pop(TTL, None)
         if not _SYSTEM_FIELDS.isdisjoint(body):
             reserved = sorted(_SYSTEM_FIELDS.intersection(body))
-            raise ValueError(f"Document {operation.id!r} has fields that the store reserves. Remove {reserved}.")
+            raise Unstorable(f"Document {operation.id!r} has fields that the store reserves. Remove {reserved}.")
         ttl = None if isinstance(operation, Upsert) else operation.ttl
         if ttl is None and own_ttl != _NEVER_EXPIRES:
             ttl = own_ttl
         if ttl is not None:
             if type(ttl) is not int or not 1 <= ttl <= _MAX_TTL:
-                raise ValueError(f"A time to live must be 1 to {_MAX_TTL} whole seconds, not {ttl!r}.")
+                raise Unstorable(f"The time to live (ttl) of {operation.id!r} must be 1 to {_MAX_TTL} whole seconds.")
             body[TTL] = ttl
         return body
 
@@ -164,21 +164,21 @@ def has_expired(item: Mapping[str, Any], written_at: int, now: float) -> bool:
 
 
 def check_partition(partition: str) -> None:
-    """Raise `TooLarge` if the partition key value is too long, or `ValueError` if it is empty."""
+    """Raise `TooLarge` if the partition key value is too long, or `Unstorable` if it is empty."""
     if not partition:
-        raise ValueError("A partition key value must be a non-empty string.")
+        raise Unstorable("A partition key value must be a non-empty string.")
     if (size := len(partition.encode())) > _MAX_PARTITION_BYTES:
         raise TooLarge(f"The partition key measures {size} bytes; the limit is {_MAX_PARTITION_BYTES}.")
 
 
 def check_id(id: str) -> None:
-    """Raise `ValueError` for an id that Cosmos DB would reject or could not read back."""
+    """Raise `Unstorable` for an id that Cosmos DB would reject or could not read back."""
     if not id:
-        raise ValueError("A document's id must be a non-empty string.")
+        raise Unstorable("A document's id must be a non-empty string.")
     if any(map(id.__contains__, _FORBIDDEN_IN_IDS)):
-        raise ValueError(f"Document id {id!r} contains one of {_FORBIDDEN_IN_IDS}: use a digest or an encoding.")
+        raise Unstorable(f"Document id {id[:40]!r} contains one of {_FORBIDDEN_IN_IDS}: use a digest or an encoding.")
     if (size := len(id.encode())) > _MAX_ID_BYTES:
-        raise ValueError(f"Document id {id[:40]!r}… measures {size} bytes; the limit is {_MAX_ID_BYTES}.")
+        raise Unstorable(f"Document id {id[:40]!r}… measures {size} bytes; the limit is {_MAX_ID_BYTES}.")
 
 
 def check_ids(partition: str, ids: Sequence[str]) -> None:

@@ -100,6 +100,59 @@ async def test_text_that_cannot_be_stored_in_a_document_or_a_result(inbox):
         assert bad.reason is again.reason is Reason.MALFORMED
 
 
+@pytest.mark.parametrize(
+    ("fields", "cause"),
+    [
+        ({"ttl": 0}, "time to live"),
+        ({"ttl": "secret"}, "time to live"),
+        ({"_etag": "secret"}, "_etag"),
+        ({"marker": "secret"}, "'marker'"),
+        ({"account": "secret"}, "another account"),
+        ({"id": ""}, "missing or empty"),
+        ({"id": 7}, "must be a string"),
+        ({"id": "marker-1"}, "belong to the library"),
+        ({"id": "a/b"}, "contains one of"),
+        ({"count": 2**60}, "exceeds 2^53"),
+    ],
+)
+async def test_a_document_that_can_never_be_stored(inbox, fields, cause):
+    async def handler(message, work):
+        work.upsert({"id": work.delivery.message_id} | (fields if message["amount"] == 5 else {}))
+
+    bad, again = await ends(inbox, handler=handler)
+    assert bad.reason is again.reason is Reason.FAILED
+    assert cause in bad.description
+    assert "secret" not in bad.description
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda store, work: work.get(""),
+        lambda store, work: work.find({"count": 2**60}),
+        lambda store, work: store.read("", "d"),
+        lambda store, work: store.read("2", ""),
+        lambda store, work: store.read("2", "a/b"),
+        lambda store, work: store.read("2", "x" * 1024),
+    ],
+)
+async def test_a_read_of_what_can_never_be_stored(inbox, read):
+    async def handler(message, work):
+        if message["amount"] == 5:
+            await read(inbox.memory, work)
+
+    bad, again = await ends(inbox, handler=handler)
+    assert bad.reason is again.reason is Reason.FAILED
+
+
+async def test_an_entity_that_would_expire_before_its_marker():
+    async def handler(message, work):
+        work.create({"id": work.delivery.message_id} | ({"ttl": 60} if message["amount"] == 5 else {}))
+
+    bad, again = await ends(entity_bench(), placement=EntityAsMarker(lambda d: d.message_id), handler=handler)
+    assert bad.reason is again.reason is Reason.FAILED
+
+
 async def test_a_conflict_of_another_store_is_a_programming_error(bench):
     """A handler that writes elsewhere meets a conflict there: nothing of it speaks of our marker."""
     for index in (0, 1):

@@ -152,19 +152,19 @@ async def test_stripe_signatures_use_virtual_time_and_failures_name_their_cause(
     assert "missing or empty. Pass settings=" in caplog.text
 
 
-@pytest.mark.parametrize(
-    ("mistake", "expected"),
-    [
-        (lambda work: work.upsert({}), "id is missing"),
-        (lambda work: work.upsert({"id": 1}), "must be a string, not int"),
-        (lambda work: work.publish(OutboxMessage(destination="other", body=b"")), "publishes="),
-    ],
-)
-async def test_a_staging_error_names_the_fix(mistake, expected):
+@pytest.mark.parametrize(("document", "expected"), [({}, "id is missing"), ({"id": 1}, "must be a string, not int")])
+async def test_the_rejection_of_an_unusable_id_names_the_fix(document, expected):
     async def handler(message: dict, work):
-        mistake(work)
+        work.upsert(document)
 
-    with pytest.raises((ValueError, LookupError), match=expected):
+    assert expected in (await Harness(queue_app(handler)).send("in", body())).description
+
+
+async def test_publishing_to_an_undeclared_destination_names_the_fix():
+    async def handler(message: dict, work):
+        work.publish(OutboxMessage(destination="other", body=b""))
+
+    with pytest.raises(LookupError, match="publishes="):
         await Harness(queue_app(handler)).send("in", body())
 
 

@@ -1,5 +1,6 @@
 """Defines the filter of `work.find`, which compares the fields of business documents as Cosmos DB does."""
 
+from ..errors import Unstorable
 from ..markers.marker import MARKER_PREFIX
 from ..markers.tombstones import is_tombstone
 from ..storage.partition_key import MAX_EXACT_INTEGER, field_at
@@ -31,7 +32,7 @@ def check_filter(where: Where, limit: int) -> None:
         if not isinstance(value, str | int | float | None):
             raise TypeError(f"`find` compares strings, numbers, booleans and None; {field} is {type(value).__name__}.")
         if isinstance(value, int | float) and not abs(value) <= MAX_EXACT_INTEGER:
-            raise ValueError(f"`find` compares numbers between -2^53 and 2^53; {field} is outside that range.")
+            raise Unstorable(f"`find` compares numbers between -2^53 and 2^53; {field} is outside that range.")
 
 
 def matches(body: Body, where: Where) -> bool:

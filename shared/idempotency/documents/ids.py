@@ -19,12 +19,11 @@ _MAX_BYTES = 255
 
 
 def document_id(id: object) -> str:
-    """Return the id if it is valid. Otherwise raise `ValueError` with the cause, before any request is sent."""
+    """Return the id if it is valid. Otherwise raise `Unstorable` with the cause, before any request is sent."""
     if id is None or id == "":
-        raise ValueError('The document id is missing or empty. Every document needs a string in its "id" field.')
+        raise Unstorable('The document id is missing or empty. Every document needs a string in its "id" field.')
     if not isinstance(id, str):
-        problem = f"A document id must be a string, not {type(id).__name__}. Convert it with str(...)."
-        raise ValueError(problem)
+        raise Unstorable(f"A document id must be a string, not {type(id).__name__}. Convert it with str(...).")
     if any(character in id for character in _FORBIDDEN):
         raise Unstorable(f"Document id {id[:40]!r} contains one of {_FORBIDDEN}: use a digest or an encoding.")
     try:
@@ -34,7 +33,7 @@ def document_id(id: object) -> str:
     if size > _MAX_BYTES:
         raise Unstorable(f"Document id {id[:40]!r}… is longer than {_MAX_BYTES} bytes: use a digest.")
     if is_reserved(id):
-        raise ValueError(
+        raise Unstorable(
             f"Document ids that begin with {MARKER_PREFIX!r}, or have {OUTBOX_DIGITS} characters after "
             f"{OUTBOX_PREFIX!r} or 'outbox-waits-', belong to the library. Use another prefix."
         )

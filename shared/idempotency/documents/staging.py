@@ -7,7 +7,7 @@ from inspect import markcoroutinefunction
 from typing import Any
 
 from ..diagnostics.mistakes import current_mistakes, warn_once
-from ..errors import TooLarge, TransientFailure, Unresolved
+from ..errors import TooLarge, TransientFailure, Unresolved, Unstorable
 from ..markers.marker import FIELD
 from ..markers.tombstones import check_ttl, existing, is_tombstone, recreate, tombstone_for
 from ..state.conflicts import already_exists
@@ -287,7 +287,7 @@ def _body_of(document: object) -> tuple[str, dict[str, Any]]:
     if not isinstance(body, dict):
         raise TypeError(f"A document is a dict, a dataclass or a pydantic model, not {type(document).__name__}.")
     if FIELD in body:
-        raise ValueError(f"Field {FIELD!r} of a document belongs to the library. Rename your field.")
+        raise Unstorable(f"Field {FIELD!r} of a document belongs to the library. Rename your field.")
     id = document_id(body.get("id"))
     if has_inherited_ttl(document, id):
         del body[TTL]

@@ -10,6 +10,7 @@ from typing import Any
 from ..diagnostics.mistakes import current_mistakes
 from ..documents.ids import is_outbox_id
 from ..documents.reads import Reads
+from ..errors import Unstorable
 from ..storage.store import TTL, Body, Create, Document, Operation, Replace, Upsert
 from .marker import FIELD
 
@@ -60,9 +61,9 @@ def recreate(tombstone: Document, body: Body) -> Recreate:
 
 
 def check_ttl(body: Body) -> None:
-    """Raise `ValueError` if an entity would expire before its marker's retention ends. Expiry leaves no tombstone."""
+    """Raise `Unstorable` if an entity would expire before its marker's retention ends. Expiry leaves no tombstone."""
     if (marker := marker_field(body)) and _expires_within(body, seconds := retention_of(marker)):
-        raise ValueError(
+        raise Unstorable(
             f"Document {body['id']!r} is the marker of the message that created it, so its ttl must be at least"
             f" {seconds} s. Create short-lived documents with a consumer that stores separate markers."
         )

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
+from ..errors import Unstorable
+
 type KeyValue = str | int | float
 
 _NUMBER = ":number"
@@ -110,7 +112,7 @@ class PartitionKey:
         return self.text(values if len(values) > 1 else values[0])
 
     def fill(self, document: Mapping[str, Any], partition: str) -> dict[str, Any]:
-        """Copy the document and add the key's fields. Raises `ValueError` if the document names another partition."""
+        """Copy the document and add the key's fields. Raises `Unstorable` if the document names another partition."""
         filled, first = dict(document), self.levels[0]
         if (
             self.is_string
@@ -127,7 +129,7 @@ class PartitionKey:
                     else "Omit the field, or give it the partition's value and type."
                 )
                 field = ".".join(level.names)
-                raise ValueError(f"Document {filled.get('id')!r} carries another {field} than its partition. {remedy}")
+                raise Unstorable(f"Document {filled.get('id')!r} carries another {field} than its partition. {remedy}")
         return filled
 
 

@@ -87,8 +87,7 @@ async def test_another_message_can_reuse_the_id(read, neighbours, as_marker):
 
 
 async def test_an_entity_cannot_expire_before_its_marker_may(bench):
-    with pytest.raises(ValueError, match="at least 86400 s"):
-        await creating(bench, DAY).consume(message(ttl=60), patience=0)
+    assert "at least 86400 s" in (await creating(bench, DAY).consume(message(ttl=60), patience=0)).description
     await creating(bench, DAY).consume(message(ttl=86_400))
     work = UnitOfWork(bench.memory, "1")
     stored = await work.get("e")
