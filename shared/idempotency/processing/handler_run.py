@@ -18,7 +18,7 @@ from ..ordering.sessions import keep_in_line
 from ..ordering.versions import advance
 from ..outbox.origin import Origin
 from ..outcome import Json
-from ..retries.classification import classify
+from ..retries.classification import cancellations, classify
 from ..state.conflicts import DocumentConflict
 from ..state.pending_message import PendingMessage
 from ..storage.store import Create, Document, Operation
@@ -111,6 +111,7 @@ async def _call[M](config: ConsumerConfig[M], message: IdentifiedMessage, parsed
     delivery, key = message.delivery, message.key
     trace, now = config.traceparent(delivery), config.clock.now()
     work.begin(Origin(key=key, partition=message.partition, delivery=delivery, traceparent=trace, at=now))
+    earlier_cancellations = cancellations()
     try:
         if config.line:
             await keep_in_line(config.line, config.name, key.digest, work)
@@ -120,7 +121,9 @@ async def _call[M](config: ConsumerConfig[M], message: IdentifiedMessage, parsed
         writes = work.writes
         result = await config.handler(parsed, work)
         work.check_creations()
-    except (Exception, SystemExit, asyncio.CancelledError) as error:  # noqa: BLE001
+    except (Exception, SystemExit, asyncio.CancelledError) as error:
+        if isinstance(error, asyncio.CancelledError) and cancellations() > earlier_cancellations:
+            raise
         failure = classify(error, config.transient)  # raised below, so that a group is not its own member's context
     else:
         await work.awaits.check()

@@ -18,14 +18,15 @@ def check_transient(types: object) -> None:
         )
 
 
-def classify(error: Exception | SystemExit | asyncio.CancelledError, transient: ExceptionTypes) -> Exception:
-    """Return the exception that decides the outcome. Groups are unwrapped, and declared types become transient.
+def cancellations() -> int:
+    """Count the requests to cancel this task. Only a rise means one: on Python 3.12, a failed `TaskGroup` leaves 1."""
+    task = asyncio.current_task()
+    return task.cancelling() if task else 0
 
-    A cancellation is raised again if the invocation itself is being cancelled.
-    """
+
+def classify(error: Exception | SystemExit | asyncio.CancelledError, transient: ExceptionTypes) -> Exception:
+    """Return the exception that decides the outcome. Groups are unwrapped, and declared types become transient."""
     if isinstance(error, asyncio.CancelledError):
-        if (task := asyncio.current_task()) is None or task.cancelling():
-            raise error
         bug = RuntimeError("The handler awaited a task or future that was cancelled.")
         bug.__cause__ = error
         return bug.with_traceback(error.__traceback__)

@@ -47,6 +47,30 @@ async def test_a_timeout_is_retried_like_any_exception_and_names_where_the_handl
     assert f"{__name__}.geocode" in (await consumer.consume(hanging(attempt=3), patience=210)).description
 
 
+@pytest.mark.parametrize("awaits_cancelled_task", [False, True])
+@virtual_time
+async def test_a_cancellation_that_a_failed_task_group_left_counted_does_not_end_the_invocation(awaits_cancelled_task):
+    """Python 3.12 leaves one. The first run imitates that on any version."""
+    runs = []
+
+    async def flaky(message, work):
+        runs.append(message)
+        if len(runs) == 1:
+            asyncio.current_task().cancel()
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(0)
+            raise ConnectionError
+        if len(runs) == 2:
+            task = asyncio.create_task(geocode())
+            if awaits_cancelled_task:
+                task.cancel()
+            await task
+
+    invocation = asyncio.create_task(slow_bench(handler=flaky).consumer(timeout=5).consume(delivery()))
+    await asyncio.wait({invocation})
+    assert (invocation.cancelled(), len(runs)) == (False, 3)
+
+
 @virtual_time
 async def test_a_long_run_is_reported_while_it_runs_and_ends_before_the_hosts_timeout():
     bench = slow_bench(handler=handler)
