@@ -62,7 +62,7 @@ class Groups[M]:
         message = messages[0]
         snapshot = self._left_for.pop(message, message.snapshot)
         reads = Reads(self._store, message.identified.partition, message.bookmark, snapshot=snapshot)
-        async with crashes.watch(message):
+        async with crashes.watch(message, self._ends_at):
             unit = await self._run_handler(message, reads)
             committer.add(unit)
             await committer.commit()

@@ -108,6 +108,30 @@ async def test_a_fatal_message_is_rejected_and_its_neighbours_are_applied_once(o
     assert crashes <= 4 * len(fatal)
 
 
+@pytest.mark.parametrize("seconds", [30, 200])
+@pytest.mark.parametrize("fatal", [0, 8, 15])
+@virtual_time
+async def test_slow_neighbours_of_a_fatal_message_are_not_rejected(fatal, seconds):
+    outcomes, _ = await run_queue(slow_bench(), messages(16, {fatal}, seconds), 1, 0)
+    assert kinds(outcomes) == [Rejected if n == fatal else Processed for n in range(16)]
+
+
+@virtual_time
+async def test_a_suspect_stops_waiting_for_its_turn_before_the_hosts_timeout():
+    bench, sent = slow_bench(), messages(2, (), seconds=1000)
+    for attempt in (2, 3):
+        victim = Worker(bench)
+        asyncio.get_running_loop().call_later(200, victim.die)
+        await asyncio.gather(*(victim.invoke(victim.consumer.consume(replace(each, attempt=attempt))) for each in sent))
+    running = asyncio.create_task(Worker(bench).consumer.consume(replace(sent[0], attempt=4)))
+    await asyncio.sleep(1)
+    started = bench.clock.monotonic()
+    with pytest.raises(TransientFailure, match="waited to run alone"):
+        await Worker(bench, invocation_limit=290).consumer.consume(replace(sent[1], attempt=4))
+    assert bench.clock.monotonic() - started == pytest.approx(290, abs=0.1)
+    assert isinstance(await running, Processed)
+
+
 @pytest.mark.parametrize("options", [{}, {"effects": (Effect(name="pay", keys_honoured_for=timedelta(days=1)),)}])
 @virtual_time
 async def test_a_fatal_session_message_is_rejected_although_its_delivery_count_never_rises(options):
