@@ -132,6 +132,7 @@ class HandlerTimeout(TimeoutError):
     def __init__(self, seconds: float, place: str) -> None:
         super().__init__(f"The handler was cancelled after {round(seconds, 1):g} s. It was waiting in {place}.")
         self.seconds = seconds
+        self.place = place
 
 
 def ordinary(error: Exception | SystemExit) -> Exception:

@@ -152,6 +152,25 @@ async def test_a_thread_that_timed_out_loses_its_work_and_its_message_waits_for_
     assert late == []
 
 
+async def test_an_event_whose_thread_hangs_is_rejected_with_its_line_and_runs_only_once():
+    may_end, runs = threading.Event(), []
+
+    def handler(message: dict, work):
+        runs.append(work)
+        if len(runs) == 1:
+            may_end.wait(LONG)
+
+    consumer = replace(consumer_of(handler, timeout=0.5), stream=True)
+    for attempt in (1, 2):
+        with pytest.raises(HandlerTimeout):
+            await consumer.consume(replace(delivery(), attempt=attempt), patience=0)
+        await consumer.consume(delivery(f"healthy-{attempt}"))
+    outcome = await consumer.consume(replace(delivery(), attempt=3), patience=0)
+    may_end.set()
+    assert ".handler, line" in outcome.description
+    assert len(runs) == 3
+
+
 @pytest.mark.parametrize(
     ("ending", "calls", "expected"),
     [

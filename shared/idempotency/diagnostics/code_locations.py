@@ -5,6 +5,8 @@ import traceback
 from collections.abc import Sequence
 from types import FrameType
 
+from ..errors import HandlerTimeout
+
 _OWN_PACKAGES = tuple(
     f"{__name__.rsplit('.', 3)[0]}.{name}."
     for name in ("app", "idempotency", "parking", "relay", "stores", "telemetry", "transports")
@@ -14,6 +16,8 @@ _OWN_PACKAGES = tuple(
 def place_of(error: Exception) -> str:
     """Name the exception's class and line. Its text is left out, because it may quote the message."""
     kind = f"{type(error).__module__}.{type(error).__qualname__}".removeprefix("builtins.")
+    if isinstance(error, HandlerTimeout):  # its traceback does not show the thread of a `def` handler
+        return f"{kind} in {error.place}"
     line = innermost_own_line(list(traceback.walk_tb(error.__traceback__)))
     return f"{kind} in {line}" if line else kind
 

@@ -4,11 +4,19 @@ import asyncio
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import NamedTuple
 
 from ..documents.unit_of_work import UnitOfWork
-from ..errors import Contended
+from ..errors import Contended, HandlerTimeout
 from ..state.pending_message import PendingMessage
 from .handler_thread import HandlerThread, WaitForThread
+
+
+class _Abandoned(NamedTuple):
+    message: tuple[str, str]
+    """The partition and key."""
+    timeout: HandlerTimeout | None
+    """Set if later tries of the message fail with this timeout too, instead of waiting for the thread."""
 
 
 class HandlerThreads:
@@ -18,8 +26,8 @@ class HandlerThreads:
         self.in_use = 0
         self._places = asyncio.Semaphore(size)
         self._wait: WaitForThread | None = None
-        self._abandoned: dict[asyncio.Task[None], tuple[str, str]] = {}
-        """The task that waits for each abandoned thread, with the partition and key of its message."""
+        self._abandoned: dict[asyncio.Task[None], _Abandoned] = {}
+        """By the task that waits for the thread."""
 
     def run_in_turn(self, wait: WaitForThread) -> None:
         """Make the event loop wait while a thread runs, so that a test is repeatable on any machine."""
@@ -31,13 +39,17 @@ class HandlerThreads:
 
     @asynccontextmanager
     async def reserve(self, message: PendingMessage, work: UnitOfWork) -> AsyncIterator[None]:
-        """Wait for a place, and set `work.thread`. Raises `Contended` while an abandoned thread runs the message.
+        """Wait for a place, and set `work.thread`.
 
         If the thread is still running after the block, it gives up its place and takes the message's claim with it.
+        Until it ends, this raises `Contended` for the message, or its timeout again if others are ordered behind it.
         """
         name = message.identified.partition, message.identified.key.digest
         async with self._places:
-            if message.has_lost_thread or name in self._abandoned.values():
+            abandoned = next((each for each in self._abandoned.values() if each.message == name), None)
+            if abandoned and abandoned.timeout:
+                raise HandlerTimeout(abandoned.timeout.seconds, abandoned.timeout.place)
+            if abandoned or message.has_lost_thread:
                 raise Contended("The thread of an earlier run of this message timed out, and has yet to end.")
             thread = work.thread = self.new_thread()
             self.in_use += 1
@@ -46,10 +58,15 @@ class HandlerThreads:
             finally:
                 self.in_use -= 1
                 if thread.is_running or thread.is_interrupted:
-                    claim, message.claim, message.has_lost_thread = message.claim, None, True
-                    task = asyncio.create_task(claim.keep_for(thread) if claim else _end_of(thread))
-                    self._abandoned[task] = name
-                    task.add_done_callback(self._abandoned.pop)
+                    self._abandon(name, message, thread)
+
+    def _abandon(self, name: tuple[str, str], message: PendingMessage, thread: HandlerThread) -> None:
+        claim, message.claim, message.has_lost_thread = message.claim, None, True
+        waiter = asyncio.create_task(claim.keep_for(thread) if claim else _end_of(thread))
+        waiter.add_done_callback(self._abandoned.pop)
+        is_ordered = message.config.stream or message.config.line is not None
+        # A claim's external call may be in progress, so that message cannot be rejected before the thread has ended.
+        self._abandoned[waiter] = _Abandoned(name, message.state.timeout if is_ordered and not claim else None)
 
 
 async def _end_of(thread: HandlerThread) -> None:
