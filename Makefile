@@ -21,7 +21,7 @@ UNIT_TESTS := $(addprefix tests/,idempotency app transports relay stores parking
 # `make test-slow` runs the tests listed in SLOW_TESTS, and `make test` runs all other tests.
 SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/acceptance/test_*.py)) \
 	$(wildcard tests/simulation/test_*.py tests/retail/test_function_app.py tests/retail/deployment/test_package.py) \
-	$(wildcard tests/compat/test_forks.py tests/compat/test_projects.py tests/idempotency/retries/test_scenarios_slow.py) \
+	$(wildcard tests/compat/test_forks.py tests/compat/test_projects.py tests/idempotency/retries/test_*_slow.py) \
 	$(wildcard tests/testing/test_edge_cases_slow.py) tests/distribution tests/local tests/manual tests/real_services
 SETTINGS := local/.run/settings.json
 

@@ -11,6 +11,7 @@ GROUPS = (
     "distribution/",
     "real_services/",
     "idempotency/retries/test_scenarios_slow",
+    "idempotency/retries/test_incidents_slow",
     "acceptance/test_runbook",
     "simulation/test_schedules_together",
     "acceptance/test_(bulk|console|operators)",

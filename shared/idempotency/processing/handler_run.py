@@ -89,6 +89,7 @@ async def run_handler(message: PendingMessage, reads: Reads, threads: HandlerThr
                 with watching_loop(config.clock), limit, ReportingTo(config.mistakes):
                     result = await _call(config, identified, parsed, work)
         finally:
+            message.state.handler_ended_at = config.clock.monotonic()
             work.close()
         work.raise_failed_read()
         marker = identified.marker(result, config.clock.now())

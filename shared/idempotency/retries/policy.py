@@ -3,12 +3,15 @@
 A database outage is not decided here. During an outage every message waits, and none is released or rejected.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from enum import Enum, auto
 
 from ..diagnostics.code_locations import place_of
 from ..errors import Failed, TransientFailure, Unresolved
+from ..outcome import Processed
+from ..state.delivery_state import DeliveryState
 
 RESERVED_DELIVERIES = 10
 """A message waits inside its invocation during its last ten deliveries, so that it still outlasts an outage."""
@@ -16,6 +19,9 @@ SHORTEST_LOCK = timedelta(seconds=20)
 """A released message returns when its lock expires. With a shorter lock it would use up its deliveries too fast."""
 MAX_RELEASES = 10_000
 """Releases without a success in between. The host keeps a little memory for each until its connection closes."""
+FEW_FAILURES = 3
+"""More failures than this in a batch look like an outage. One that begins or ends just then rejects at most these."""
+_CONTENT_ERRORS = (LookupError, TypeError, ValueError, AttributeError, ArithmeticError)
 
 
 class _DefaultSeconds(float):
@@ -98,6 +104,8 @@ class Action(Enum):
     """End the invocation with the failure. The message is redelivered at once."""
     REJECT = auto()
     """Dead-letter or park the message."""
+    PROBE = auto()
+    """Try the messages that wait behind it. If one succeeds, reject it. Otherwise decide again, without a probe."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,12 +120,20 @@ class Situation:
     """Seconds since it first failed, or since its last release."""
     invocations: int = 1
     """The invocations in which it has raised an unexpected exception in this process."""
+    failures: int = 1
+    """How often it has raised an unexpected exception in this invocation."""
+    repeats: int = 0
+    """On an event hub, in how many invocations in a row it has raised the same content error."""
     blamed: bool = False
-    """Whether it failed in this process both before and after another message succeeded."""
+    """Whether it failed again after a success that began after its first failure, or that `blamed_by_batch` counts."""
+    may_probe: bool = False
+    """Whether other messages of its invocation wait behind it, and can be tried out of turn."""
+    has_committed: bool = False
+    """Whether the consumer has committed a message in this process since it last rejected an event for `repeats`."""
     rejected_before: bool = False
     """Whether it has been rejected already, and is back because its batch runs again."""
     known_fault: bool = False
-    """Whether another event of its stream was recently rejected for the same exception at the same place."""
+    """Whether another event of its stream was recently rejected for the same content error at the same place."""
     provider_down: bool = False
     """Whether an external call failed, and the calls of other messages are failing too."""
     busy_queue: QueueLimits | None = None
@@ -128,12 +144,19 @@ class Situation:
     others_succeed: bool = False
     """Whether most first deliveries in this process committed during the last lock period."""
 
+    def had_all_tries(self, holding: Holding) -> bool:
+        return self.unexpected and self.budget_spent and self.invocations >= holding.tries
+
 
 def decide(failing: Situation, holding: Holding) -> Action:
     """Choose the next action for a failing message. The first rule that matches decides."""
     longest = holding.longest.total_seconds()
     at_fault = failing.unexpected and failing.blamed
-    if (at_fault and failing.known_fault) or (failing.unexpected and failing.rejected_before):
+    had_all_tries = failing.had_all_tries(holding)
+    repeats_known_fault = failing.unexpected and failing.known_fault and failing.failures > 1
+    if failing.unexpected and failing.rejected_before:
+        return Action.REJECT
+    if at_fault and repeats_known_fault:
         return Action.REJECT
     if queue := failing.busy_queue:
         deliveries_left = queue.max_deliveries - failing.deliveries
@@ -148,35 +171,59 @@ def decide(failing: Situation, holding: Holding) -> Action:
         if failing.others_succeed and failing.unexpected and deliveries_left > 0:
             return Action.RELEASE
     if not failing.budget_spent:
-        return Action.WAIT
-    if at_fault and failing.invocations >= holding.tries:
+        is_probe_due = repeats_known_fault and failing.failures == 2
+        return Action.PROBE if failing.may_probe and is_probe_due else Action.WAIT
+    if at_fault and had_all_tries:
         return Action.REJECT
     if failing.waited >= longest and not failing.provider_down:
+        return Action.REJECT
+    if failing.may_probe and (had_all_tries or repeats_known_fault):
+        return Action.PROBE
+    # The success that would blame the event may be in the next batch, which the host delivers only after this one.
+    if had_all_tries and failing.repeats >= holding.tries and failing.has_committed:
         return Action.REJECT
     return Action.ABANDON
 
 
-# What an operator reads when the retry policy rejects a message. No text quotes the message.
+def blamed_by_batch(batch: Sequence[DeliveryState]) -> set[DeliveryState]:
+    """Return the failed deliveries against which the successes of their own batch count.
+
+    The events of a batch run together and the next batch waits for them, so no later try may ever succeed.
+    """
+    successes = [state for state in batch if isinstance(state.outcome, Processed)]
+    if not successes:
+        return set()
+    last_return = max(state.handler_ended_at for state in successes)
+    blamed = set()
+    for state in batch[: batch.index(successes[-1])]:
+        if state.bug and (is_content_error(state.bug) or state.handler_ended_at <= last_return):
+            blamed.add(state)
+    unblamed = {state for state in batch if state.cause.bug and state.cause not in blamed}
+    return blamed | unblamed if len(unblamed) <= FEW_FAILURES else blamed
 
 
-def gave_up(failure: TransientFailure, *, after: str) -> Failed:
-    if failure.waits_for:
-        what = f"Waiting for {failure.waits_for}"
-    elif isinstance(failure, Unresolved):
-        what = str(failure).removesuffix(".")
+def is_content_error(error: Exception) -> bool:
+    """Whether a handler usually raises this because of a message's content, and so raises it again on every try."""
+    return isinstance(error, _CONTENT_ERRORS) and not isinstance(error, OSError)
+
+
+def rejection_for(error: Exception, failing: Situation, holding: Holding, *, others_succeeded: bool) -> Failed:
+    """Tell an operator why the policy has rejected a message. No text quotes the message."""
+    is_overdue = failing.waited >= holding.longest.total_seconds()
+    if isinstance(error, TransientFailure):
+        after = f"{failing.waited:.0f} s" if is_overdue else f"{failing.deliveries} deliveries"
+        return Failed(f"{_describe(error)}; gave up after {after}. Fix the cause, then resubmit.")
+    if failing.known_fault and not is_overdue and failing.invocations < holding.tries:
+        why = "an earlier event was rejected for the same exception"
     else:
-        what = place_of(failure.__cause__ if isinstance(failure.__cause__, Exception) else failure)
-    return Failed(f"{what}; gave up after {after}. Fix the cause, then resubmit.")
-
-
-def kept_failing(error: Exception, invocations: int, *, others_succeeded: bool) -> Failed:
-    others = "other messages" if others_succeeded else "no other message"
-    return _unexpected(error, f"failed in {invocations} invocations while {others} succeeded")
-
-
-def same_fault(error: Exception) -> Failed:
-    return _unexpected(error, "an earlier event was rejected for the same exception")
-
-
-def _unexpected(error: Exception, why: str) -> Failed:
+        others = "other messages" if others_succeeded else "no other message"
+        why = f"failed in {failing.invocations} invocations while {others} succeeded"
     return Failed(f"{place_of(error)}; {why}. Fix the handler or the message, then resubmit.")
+
+
+def _describe(failure: TransientFailure) -> str:
+    if failure.waits_for:
+        return f"Waiting for {failure.waits_for}"
+    if isinstance(failure, Unresolved):
+        return str(failure).removesuffix(".")
+    return place_of(failure.__cause__ if isinstance(failure.__cause__, Exception) else failure)

@@ -1,5 +1,6 @@
 """Tracks one delivery from its arrival to its outcome."""
 
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -44,6 +45,8 @@ class DeliveryState:
     is_released: bool = False
     timeout: HandlerTimeout | None = None
     """Set if a run of its handler has timed out in this invocation."""
+    handler_ended_at: float = -math.inf
+    """When its handler last returned or raised, in monotonic seconds."""
 
     @property
     def is_open(self) -> bool:
@@ -62,6 +65,11 @@ class DeliveryState:
     def identity(self) -> str | None:
         """The text that names the message in logs if it has no message id."""
         return self.key.text if self.key and not self.received.message_id else None
+
+    @property
+    def cause(self) -> "DeliveryState":
+        """The delivery that it waits for, or else itself."""
+        return self.behind or self
 
     @property
     def own_failure(self) -> Exception | None:

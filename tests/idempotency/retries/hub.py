@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from math import inf
 from typing import Any
 
@@ -33,7 +34,7 @@ class Hub:
                 self._consumer, self._started, attempt, backoff = self._start(), now(), 1, _FIRST_BACKOFF
             try:
                 outcomes = await self._consumer.consume_all(
-                    [self._event(n, attempt) for n in events], patience=PATIENCE
+                    [self._event(n, attempt, began) for n in events], patience=PATIENCE
                 )
             except Exception:  # noqa: BLE001 - the host retries the batch
                 await asyncio.sleep(backoff)
@@ -45,8 +46,9 @@ class Hub:
             return now() - began
         return inf
 
-    def _event(self, n: int, attempt: int) -> Delivery:
+    def _event(self, n: int, attempt: int, sent: float) -> Delivery:
         body, key = json.dumps({"n": n}).encode(), self._key(n)
+        enqueued_at = START + timedelta(seconds=sent)
         return Delivery(
-            source="hub", message_id=str(n), body=body, attempt=attempt, partition_key=key, enqueued_at=START
+            source="hub", message_id=str(n), body=body, attempt=attempt, partition_key=key, enqueued_at=enqueued_at
         )

@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import itertools
 import random
 from dataclasses import replace
 from math import inf
@@ -173,17 +174,98 @@ async def test_a_fault_is_not_remembered_from_an_event_that_skipped_the_full_wai
 
 
 @any_keys
-@pytest.mark.parametrize("is_known", [False, True])
 @pytest.mark.parametrize("size", [1, 5])
 @virtual_time
-async def test_a_bad_deployment_parks_nothing_before_longest(key, is_known, size):
+async def test_a_bad_deployment_parks_nothing_before_longest(key, size):
     hub = Stream(dict.fromkeys(range(size), KeyError), key=key)
-    if is_known:
-        await hub.learn()
     asyncio.get_running_loop().call_later(HOUR - 120, hub.errors.clear)
     assert HOUR - 120 <= await hub.read(range(size)) < HOUR
     assert not hub.parked
     assert {event.others_got_through for event in hub.events if isinstance(event, Held)} == {False}
+
+
+@any_keys
+@pytest.mark.parametrize("is_known", [False, True])
+@pytest.mark.parametrize("size", [1, 5])
+@virtual_time
+async def test_an_outage_that_looks_like_a_bug_parks_at_most_one_event(key, is_known, size):
+    hub = Stream(dict.fromkeys(range(2 * size), KeyError), key=key)
+    await (hub.learn() if is_known else hub.read([-1]))
+    asyncio.get_running_loop().call_later(HOUR - 120, hub.errors.clear)
+    await hub.read(range(size))
+    await hub.read(range(size, 2 * size))
+    assert list(hub.parked) == ([0] if size == 1 else [])
+
+
+@virtual_time
+async def test_a_lone_content_error_is_parked_if_an_event_was_committed_since_the_last_one():
+    hub = Stream({0: KeyError, 2: KeyError, 4: TypeError, 5: TypeError, 7: ConnectionError})
+    waits = [await hub.read([n]) for n in range(8)]
+    assert list(hub.parked) == [0, 2, 4, 5, 7]
+    assert [n for n, wait in enumerate(waits) if wait >= HOUR] == [0, 5, 7]
+    assert FULL_WAIT < waits[2] == waits[4] < 2 * FULL_WAIT
+
+
+@virtual_time
+async def test_a_lone_event_is_not_parked_early_while_its_content_error_changes():
+    errors = itertools.cycle([KeyError] * 7 + [TypeError] * 7)
+    hub = Stream({1: lambda: next(errors)()})
+    await hub.read([0])
+    assert await hub.read([1]) >= HOUR
+
+
+@pytest.mark.parametrize(
+    ("error", "bad", "seconds", "is_parked"),
+    [
+        (KeyError, range(5), lambda n: n < 5, True),
+        (ConnectionError, range(5), lambda n: n >= 5, True),
+        (ConnectionError, range(5), lambda n: n < 5, False),
+        (ConnectionError, range(5, 10), lambda n: n < 5, False),
+        (ConnectionError, range(7, 10), lambda n: n >= 7, True),
+        (ConnectionError, range(6, 10), lambda n: n >= 6, False),
+    ],
+    ids=[
+        "content errors before a success",
+        "a later event succeeds afterwards",
+        "later events succeeded before",
+        "only earlier events succeed afterwards",
+        "three failures",
+        "four failures",
+    ],
+)
+@virtual_time
+async def test_which_successes_of_a_batch_count_against_its_failures(error, bad, seconds, is_parked):
+    async def handler(message, work):
+        await asyncio.sleep(seconds(message["n"]))
+        if message["n"] in bad and now() < 600:
+            raise error
+
+    hub = Hub(lambda: consumer_of(handler, stream=True))
+    await hub.read(range(10))
+    assert list(hub.parked) == (list(bad) if is_parked else [])
+
+
+@virtual_time
+async def test_a_failure_just_before_an_outage_ends_is_not_parked_for_the_successes_after_it():
+    async def handler(message, work):
+        await asyncio.sleep(40 if message["n"] < 2 else 50)
+        if now() < 200:
+            raise ConnectionError
+
+    hub = Hub(lambda: consumer_of(handler, stream=True))
+    await hub.read(range(10))
+    assert not hub.parked
+
+
+@pytest.mark.parametrize("error", [KeyError, lambda: TransientFailure("Not yet.", retry_after=30)])
+@virtual_time
+async def test_a_resubmitted_event_gets_the_full_time_again(error):
+    hub = Stream({0: error})
+    await hub.read([0])
+    del hub.parked[0]
+    asyncio.get_running_loop().call_later(120, hub.errors.clear)
+    await hub.read([0])
+    assert not hub.parked
 
 
 @any_keys
@@ -228,7 +310,7 @@ async def test_a_cancelled_task_of_the_handler_is_an_unexpected_exception(key):
 
     hub = Hub(lambda: consumer_of(handler, stream=True), key=key)
     assert FULL_WAIT < await hub.read(range(5)) < 2 * FULL_WAIT
-    assert HOUR <= await hub.read(range(5, 10)) < HOUR + 120
+    assert FULL_WAIT < await hub.read(range(5, 10)) < 2 * FULL_WAIT
     assert list(hub.parked) == [0, 9]
 
 
@@ -239,7 +321,7 @@ async def test_a_cancelled_task_of_the_handler_is_an_unexpected_exception(key):
 @virtual_time
 async def test_longest_bounds_a_lone_failure_also_across_restarts(error, restart_every):
     hub = Stream({1: error}, restart_every=restart_every)
-    assert HOUR <= await hub.read([0, 1]) < HOUR + 120
+    assert HOUR <= await hub.read([1]) < HOUR + 120
     assert list(hub.parked) == [1]
 
 

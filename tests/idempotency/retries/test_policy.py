@@ -14,10 +14,12 @@ from tests.counter import delivery
 
 from .broker import limits
 
-WAIT, RELEASE, ABANDON, REJECT = Action.WAIT, Action.RELEASE, Action.ABANDON, Action.REJECT
+WAIT, RELEASE, ABANDON, REJECT, PROBE = Action.WAIT, Action.RELEASE, Action.ABANDON, Action.REJECT, Action.PROBE
 BUG = Situation(unexpected=True, budget_spent=False)
 TRANSIENT = Situation(unexpected=False, budget_spent=False)
 SPENT = {"budget_spent": True}
+TRIED = SPENT | {"invocations": 3}
+KNOWN = {"known_fault": True, "failures": 2}
 BUSY = {"busy_queue": limits(100)}
 HEALTHY = BUSY | {"others_succeed": True}
 OLD = {"age": 3600, "deliveries": 61}
@@ -32,8 +34,18 @@ TABLE = [
     (SPENT | {"invocations": 99, "waited": 3599}, ABANDON, ABANDON),
     (SPENT | {"waited": 3600}, REJECT, REJECT),
     (SPENT | {"waited": 3600, "provider_down": True}, ABANDON, ABANDON),
-    ({"known_fault": True}, WAIT, WAIT),
-    ({"known_fault": True, "blamed": True}, REJECT, WAIT),
+    (TRIED | {"may_probe": True}, PROBE, ABANDON),
+    (TRIED | {"may_probe": True, "invocations": 2}, ABANDON, ABANDON),
+    (TRIED | {"repeats": 3, "has_committed": True}, REJECT, ABANDON),
+    (TRIED | {"repeats": 3, "has_committed": True, "may_probe": True}, PROBE, ABANDON),
+    (TRIED | {"repeats": 2, "has_committed": True}, ABANDON, ABANDON),
+    (TRIED | {"repeats": 3}, ABANDON, ABANDON),
+    (KNOWN, WAIT, WAIT),
+    (KNOWN | {"blamed": True}, REJECT, WAIT),
+    (KNOWN | {"blamed": True, "failures": 1}, WAIT, WAIT),
+    (KNOWN | {"may_probe": True}, PROBE, WAIT),
+    (KNOWN | {"may_probe": True, "failures": 3}, WAIT, WAIT),
+    (KNOWN | SPENT | {"may_probe": True, "failures": 3}, PROBE, ABANDON),
     ({"rejected_before": True}, REJECT, WAIT),
     (BUSY, RELEASE, RELEASE),
     (BUSY | {"deliveries": 90}, RELEASE, RELEASE),
