@@ -153,7 +153,7 @@ class Runtime:
             self._tables[name] = self.clients.open_table(table, self._hook, self._adapters.clock)
         return self._tables[name]
 
-    def once(self, declaration: OnceDeclaration, wait: float) -> Once:
+    def once(self, declaration: OnceDeclaration, wait: float = 0.0) -> Once:
         """Return the keys of a function that is protected with `once`, for a call that may wait `wait` seconds."""
         return Once(
             name=declaration.name,
