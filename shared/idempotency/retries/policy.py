@@ -104,6 +104,8 @@ class Action(Enum):
     """End the invocation with the failure. The message is redelivered at once."""
     REJECT = auto()
     """Dead-letter or park the message."""
+    REJECT_UNBLAMED = auto()
+    """Reject an event although this may be an outage. No other follows until an event has been committed."""
     PROBE = auto()
     """Try the messages that wait behind it. If one succeeds, reject it. Otherwise decide again, without a probe."""
 
@@ -129,7 +131,7 @@ class Situation:
     may_probe: bool = False
     """Whether other messages of its invocation wait behind it, and can be tried out of turn."""
     has_committed: bool = False
-    """Whether the consumer has committed a message in this process since it last rejected an event for `repeats`."""
+    """Whether the consumer has committed a message in this process since the last `REJECT_UNBLAMED`."""
     rejected_before: bool = False
     """Whether it has been rejected already, and is back because its batch runs again."""
     known_fault: bool = False
@@ -181,11 +183,11 @@ def decide(failing: Situation, holding: Holding) -> Action:
         return Action.PROBE
     # The success that would blame the event may be in the next batch, which the host delivers only after this one.
     if had_all_tries and failing.repeats >= holding.tries and failing.has_committed:
-        return Action.REJECT
+        return Action.REJECT_UNBLAMED
     return Action.ABANDON
 
 
-def blamed_by_batch(batch: Sequence[DeliveryState]) -> set[DeliveryState]:
+def blamed_by_batch(batch: Sequence[DeliveryState], *, is_stream: bool, may_probe: bool) -> set[DeliveryState]:
     """Return the failed deliveries against which the successes of their own batch count.
 
     The events of a batch run together and the next batch waits for them, so no later try may ever succeed.
@@ -199,7 +201,9 @@ def blamed_by_batch(batch: Sequence[DeliveryState]) -> set[DeliveryState]:
         if state.bug and (is_content_error(state.bug) or state.handler_ended_at <= last_return):
             blamed.add(state)
     unblamed = {state for state in batch if state.cause.bug and state.cause not in blamed}
-    return blamed | unblamed if len(unblamed) <= FEW_FAILURES else blamed
+    if not may_probe:  # Otherwise the waiting events count as failures, because a probe gives better evidence.
+        unblamed = {state for state in unblamed if state.bug}
+    return blamed | unblamed if is_stream and len(unblamed) <= FEW_FAILURES else blamed
 
 
 def is_content_error(error: Exception) -> bool:

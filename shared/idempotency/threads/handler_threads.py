@@ -42,7 +42,7 @@ class HandlerThreads:
         """Wait for a place, and set `work.thread`.
 
         If the thread is still running after the block, it gives up its place and takes the message's claim with it.
-        Until it ends, this raises `Contended` for the message, or its timeout again if others are ordered behind it.
+        Until it ends, this raises `Contended` for the message, or its timeout again if it stops a stream.
         """
         name = message.identified.partition, message.identified.key.digest
         async with self._places:
@@ -64,9 +64,10 @@ class HandlerThreads:
         claim, message.claim, message.has_lost_thread = message.claim, None, True
         waiter = asyncio.create_task(claim.keep_for(thread) if claim else _end_of(thread))
         waiter.add_done_callback(self._abandoned.pop)
-        is_ordered = message.config.stream or message.config.line is not None
         # A claim's external call may be in progress, so that message cannot be rejected before the thread has ended.
-        self._abandoned[waiter] = _Abandoned(name, message.state.timeout if is_ordered and not claim else None)
+        self._abandoned[waiter] = _Abandoned(
+            name, message.state.timeout if message.config.stream and not claim else None
+        )
 
 
 async def _end_of(thread: HandlerThread) -> None:

@@ -197,6 +197,42 @@ async def test_an_outage_that_looks_like_a_bug_parks_at_most_one_event(key, is_k
     assert list(hub.parked) == ([0] if size == 1 else [])
 
 
+@pytest.mark.parametrize("seconds", range(50, 70, 3))
+@virtual_time
+async def test_the_partitions_of_a_hub_share_the_one_event_that_such_an_outage_parks(seconds):
+    async def handler(message, work):
+        await asyncio.sleep(0.1)
+        if message["n"] >= 0 and now() < seconds:
+            raise KeyError
+
+    hub = Hub(lambda: consumer_of(handler, stream=True), key=lambda n: str(n // 2))
+    await hub.read([-1])
+    await asyncio.gather(*(hub.read([n, n + 1]) for n in range(0, 16, 2)))
+    assert len(hub.parked) <= 1
+
+
+@virtual_time
+async def test_a_hanging_event_of_a_consumer_that_cannot_probe_is_parked_although_many_wait_behind_it():
+    async def handler(message, work):
+        await asyncio.sleep(HOUR if message["n"] == 5 else 0.1)
+
+    options = {"stream": True, "timeout": 5, "effects": [Effect(name="charge")]}
+    hub = Hub(lambda: consumer_of(handler, **options), key=lambda n: str(n % 10))
+    assert await hub.read(range(60)) < 120
+    assert list(hub.parked) == [5]
+
+
+@virtual_time
+async def test_outside_a_stream_the_last_failures_of_a_batch_wait_for_an_outage_to_end():
+    async def handler(message, work):
+        if message["n"] > 1 and now() < 600:
+            raise ConnectionError
+
+    body_with_several_events = Hub(lambda: consumer_of(handler))
+    await body_with_several_events.read(range(4))
+    assert not body_with_several_events.parked
+
+
 @virtual_time
 async def test_a_lone_content_error_is_parked_if_an_event_was_committed_since_the_last_one():
     hub = Stream({0: KeyError, 2: KeyError, 4: TypeError, 5: TypeError, 7: ConnectionError})

@@ -73,7 +73,9 @@ def test_healthy_messages_suffer_little(incident, in_thread):
     assert harm.rejected <= most_rejected(incident)
     assert harm.wait <= longest_wait(incident, BEFORE[incident, in_thread])
 
-    is_told_from_an_outage = incident.cause == "bug" or (incident.cause == "hang" and incident.position in ENDS)
+    waits_for_its_thread = in_thread and incident.source == "session"
+    is_lone_hang = incident.cause == "hang" and incident.position in ENDS and not waits_for_its_thread
+    is_told_from_an_outage = incident.cause == "bug" or is_lone_hang
     if incident.seconds < 1 and is_told_from_an_outage:
         assert harm.wait < 300
     if incident.seconds < 1 and incident.cause == "unstorable":

@@ -36,7 +36,7 @@ TABLE = [
     (SPENT | {"waited": 3600, "provider_down": True}, ABANDON, ABANDON),
     (TRIED | {"may_probe": True}, PROBE, ABANDON),
     (TRIED | {"may_probe": True, "invocations": 2}, ABANDON, ABANDON),
-    (TRIED | {"repeats": 3, "has_committed": True}, REJECT, ABANDON),
+    (TRIED | {"repeats": 3, "has_committed": True}, Action.REJECT_UNBLAMED, ABANDON),
     (TRIED | {"repeats": 3, "has_committed": True, "may_probe": True}, PROBE, ABANDON),
     (TRIED | {"repeats": 2, "has_committed": True}, ABANDON, ABANDON),
     (TRIED | {"repeats": 3}, ABANDON, ABANDON),

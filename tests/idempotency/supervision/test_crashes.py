@@ -116,13 +116,31 @@ async def test_slow_neighbours_of_a_fatal_message_are_not_rejected(fatal, second
     assert kinds(outcomes) == [Rejected if n == fatal else Processed for n in range(16)]
 
 
-@virtual_time
-async def test_a_suspect_stops_waiting_for_its_turn_before_the_hosts_timeout():
-    bench, sent = slow_bench(), messages(2, (), seconds=1000)
+async def crash_twice(bench, sent):
     for attempt in (2, 3):
         victim = Worker(bench)
         asyncio.get_running_loop().call_later(200, victim.die)
         await asyncio.gather(*(victim.invoke(victim.consumer.consume(replace(each, attempt=attempt))) for each in sent))
+
+
+@virtual_time
+async def test_a_suspect_gets_its_turn_although_other_redeliveries_never_stop():
+    bench, (suspect,) = slow_bench(), messages(1, (), seconds=300)
+    await crash_twice(bench, [suspect])
+    consumer, others = Worker(bench).consumer, []
+    running = asyncio.create_task(consumer.consume(replace(suspect, attempt=4)))
+    for n in range(25):
+        other = delivery({"seconds": 30}, message_id=f"other-{n}", account=f"other-{n}", attempt=2)
+        others.append(asyncio.create_task(consumer.consume(other)))
+        await asyncio.sleep(19)
+    assert running.done()
+    assert set(kinds(await asyncio.gather(running, *others))) == {Processed}
+
+
+@virtual_time
+async def test_a_suspect_stops_waiting_for_its_turn_before_the_hosts_timeout():
+    bench, sent = slow_bench(), messages(2, (), seconds=1000)
+    await crash_twice(bench, sent)
     running = asyncio.create_task(Worker(bench).consumer.consume(replace(sent[0], attempt=4)))
     await asyncio.sleep(1)
     started = bench.clock.monotonic()
