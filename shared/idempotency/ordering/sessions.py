@@ -28,7 +28,7 @@ REPLACES = "replacesMessageId"
 _MAX_MISSING = 1000
 """The maximum number of missing messages that one session records, which takes about 200 KB.
 
-Beyond this limit, messages are abandoned instead of rejected.
+Beyond this limit, a blocked session abandons messages instead of rejecting them. One that goes on forgets the oldest.
 """
 
 
@@ -99,7 +99,7 @@ def with_missing(
 ) -> dict[str, Any] | None:
     """Return the session document with this message recorded as missing, or None if it is already recorded.
 
-    Raises `LineFull` if the session has too many missing messages.
+    Raises `LineFull` if a blocked session has too many missing messages.
     """
     empty = {"id": line_id(consumer), "type": "line", "consumer": consumer, AWAITED: [], PASSED_OVER: []}
     body: dict[str, Any] = dict(document.body) if document else empty
@@ -111,9 +111,9 @@ def with_missing(
         body["lineSchema"] = _WITH_BODY_HASH
     index = position(entries, key, delivery)
     if index is None:
-        if len(entries) == _MAX_MISSING:
+        if field == AWAITED and len(entries) == _MAX_MISSING:
             raise LineFull(f"The session already has {_MAX_MISSING} missing messages. Resubmit or unblock.")
-        entries.append(entry)
+        entries = [*entries, entry][-_MAX_MISSING:]
     elif (entries[index]["key"], entries[index]["messageId"]) == (key, delivery.message_id):
         return None
     else:

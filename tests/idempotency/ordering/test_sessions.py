@@ -21,7 +21,7 @@ from shared.idempotency import (
     UnitOfWork,
     unblock,
 )
-from shared.idempotency.ordering.sessions import REPLACES
+from shared.idempotency.ordering.sessions import REPLACES, line_id
 from tests.counter import Bench, delivery, kinds
 
 POISON = {"amount": 0}
@@ -88,6 +88,16 @@ async def test_a_line_that_goes_on_says_what_it_lacks() -> None:
     assert reason(await steps.consume(delivery(POISON, message_id="2"))) is Reason.REFUSED
     assert isinstance(await steps.consume(delivery(message_id="3")), Processed)
     assert [event.stopped for event in bench.events if isinstance(event, LineBroken)] == [False]
+
+
+async def test_a_session_that_goes_on_forgets_its_oldest_gap(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("shared.idempotency.ordering.sessions._MAX_MISSING", 2)
+    bench = Mendable()
+    steps = stepping(bench, after_rejection=AfterRejection.GO_ON)
+    for id in "1234":
+        assert reason(await steps.consume(delivery(POISON, message_id=id), patience=0)) is Reason.REFUSED
+    session = await bench.memory.read("1", line_id(steps.name))
+    assert [each["messageId"] for each in session.body["passedOver"]] == ["3", "4"]
 
 
 @pytest.mark.parametrize("failure", [ZeroDivisionError(), TransientFailure("down")])
