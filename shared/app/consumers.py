@@ -46,6 +46,7 @@ from .handlers import handler_values
 from .model_fields import valid_part
 from .options import Selector
 from .parsing import body_parser, describe, json_body, key_parser
+from .partitioning import partition_fields
 from .producers import consumer_values, transport_values
 from .renaming import renaming
 from .routing import routed
@@ -212,18 +213,17 @@ class ConsumerFactory:
         if (given := declaration.options.get("versions")) is None:
             return None
         versions = given if isinstance(given, Versions) else Versions(given)
-        entity, partition = versions.entity, declaration.options.get("partition")
-        partition_fields = [each for each in _levels(partition) if isinstance(each, str)]
+        entity, in_partition = versions.entity, partition_fields(declaration)
         if entity is whole_partition:
             of = repr(versions.of) if isinstance(versions.of, str) else "..."
-            intended = repr(partition_fields[-1]) if partition_fields else 'lambda _: ""'
+            intended = repr(in_partition[-1]) if in_partition else 'lambda _: ""'
             self._report(
                 declaration,
                 "versions= keeps one counter for the whole partition, so a high version of one entity makes the "
                 f'messages of all others stale. Pass Versions({of}, entity="<the field with its id>"). If a partition '
                 f"is one entity, pass entity={intended}, which keeps the stored counter.",
             )
-        elif entity in partition_fields:
+        elif entity in in_partition:
             entity = whole_partition
         elif isinstance(entity, str):
             entity = functools.partial(_entity_in, entity, select(entity))

@@ -25,6 +25,13 @@ def stores_library_documents(declaration: ConsumerDeclaration) -> bool:
     return not options.get("latest_state") and (not options.get("entity_id") or any(map(options.get, _ADD_DOCUMENTS)))
 
 
+def partition_fields(declaration: ConsumerDeclaration) -> list[str]:
+    """Return the message fields that `partition=` names."""
+    given = declaration.options.get("partition")
+    selectors = given if isinstance(given, tuple | list) else [given]
+    return [each for each in selectors if isinstance(each, str)]
+
+
 def check_partitioning(declaration: ConsumerDeclaration) -> None:
     """Raise `DeclarationError` if an option conflicts with the partition key and would make every commit fail."""
     key, options = PartitionKey.parse(declaration.container.partition_key), declaration.options

@@ -1,14 +1,22 @@
-"""Describes how the settings of an app's queues, topics and containers weaken the library's guarantees."""
+"""Describes how the settings of an app's consumers, queues, topics and containers weaken the library's guarantees."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 from enum import Enum, auto
 
-from ..idempotency import DestinationKind, EntityAsMarker, IdempotentConsumer, InboxMarker, LatestStateConsumer
+from ..idempotency import (
+    DestinationKind,
+    EntityAsMarker,
+    IdempotentConsumer,
+    InboxMarker,
+    LatestStateConsumer,
+    Versions,
+)
 from ..idempotency.diagnostics.mistakes import LikelyMistake, warn_once
 from .declarations import ConsumerDeclaration, Declarations, Trigger
 from .errors import DeclarationError
+from .partitioning import partition_fields
 from .runtime import Runtime
 from .topology import Topology
 from .topology_checks import deployment_problems
@@ -50,6 +58,7 @@ def weaknesses(runtime: Runtime) -> Iterator[Weakness]:
     for name, declared in runtime.consumers.items():
         if declaration := declarations.consumers.get(name):
             yield from _early_expiry(declarations.topology, declaration, declared.consumer)
+            yield from _versions_across_types(declaration)
 
 
 def _without_detection(declarations: Declarations) -> Iterator[Weakness]:
@@ -103,6 +112,30 @@ def _early_expiry(topology: Topology, declaration: ConsumerDeclaration, consumer
         )
         severity = Severity.NOTE if declaration.options.get("retention") else Severity.WARNING
         yield Weakness(f"messages in {declaration.source} have an unlimited time to live", detail, severity)
+
+
+def _versions_across_types(consumer: ConsumerDeclaration) -> Iterator[Weakness]:
+    entity_fields: set[str] = set()
+    is_strict = False
+    for handler in consumer.handlers:
+        versions = handler.options.get("versions")
+        if isinstance(versions, Versions):
+            is_strict |= versions.strict
+            if isinstance(versions.entity, str) and versions.entity not in partition_fields(handler):
+                entity_fields.add(versions.entity)
+    if len(entity_fields) > 1:
+        detail = (
+            "Entities with equal ids share one version counter, so the messages of one can be dropped as stale. If "
+            "they are different entities, pass entity= a function that adds a prefix to the id. It starts new counters."
+        )
+        subject = f"the handlers of {consumer.name} name the entities {', '.join(sorted(entity_fields))}"
+        yield Weakness(subject, detail, Severity.WARNING)
+    if is_strict and consumer.options.get("ignore"):
+        detail = (
+            "An ignored message does not advance the version, so later versions wait for it until they are rejected. "
+            "Give each numbered type a handler with the same versions=, even if it does nothing."
+        )
+        yield Weakness(f"{consumer.name} has ignore= and versions without gaps", detail, Severity.WARNING)
 
 
 def _message_time_to_live(topology: Topology, declaration: ConsumerDeclaration) -> timedelta:

@@ -17,13 +17,14 @@ from azure.servicebus.exceptions import MessageLockLostError
 
 from ..app import Declared, Service
 from ..idempotency import Delivery, IdempotentConsumer, Reason
+from ..idempotency.identity.identification import partition_of
 from ..transports.resubmission import as_first_sent, producer_properties
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from . import once_queues
 from .encoded_messages import Content, content_of, keeping_content
 from .errors import Gaps, InvalidRequest, ServiceUnavailable, choices, gather
 from .failed_messages import FailedMessage, OpenMessage, Selection, SessionGap
-from .identification import aliases_of, deliveries_of, partition_of
+from .identification import aliases_of, deliveries_of
 from .live.sources import Source, connected
 from .services import Services
 

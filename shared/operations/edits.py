@@ -10,12 +10,13 @@ from typing import Any
 
 from ..app import Declared
 from ..idempotency import Delivery, IdempotentConsumer, Property
+from ..idempotency.identity.identification import partition_of
 from ..idempotency.markers.marker import Marker
 from ..transports.cloud_events import deliveries_in, in_binary
 from ..transports.event_format import PREFIXES
 from ..transports.resubmission import LEGACY
 from .errors import InvalidRequest
-from .identification import deliveries_of, key_of, marker_id_of, partition_of, reads_of, trusts_original_id
+from .identification import deliveries_of, key_of, marker_id_of, reads_of, trusts_original_id
 
 _MAX_DIFF_LINES = 5_000
 """The maximum number of lines to compare from each message body, because computing a diff takes quadratic time."""

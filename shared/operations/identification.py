@@ -9,7 +9,7 @@ from typing import Any
 from ..app import Declared
 from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Outgoing, Property
 from ..idempotency.errors import Unwanted
-from ..idempotency.identity.named import named_partition
+from ..idempotency.identity.identification import partition_of
 from ..idempotency.identity.resend import identified
 from ..idempotency.storage.partition_key import PartitionKey
 from ..transports.cloud_events import deliveries_in, in_binary
@@ -85,13 +85,6 @@ def key_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> Deduplicati
     with suppress(Exception):
         keyed = consumer.as_keyed(delivery)
         return DeduplicationKey.of(consumer.name, keyed.source, consumer.identity(keyed))
-    return None
-
-
-def partition_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str | None:
-    """The partition key value, or None if the app's `partition` function raises or returns no usable value."""
-    with suppress(Exception):
-        return named_partition(consumer.partition(delivery), consumer.store)
     return None
 
 

@@ -31,9 +31,10 @@ from ..idempotency import (
 )
 from ..idempotency.diagnostics.code_locations import place_of
 from ..idempotency.errors import Unwanted
+from ..idempotency.identity.identification import partition_of
 from ..idempotency.storage.store import MOST_PLACES, read_across, read_many
 from ..transports.consuming import Consumes
-from .identification import marker_id_of, partition_of
+from .identification import marker_id_of
 
 RETRY_BUDGET = 10.0
 """Seconds for which transient failures are retried. It is short because an operator is waiting, and can try again."""

@@ -22,12 +22,13 @@ from ..idempotency import (
     TransientFailure,
 )
 from ..idempotency.errors import Unwanted
+from ..idempotency.identity.identification import partition_of
 from ..idempotency.markers.placement import marker_in
 from . import once_dead_letters, once_keys, once_queues, once_resubmission
 from .edits import identity_options, options_for
 from .errors import InvalidRequest, ServiceUnavailable
 from .failed_messages import FailedMessage, FailedMessages, peek
-from .identification import deliveries_of, entity_of, key_of, marker_id_of, partition_of
+from .identification import deliveries_of, entity_of, key_of, marker_id_of
 from .marker_events import result_of
 from .pending import WHY, Step
 from .prediction import retention_of

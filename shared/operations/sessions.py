@@ -8,11 +8,12 @@ from typing import Any
 from ..app import Declared
 from ..idempotency import Delivery, IdempotentConsumer
 from ..idempotency import unblock as unblock_line
+from ..idempotency.identity.identification import partition_of
 from ..idempotency.ordering.sessions import AWAITED, line_id, position
 from ..idempotency.storage.store import MOST_PLACES, read_across
 from .audit import Audit
 from .failed_messages import FailedMessage
-from .identification import key_of, partition_of
+from .identification import key_of
 from .pending import WHY, Pending, Step, changing, named
 from .prediction import Advice, Prediction
 from .services import Services

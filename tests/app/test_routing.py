@@ -27,9 +27,12 @@ from shared.idempotency import (
     SyncUnitOfWork,
     SystemProperty,
     UnitOfWork,
+    Versions,
 )
+from shared.idempotency.diagnostics.mistakes import warn_once
+from shared.idempotency.identity.identification import partition_of
 from shared.operations.errors import InvalidRequest
-from shared.operations.identification import deliveries_of, key_of, partition_of
+from shared.operations.identification import deliveries_of, key_of
 from shared.operations.key_changes import compare_keys
 from shared.operations.key_records import key_records
 from shared.operations.prediction import Advice, predict, read_only
@@ -194,10 +197,11 @@ async def test_a_handler_without_a_subject_takes_whatever_is_not_ignored():
 
 
 @pytest.mark.parametrize("subject", ["Ordered", None])
-async def test_a_message_that_the_rule_excludes_never_reaches_a_single_handler(subject):
+async def test_a_message_that_the_declared_rules_exclude_is_rejected(subject):
+    """The rules in Azure are newer than the code during a deployment and after a rollback."""
     harness = Harness(declare(new_app(), deposited, "subscription", subject="Refunded"))
 
-    assert isinstance(await harness.send("events/ledger", BODY, subject=subject), Ignored)
+    assert (await harness.send("events/ledger", BODY, subject=subject)).reason is Reason.MALFORMED
     assert await harness.documents("accounts") == []
 
 
@@ -222,7 +226,7 @@ async def test_latest_state_handlers_are_routed_too():
     app = declare(new_app(), opened, "subscription", subject="Opened", latest_state=True)
     harness = Harness(declare(app, ended, "subscription", subject="Closed", latest_state=True, partition="number"))
 
-    assert isinstance(await harness.send("events/ledger", BODY, subject="Other"), Ignored)
+    assert (await harness.send("events/ledger", BODY, subject="Other")).reason is Reason.MALFORMED
     await harness.send("events", BODY, subject="Opened")
     await harness.send("events", {"number": "a"}, subject="Closed")
     assert (await harness.get("accounts", "a", "state"))["open"] is False
@@ -238,14 +242,67 @@ async def test_a_hub_batch_keeps_its_order_and_shares_one_commit():
     assert store.requests == 2
 
 
-async def test_an_unknown_type_stops_its_session_until_it_is_resubmitted():
-    declared, store = running(ledger(sessions=True))
-    first, second = delivery("1", "Interest"), delivery("2", "Withdrawn")
-    assert [each.reason for each in await declared.consumer.consume_all([first, second])] == ["Malformed", "Blocked"]
+@pytest.mark.parametrize(
+    ("subject", "body"),
+    [
+        ("Interest", BODY),
+        ("Interest", {"account": "a"}),
+        (None, {"account": "a"}),
+        ("Fee", {"account": "a", "cents": "many"}),
+    ],
+)
+@pytest.mark.parametrize("handlers", [1, 2])
+async def test_a_rejection_stops_its_session_until_the_message_is_resubmitted(subject, body, handlers):
+    def deployed(*subjects):
+        if handlers == 1:
+            return declare(new_app(), withdrawn, subject=subjects, sessions=True)
+        return ledger(sessions=True, subject=subjects)
 
-    fixed, _ = running(ledger(sessions=True, subject=["Withdrawn", "Interest"]), store)
+    declared, store = running(deployed("Fee"))
+    first, second = delivery("1", subject, body), delivery("2", "Fee")
+    assert (await declared.consumer.consume(first)).reason is Reason.MALFORMED
+    assert (await declared.consumer.consume(second)).reason is Reason.BLOCKED
+    assert partition_of(declared.consumer, first) == "a"
 
-    assert await fixed.consumer.consume_all([first, second]) == [Processed(-500), Processed(-1000)]
+    fixed, _ = running(deployed("Fee", "Interest"), store)
+
+    resubmitted = delivery("1", subject or "Fee")
+    assert await fixed.consumer.consume_all([resubmitted, second]) == [Processed(-500), Processed(-1000)]
+
+
+async def test_an_invalid_field_stops_the_session_of_a_consumer_without_types():
+    declared, _ = running(declare(new_app(), withdrawn, sessions=True))
+
+    outcomes = await declared.consumer.consume_all([delivery("1", None, {"account": "a"}), delivery("2", None)])
+
+    assert [getattr(each, "reason", None) for each in outcomes] == [Reason.MALFORMED, Reason.BLOCKED]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "warning"),
+    [
+        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="cart")}, "counter"),
+        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="order")}, None),
+        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="account")}, None),
+        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity=repr)}, None),
+        ({"versions": Versions("cents", entity="order", strict=True)}, {"ignore": ["Noted"]}, "ignored"),
+        ({"versions": Versions("cents", entity="order", strict=True)}, {}, None),
+        ({"versions": Versions("cents", entity="order")}, {"ignore": ["Noted"]}, None),
+    ],
+)
+def test_versions_that_may_drop_or_stall_messages_cause_one_warning_even_in_a_strict_app(
+    first, second, warning, caplog
+):
+    async def one(message: dict, work): ...
+
+    async def other(message: dict, work): ...
+
+    warn_once.cache_clear()
+    for _ in range(2):
+        declare(declare(new_app(), one, subject="A", **first), other, subject="B", **second).get_functions()
+
+    logged = [each.message for each in caplog.records if "version" in each.message]
+    assert [warning in each for each in logged] == ([True] if warning else [])
 
 
 async def test_each_handler_has_its_own_effects_destinations_and_thread():
@@ -397,16 +454,17 @@ async def test_a_replay_routes_its_messages_and_counts_the_ignored_ones(tmp_path
     assert len(replay.failures.listed) == (3 if dry_run else 1)
 
 
-async def test_a_replayed_file_may_omit_the_only_subject_of_a_subscription(tmp_path):
+@pytest.mark.parametrize(("subjects", "processed"), [(["Refunded"], 1), (["Refunded", "Paid"], 0)])
+async def test_a_replayed_file_may_omit_only_the_single_subject_of_a_subscription(tmp_path, subjects, processed):
     lines = [{"messageId": "1", "body": BODY}, {"messageId": "2", "subject": "Ordered", "body": BODY}]
     (tmp_path / "a.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in lines))
-    consumer = running(declare(new_app(), deposited, "subscription", subject="Refunded"))[0].consumer
+    consumer = running(declare(new_app(), deposited, "subscription", subject=subjects))[0].consumer
     journal = Journal(None, "ledger", dry_run=False)
     replay = Replay(consumer, lambda _: LineReader("events", 2**20), journal, past_retention=True)
 
     report = await replay.run(list(files_at(tmp_path)), lambda *_: None)
 
-    assert (report.processed, report.ignored) == (1, 1)
+    assert (report.processed, report.ignored, len(replay.failures.listed)) == (processed, 0, 2 - processed)
 
 
 async def test_verify_covers_every_handler():

@@ -174,6 +174,27 @@ class Identifier[M]:
                 self._outage = None
 
 
+def partition_of[M](config: ConsumerConfig[M], delivery: Delivery) -> str | None:
+    """Return a delivery's partition if it can be read, even if the type is unknown or other fields are invalid.
+
+    Returns None for an ignored message.
+    """
+    try:
+        handlers = [config.for_delivery(delivery)]
+    except Exception as error:  # noqa: BLE001 - the app's `subject_from` may raise anything
+        if isinstance(error, Unwanted) and not delivery.rejection:
+            return None
+        handlers = [config.for_route(route) for route in config.routing.routes] if config.routing else []
+    for each in handlers:
+        with suppress(Exception):
+            return named_partition(each.partition(delivery), config.store)
+    for each in handlers:
+        if each.salvage:
+            with suppress(Exception):
+                return named_partition(each.partition(each.salvage(delivery)), config.store)
+    return None
+
+
 def _as_redelivery(message: IdentifiedMessage) -> IdentifiedMessage:
     """The pipeline reads the marker of a redelivery before it runs the handler."""
     return replace(message, delivery=replace(message.delivery, attempt=max(message.delivery.attempt, 2)))

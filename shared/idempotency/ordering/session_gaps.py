@@ -9,7 +9,7 @@ from ..config import ConsumerConfig
 from ..diagnostics.code_locations import place_of
 from ..errors import CommitConflict, Contended, Failed, Reason, Rejection, TransientFailure
 from ..hooks import LineBroken
-from ..identity.named import named_partition
+from ..identity.identification import partition_of
 from ..outcome import Duplicate, Rejected, Stale
 from ..retries.backoff import Backoff
 from ..state.delivery_state import DeliveryState
@@ -46,12 +46,8 @@ class Sessions[M]:
         backoff = Backoff(deadline, self._config.clock, self._config.random)
         retried: dict[str, DeliveryState] = {}
         for state in states:
-            try:
-                if self._config.routing and not state.delivery.rejection:
-                    with suppress(Rejection):  # an unknown type leaves a gap, but an ignored one does not
-                        self._config.routing.route(state.delivery)
-                partition = named_partition(self._config.partition(state.delivery), self._config.store)
-            except Exception:  # noqa: BLE001 - the delivery has no session, and fails in the same way when it runs
+            partition = partition_of(self._config, state.delivery)
+            if partition is None:
                 await run([state])
                 continue
             if earlier := retried.get(partition):
