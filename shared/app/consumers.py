@@ -30,6 +30,7 @@ from ..idempotency import (
 )
 from ..idempotency.diagnostics.mistakes import Mistakes
 from ..idempotency.ordering.versions import entity_name, whole_partition
+from ..idempotency.outbox.owner import Owner
 from ..telemetry import Telemetry
 from ..transports.event_hubs import StreamConsumer
 from ..transports.http import HttpConsumer
@@ -86,6 +87,7 @@ class ConsumerFactory:
     hook: Hook
     clock: Clock
     random: Callable[[], float]
+    owner_of: Callable[[Destination], Owner]
     invocation_limit: float | None = None
     mistakes: Mistakes = field(default_factory=Mistakes)
     entity_containers: frozenset[str] = frozenset()
@@ -179,12 +181,12 @@ class ConsumerFactory:
         """Return a copy of `entity`, a queue, topic or event hub that the app publishes to.
 
         The copy has `requires_session` set if either the code or topology.json enables Service Bus sessions for it.
-        It also has the tier that topology.json declares.
+        It also has the tier that topology.json declares, and the owner that its messages record.
         """
         sessions = entity.requires_session or self.topology.requires_session(entity.name, entity.kind)
         tier = entity.tier or self.topology.tier(entity.kind)
         values = {name: getattr(entity, name) for name in _fields(Destination)}
-        return _construct(Destination, values, requires_session=sessions, tier=tier)
+        return _construct(Destination, values, requires_session=sessions, tier=tier, owner=self.owner_of(entity))
 
     def _report(self, declaration: ConsumerDeclaration, problem: str) -> None:
         self.mistakes.report(f"Consumer {declaration.name!r}: {problem}")

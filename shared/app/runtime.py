@@ -42,6 +42,7 @@ from .handles import Container, Dependency, Table
 from .host_settings import invocation_limit
 from .names import resolve, resolved_topology
 from .once.declaration import OnceDeclaration
+from .owners import owner_of
 from .renaming import unread_queues
 from .resources import ModelReader
 from .round_trip import problems_of, problems_of_class
@@ -117,6 +118,7 @@ class Runtime:
             hook=self._hook,
             clock=adapters.clock,
             random=adapters.random,
+            owner_of=partial(owner_of, declarations, environment),
             invocation_limit=invocation_limit(environment),
             mistakes=self.mistakes,
             entity_containers=frozenset(
@@ -310,6 +312,7 @@ class Runtime:
             store=self.stores[container.name],
             outlets={name: Outlet(each, sender(each)) for name, each in destinations.items()},
             aliases=self._literal_names(destinations),
+            owner=owner_of(self.declarations, self.environment),
             clock=self._adapters.clock,
             random=self._adapters.random,
             hook=self._hook,

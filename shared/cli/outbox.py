@@ -16,7 +16,7 @@ command = click.Group(
         list_command(
             "outbox",
             "No late or parked outbox messages.",
-            "List published messages that are late, refused or parked.",
+            "List published messages that are late, foreign, refused or parked.",
         ),
         change_command("send", outbox.send, "queued for sending"),
         change_command("give-up", outbox.give_up, "parked"),

@@ -43,10 +43,14 @@ OPERATIONS = {
         destructive=True,
     ),
     "outbox/send": Operation(
-        "Send", outbox.send, "queued for sending", "The relay tries to send it again.", (outbox.PARKED,)
+        "Send", outbox.send, "queued for sending", "The relay tries to send it again.", (outbox.PARKED, outbox.FOREIGN)
     ),
     "outbox/give-up": Operation(
-        "Give up", outbox.give_up, "parked", "The messages behind it are sent.", (outbox.LATE, outbox.REFUSED)
+        "Give up",
+        outbox.give_up,
+        "parked",
+        "The messages behind it are sent.",
+        (outbox.LATE, outbox.REFUSED, outbox.FOREIGN),
     ),
     "outbox/discard": Operation(
         "Discard",

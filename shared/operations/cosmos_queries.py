@@ -21,6 +21,7 @@ from ..idempotency.documents.ids import OUTBOX_PREFIX
 from ..idempotency.markers.earlier import EXPIRES_AT, earlier_markers
 from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.markers.tombstones import marker_field
+from ..idempotency.outbox.owner import OWNER
 from ..idempotency.storage.partition_key import PartitionKey
 from ..stores import cosmos_sql
 from ..stores.cosmos_paging import Query
@@ -33,7 +34,7 @@ MESSAGE_ID_PATH = "/marker/messageId/?"
 _PAGE = 1_000
 _SCAN_PAGE = 101
 """Enough whole documents for a list of 100, and one more to tell whether it is complete."""
-_OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "parked")
+_OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "parked", OWNER)
 
 
 @dataclass(frozen=True, slots=True)

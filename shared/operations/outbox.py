@@ -10,6 +10,7 @@ from typing import Any
 from ..app import Service
 from ..idempotency import Delete, Document, Replace, SendRefusal
 from ..idempotency.documents.ids import OUTBOX_PREFIX
+from ..idempotency.outbox.owner import OWNER, Owner
 from ..idempotency.outbox.stored_messages import field_of
 from .audit import Audit
 from .cosmos_queries import Stored
@@ -19,6 +20,8 @@ from .pending import WHY, Pending, Step, changing, named
 from .services import Services
 
 PARKED, REFUSED, LATE = "parked outbox message", "refused outbox message", "late outbox message"
+FOREIGN = "foreign outbox message"
+"""The state of a late message that another deployment published for another target."""
 _LATE_AFTER = timedelta(minutes=5)
 """The age at which an unsent message is reported as late. Sending normally takes under a second.
 
@@ -37,22 +40,41 @@ async def find(services: Services) -> list[Pending]:
         if services.topology.indexes(name, "/unsent/?"):
             found += await services.queries.unsent(name, datetime.now(UTC) - _LATE_AFTER)
             found += await services.queries.parked_outbox(name)
-    return [_pending(each) for each in found]
+    return [_pending(each, foreign_owner(services, each)) for each in found]
 
 
 async def oldest_unsent(services: Services) -> datetime | None:
-    """When the oldest unsent message was committed; None if all were sent."""
+    """When this deployment's oldest unsent message was committed; None if all were sent."""
     now = datetime.now(UTC)
-    found = [each for name in services.runtime.relays for each in await services.queries.unsent(name, now, 1)]
-    return min((datetime.fromtimestamp(each.body["unsent"], UTC) for each in found), default=None)
+    found = [each for name in services.runtime.relays for each in await services.queries.unsent(name, now)]
+    own = [each for each in found if not foreign_owner(services, each)]
+    return min((datetime.fromtimestamp(each.body["unsent"], UTC) for each in own), default=None)
+
+
+def foreign_owner(services: Services, stored: Stored) -> Owner | None:
+    """Return a message's owner if a relay with the command's settings would skip the message."""
+    owner = Owner.of(stored.body)
+    relay = services.runtime.relays.get(stored.container)
+    return owner if relay and relay.is_foreign(str(field_of(stored.body, "destination")), owner) else None
 
 
 async def send(services: Services, name: str, audit: Audit | None) -> Pending:
-    """Make the app try again to send a parked outbox message (one that it had stopped retrying)."""
-    item, document = await _read(services, name, "parked", "is not parked: the relay still retries it")
+    """Make the app try again to send a parked or overdue outbox message.
+
+    An overdue message of another deployment loses its owner, so any deployment that uses the container may send it.
+    """
+    item, document = await _read(services, name, "message", "has been sent")
+    body = dict(document.body)
+    if "parked" in body:
+        write = _with_state(document, unsent=datetime.now(UTC).timestamp())
+    else:
+        # This deployment's own message keeps its owner. Otherwise another one could send it to the wrong target.
+        if foreign_owner(services, item.stored):
+            body.pop(OWNER, None)
+        write = Replace(document.id, body, document.etag)
     if audit:
         async with changing(services, audit, "send", item) as store:
-            await store.commit(item.partition, [_with_state(document, unsent=datetime.now(UTC).timestamp())])
+            await store.commit(item.partition, [write])
     return item
 
 
@@ -96,10 +118,13 @@ def _with_state(document: Document, **state: object) -> Replace:
     return Replace(document.id, body | state, document.etag)
 
 
-def _pending(stored: Stored) -> Pending:
+def _pending(stored: Stored, foreign: Owner | None) -> Pending:
     body, name = stored.body, stored.id.removeprefix(OUTBOX_PREFIX)
     refusal = body.get("parked") or body.get("refused")
-    state = PARKED if "parked" in body else REFUSED if refusal else LATE
+    state = PARKED if "parked" in body else REFUSED if refusal else FOREIGN if foreign else LATE
+    description = f"{refusal['reason']}: {refusal['description']}" if refusal else "Not sent yet."
+    if foreign:
+        description += f" Deployment {foreign.deployment} published it for {foreign.target}."
     return Pending(
         name=name,
         owner=str(field_of(body, "destination")),
@@ -107,13 +132,16 @@ def _pending(stored: Stored) -> Pending:
         partition=stored.partition,
         since=datetime.fromisoformat(refusal["at"]) if refusal else datetime.fromtimestamp(body["unsent"], UTC),
         state=state,
-        description=f"{refusal['reason']}: {refusal['description']}" if refusal else "Not sent yet.",
+        description=description,
         next_step=_next_step(name, state, refusal),
         stored=stored,
     )
 
 
 def _next_step(name: str, state: str, refusal: Mapping[str, Any] | None) -> Step:
+    if state == FOREIGN:
+        advice = "Check that its deployment is running. Only if that is gone for good, let any other one send it:"
+        return Step(advice, ("outbox", "send", name, *WHY))
     if not refusal:
         return Step("Check that the app is running and can reach the broker.", ("doctor",))
     if state == REFUSED:

@@ -75,7 +75,7 @@ async def report(services: Services, gaps: Gaps, folder: Path | None = None) -> 
         for at in own:
             if groups[at].reason == outbox.LATE:
                 groups[at] = replace(groups[at], description=f"{problem.description} {groups[at].description}")
-        if all(groups[at].reason == outbox.PARKED for at in own):
+        if all(groups[at].reason in (outbox.PARKED, outbox.FOREIGN) for at in own):
             relay.append(replace(problem, owner=problem.owner or "the outbox"))
     return Report([*map(_live_group, (*live.problems, *relay)), *groups], live.unknown)
 

@@ -25,6 +25,8 @@ from ..idempotency import (
     Unsent,
     silent,
 )
+from ..idempotency.diagnostics.mistakes import warn_once
+from ..idempotency.outbox.owner import Owner
 from ..idempotency.outbox.relay_check import register_relay
 from ..idempotency.storage.store import latest_bookmark
 from .backlog import entries_of
@@ -67,7 +69,7 @@ _DEFAULT_RETENTION = RetentionWindow(7 * 24 * 60 * 60)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutboxRelay:
-    """Sends the outbox messages of one container, whichever consumer published them."""
+    """Sends the outbox messages of one container, whichever consumer of this deployment published them."""
 
     container: str
     """The container name to report in telemetry."""
@@ -78,6 +80,8 @@ class OutboxRelay:
     """Each destination and its sender, by destination name."""
     aliases: Mapping[str, str] = field(default_factory=dict)
     """Maps another name that stored messages may have for a destination to its name in `outlets`."""
+    owner: Owner | None = None
+    """This deployment, without a target. The decorators set it, and the `owner` of each destination."""
     kept: RetentionWindow = _DEFAULT_RETENTION
     """The TTL of a sent message's record, counted from the send."""
     clock: Clock = field(default_factory=SystemClock)
@@ -96,12 +100,18 @@ class OutboxRelay:
     def __post_init__(self) -> None:
         memory = Memory(self.clock)
         marks = Marks(self.container, self.store, self.kept, memory, self.hook, self.clock)
-        rounds = Rounds(self.store, self.outlets, memory, marks, self.hook, self.clock, self.random, self.aliases)
+        rounds = Rounds(
+            self.store, self.outlets, memory, marks, self.hook, self.clock, self.random, self.aliases, owner=self.owner
+        )
         object.__setattr__(self, "_rounds", rounds)
         object.__setattr__(self, "_sweeper", Sweeper(rounds, _OVERDUE))
         object.__setattr__(self, "_bypass", Sweeper(rounds, _STALLED))
         object.__setattr__(self, "_dispatcher", Dispatcher(rounds))
         register_relay(self.outlets)
+
+    def is_foreign(self, destination: str, owner: Owner | None) -> bool:
+        """Return whether the relay leaves a message with this destination and recorded owner to another deployment."""
+        return self._rounds.is_foreign(destination, owner)
 
     def dispatch(self, entries: Sequence[Unsent]) -> None:
         """Send newly committed messages in the background if their destination has `send_immediately`. Do not wait."""
@@ -119,6 +129,8 @@ class OutboxRelay:
         `patience` is the retry budget in seconds. When it runs out, the last error is raised, and the caller must pass
         the same messages again.
         """
+        self._warn_of_shared_leases(entries)
+        entries = self._rounds.without_foreign(entries)
         now = self.clock.now()
         dispatched = [(now - each.staged_at).total_seconds() for each in entries if self._dispatcher.handles(each)]
         if dispatched and min(dispatched) < _HEAD_START:
@@ -130,6 +142,17 @@ class OutboxRelay:
         await self._rounds.see_through(
             [entry for entry in entries if not entry.refused], patience, self._send_to_other_destinations
         )
+
+    def _warn_of_shared_leases(self, entries: Sequence[Unsent]) -> None:
+        leases = self.owner.leases if self.owner else None
+        for entry in entries:
+            if entry.owner and entry.owner.leases == leases and self.is_foreign(entry.destination, entry.owner):
+                warn_once(
+                    "Another deployment publishes through container %s and uses the same change feed leases, so the "
+                    "messages of both can be six minutes late and out of order. Give each its own lease container, "
+                    'with "leaseContainer": "%%Leases%%" in topology.json and the app setting Leases.',
+                    self.container,
+                )
 
     async def _send_to_other_destinations(self, stuck: Sequence[Unsent]) -> None:
         """While one destination keeps failing, query the store for the other destinations' messages and send them.

@@ -18,6 +18,7 @@ from ..idempotency import (
     Unsent,
     WhenRefused,
 )
+from ..idempotency.outbox.owner import Owner
 from .blocks import in_turn
 from .marks import Mark, Marks
 from .memory import Memory
@@ -53,6 +54,16 @@ class Rounds:
     aliases: Mapping[str, str] = field(default_factory=dict)
     _locks: defaultdict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
     """One lock for each destination, held during an attempt, so that concurrent tasks do not send the same message."""
+    owner: Owner | None = None
+
+    def is_foreign(self, destination: str, owner: Owner | None) -> bool:
+        """Return whether a message with this destination and recorded owner must be left to another deployment."""
+        outlet = self.outlets.get(self.aliases.get(destination, destination))
+        own = outlet.destination.owner if outlet else self.owner
+        return bool(owner and own and owner.is_foreign_to(own))
+
+    def without_foreign(self, entries: Sequence[Unsent]) -> list[Unsent]:
+        return [entry for entry in entries if not self.is_foreign(entry.destination, entry.owner)]
 
     async def see_through(
         self, entries: Sequence[Unsent], patience: float, meanwhile: Callable[[Sequence[Unsent]], Awaitable[None]]
@@ -99,6 +110,7 @@ class Rounds:
                 except TransientFailure as failure:
                     self._report_retry(None, len(entries), failure)
                     return entries, failure
+                entries = self.without_foreign(entries)  # Deployments share a block, so theirs can have waited too.
             result = await send_all(outlet, entries, self.memory)
             refused = [Mark(entry, refusal, key_waits=key_waits) for entry, refusal in result.refused]
             unmarked, mark_failure = await self.marks.write([*map(Mark, result.sent), *refused], by)

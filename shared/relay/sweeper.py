@@ -76,6 +76,9 @@ class Sweeper:
             if not (page := await backlog.next_page()):
                 result.complete, backlog.position = True, now - self._age
                 break
+            page = self._rounds.without_foreign(page)
+            if not page:
+                continue
             result.oldest = max(result.oldest, (now - page[0].staged_at).total_seconds())
             began = clock.monotonic()
             left, failure = await self._rounds.once([each for each in page if each.destination not in held], "sweep")

@@ -66,7 +66,8 @@ def linked_pages(address):
 @pytest.fixture
 def console(folder):
     """Start `dev`, and yield the address of its console."""
-    (folder / "local.settings.json").write_text(json.dumps({"Values": SETTINGS}))
+    (folder / "local.settings.json").write_text(json.dumps({"Values": SETTINGS | {"Leases": "leases-test"}}))
+    (folder / "topology.json").write_text(json.dumps({"leaseContainer": "%Leases%"}))
     with (folder / "dev.log").open("w") as log:
         process = start(folder, "dev", "--free-ports", stdout=log, stderr=log)
     try:

@@ -282,6 +282,19 @@ async def test_crashes_hangs_poison_messages_and_the_relay_are_listed(world):
     }
 
 
+@pytest.mark.parametrize("own", [0, 1])
+async def test_a_failing_relay_is_not_charged_with_foreign_messages(world, own):
+    body = {"type": "outbox", "destination": "mail", "unsent": datetime.now(UTC).timestamp()}
+    foreign = {"unsent": 1, "outboxOwner": {"deployment": "other/", "target": "other/mail", "leases": "other"}}
+    writes = [Create("outbox-a", body | foreign), *[Create("outbox-b", body)] * own]
+    await world.services.runtime.stores["rooms"].commit("1", writes)
+    await world.log(
+        RelayRetrying(container="rooms", destination="mail", waiting=1, refusal=None, cause=TransientFailure("Down"))
+    )
+    counts = {reason: each.count for (_, reason), each in (await world.listed()).items()}
+    assert counts == {"foreign outbox message": 1} | ({"relay failing": 1} if own else {})
+
+
 async def test_busy_consumers_scheduled_messages_and_unlogged_successes_are_not_problems(world):
     soon = datetime.now(UTC) + timedelta(days=1)
     await world.send("session", scheduled_enqueue_time_utc=soon)

@@ -10,6 +10,7 @@ from shared.idempotency import Create, Processed
 from shared.operations.dead_letters import DeadLetters
 from shared.operations.errors import Gaps, ServiceUnavailable
 from shared.operations.failed_messages import Selection
+from shared.operations.outbox import oldest_unsent
 from shared.operations.remedies import next_step
 from shared.operations.services import Services
 from shared.operations.status import status
@@ -49,6 +50,36 @@ async def test_outbox_messages_are_grouped_and_their_next_steps_work(hotel):
         await hotel.cli.json(*with_reason(step))
     assert await hotel.rooms.read("1", "outbox-a") is None
     assert (await hotel.cli.json("audit", "show", "a"))["original"]["document"]["message"] == "kept"
+
+
+OWN = {"deployment": "hotel/Production", "target": "localhost/mail", "leases": "leases"}
+FOREIGN = OWN | {"deployment": "hotel/staging", "target": "localhost/mail-staging"}
+REFUSAL = {"reason": "NotAllowed", "description": "No.", "at": "2026-01-31T12:00:00+00:00"}
+
+
+@pytest.mark.parametrize(
+    ("owner", "fields", "state", "owner_after"),
+    [
+        (FOREIGN, {"unsent": 1}, "foreign", None),
+        (FOREIGN, {"unsent": 1, "refused": REFUSAL}, "refused", None),
+        (FOREIGN, {"parked": REFUSAL}, "parked", FOREIGN),
+        (OWN, {"unsent": 1}, "late", OWN),
+        (OWN, {"parked": REFUSAL}, "parked", OWN),
+    ],
+)
+async def test_outbox_send_takes_an_overdue_message_from_another_deployment(hotel, owner, fields, state, owner_after):
+    body = {"id": "outbox-a", "type": "outbox", "destination": "mail", "message": "kept", "outboxOwner": owner}
+    await hotel.rooms.commit("1", [Create("outbox-a", body | fields)])
+    [group] = (await hotel.cli.json("status", code=1))["groups"]
+    assert group["reason"] == f"{state} outbox message"
+    assert ("hotel/staging" in group["description"]) == (owner == FOREIGN)
+    assert bool(await oldest_unsent(hotel.services)) == (state == "late")
+
+    await hotel.cli.json("outbox", "send", "a", *WHY)
+
+    after = (await hotel.rooms.read("1", "outbox-a")).body
+    assert (after.get("outboxOwner"), after["message"], "parked" in after) == (owner_after, "kept", False)
+    assert (after["unsent"] == 1, after.get("refused")) == ("unsent" in fields, fields.get("refused"))
 
 
 async def test_a_resolution_is_validated_and_can_be_corrected(hotel):

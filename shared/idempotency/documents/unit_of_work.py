@@ -92,7 +92,7 @@ class UnitOfWork(Documents):
         message.check(destination)
         id = message_id(self.origin, message, len(self.published))
         check_limits(outgoing_of(self.origin, message, id), destination)
-        document = unsent_document(self.origin, message, id, sequence=len(self.published))
+        document = unsent_document(self.origin, message, id, sequence=len(self.published), owner=destination.owner)
         if (staged := OUTBOX_PREFIX + id) in self._staged:
             raise ValueError(f"A message named {message.name!r} is published already: give each its own name.")
         # Over what may be left of an earlier life: after the retention window a message causes the same ones again.

@@ -14,6 +14,7 @@ from types import MappingProxyType
 
 from ..errors import Malformed, Unstorable
 from ..identity.delivery import Property
+from .owner import Owner
 
 CAUSATION_ID = "causationId"
 """The application property that identifies the incoming message that caused this one, by the digest of its key."""
@@ -73,6 +74,8 @@ class Destination:
 
     If it is None, a message that is too large for the Standard tier is reported as a likely mistake.
     """
+    owner: Owner | None = field(default=None, repr=False, compare=False)
+    """The decorators set this from the app settings, so that a message stays with the deployment that published it."""
 
     def __post_init__(self) -> None:
         if self.tier is not None and self.tier not in self._kilobytes:

@@ -10,7 +10,7 @@ import hashlib
 import itertools
 import json
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -21,6 +21,7 @@ from ..storage.partition_key import PartitionKey
 from ..storage.store import Body, Operation, Upsert
 from .messages import CAUSATION_ID, TRACE_PARENTS, OutboxMessage
 from .origin import Origin
+from .owner import OWNER, Owner
 from .rescheduling import return_properties
 
 _TYPE = "outbox"
@@ -99,6 +100,8 @@ class Unsent:
     """The message to send, or None if it cannot be decoded."""
     refused: bool
     """Whether the message was permanently refused and blocks later messages of its partition."""
+    owner: Owner | None = None
+    """The deployment that published the message, and its target, if they were recorded."""
     _text: object = field(repr=False)
     _aliased: tuple[str, ...] = field(default=(), repr=False)
 
@@ -129,6 +132,7 @@ class Unsent:
             staged_at=staged_at,
             message=message,
             refused="refused" in body,
+            owner=Owner.of(body),
             _text=text,
             _aliased=tuple(name for name, alias in _ALIASES.items() if alias in body),
         )
@@ -143,12 +147,15 @@ class Unsent:
 
     def parked(self, at: datetime, reason: SendRefusal, why: str) -> dict[str, Any]:
         """Return the document to store after a permanent refusal. Restoring `unsent` sends the message again."""
-        return {**self._common_fields(), "message": self._text, "parked": _refusal_record(at, reason, why)}
+        return {**self._fields_until_sent(), "parked": _refusal_record(at, reason, why)}
 
     def first_in_line(self, at: datetime, reason: SendRefusal, why: str) -> dict[str, Any]:
         """Return a document like that of `parked`, except that the message stays unsent and blocks later ones."""
-        unsent = {UNSENT: self.staged_at.timestamp(), "message": self._text}
-        return {**self._common_fields(), **unsent, "refused": _refusal_record(at, reason, why)}
+        refusal = _refusal_record(at, reason, why)
+        return {**self._fields_until_sent(), UNSENT: self.staged_at.timestamp(), "refused": refusal}
+
+    def _fields_until_sent(self) -> dict[str, Any]:
+        return {**self._common_fields(), "message": self._text, **_owner_field(self.owner)}
 
     def _common_fields(self) -> dict[str, Any]:
         fields = {
@@ -234,7 +241,9 @@ def outgoing_of(origin: Origin, message: OutboxMessage, id: str) -> Outgoing:
     )
 
 
-def unsent_document(origin: Origin, message: OutboxMessage, id: str, *, sequence: int) -> dict[str, Any]:
+def unsent_document(
+    origin: Origin, message: OutboxMessage, id: str, *, sequence: int, owner: Owner | None = None
+) -> dict[str, Any]:
     """Build the outbox document to stage. `id` is the generated message id, and `sequence` its place in the commit."""
     outgoing = outgoing_of(origin, message, id)
     header = {
@@ -260,7 +269,12 @@ def unsent_document(origin: Origin, message: OutboxMessage, id: str, *, sequence
         "key": origin.key.digest,
         UNSENT: round(origin.at.timestamp(), 3),
         "message": base64.b64encode(line + b"\n" + message.body).decode(),
+        **_owner_field(owner),
     }
+
+
+def _owner_field(owner: Owner | None) -> dict[str, Any]:
+    return {OWNER: asdict(owner)} if owner and owner.deployment and owner.target else {}
 
 
 def _refusal_record(at: datetime, reason: SendRefusal, why: str) -> dict[str, str]:

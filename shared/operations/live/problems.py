@@ -16,6 +16,7 @@ from ..app_health import State, ask_app
 from ..errors import InvalidRequest, ServiceUnavailable, gather
 from ..grouping import pattern_of
 from ..insights import NoTelemetry
+from ..outbox import foreign_owner
 from ..pending import Step
 from ..services import Services
 from . import failures, hubs, queues, timers
@@ -212,6 +213,7 @@ class Inspection:
             latest = each.latest
             if latest.event == "RelayRetrying" and latest.last > self.now - RECENT:
                 unsent = await self._services.queries.unsent(latest.consumer, latest.last, _MAX_RECORDS)
+                unsent = [one for one in unsent if not foreign_owner(self._services, one)]
                 own = [one for one in unsent if latest.message_id in ("", field_of(one.body, "destination"))]
                 if own:
                     since, text = datetime.fromtimestamp(own[0].body["unsent"], UTC), _sentence(latest.error)
