@@ -112,7 +112,7 @@ class PartitionKey:
         return self.text(values if len(values) > 1 else values[0])
 
     def fill(self, document: Mapping[str, Any], partition: str) -> dict[str, Any]:
-        """Copy the document and add the key's fields. Raises `Unstorable` if the document names another partition."""
+        """Copy the document and add the key's fields. Raises `ValueError` if the document names another partition."""
         filled, first = dict(document), self.levels[0]
         if (
             self.is_string
@@ -123,13 +123,11 @@ class PartitionKey:
             return filled  # the usual key needs none of the work below
         for level, value in zip(self.levels, self.values(partition), strict=True):
             if not _set(filled, level.names, value):
-                remedy = (
-                    "A partition of this container holds one document: use the entity as the marker."
-                    if level.names == ("id",)
-                    else "Omit the field, or give it the partition's value and type."
-                )
-                field = ".".join(level.names)
-                raise Unstorable(f"Document {filled.get('id')!r} carries another {field} than its partition. {remedy}")
+                problem = f"Document {filled.get('id')!r} carries another {'.'.join(level.names)} than its partition."
+                if level.names == ("id",):  # The declaration is at fault, so no message is rejected for it.
+                    remedy = "A partition of this container holds one document: use the entity as the marker."
+                    raise ValueError(f"{problem} {remedy}")
+                raise Unstorable(f"{problem} Omit the field, or give it the partition's value and type.")
         return filled
 
 
