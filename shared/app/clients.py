@@ -7,7 +7,14 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
+from azure.core.credentials_async import AsyncTokenCredential
 from azure.cosmos.aio import ContainerProxy, CosmosClient
+from azure.identity.aio import (
+    ClientSecretCredential,
+    DefaultAzureCredential,
+    ManagedIdentityCredential,
+    WorkloadIdentityCredential,
+)
 
 from ..idempotency import Clock, Hook, TransientFailure
 from ..parking import storage_account
@@ -37,7 +44,7 @@ if TYPE_CHECKING:
     from ..stores.table import TableStore
 
 _logger = logging.getLogger("idempotency.app")
-_CONNECTIONS = (CosmosSettings, StorageSettings, ServiceBusSettings, EventHubsSettings)
+CONNECTIONS = (CosmosSettings, StorageSettings, ServiceBusSettings, EventHubsSettings)
 
 
 class AzureClients:
@@ -136,7 +143,10 @@ class AzureClients:
                 KeyedAccount(settings.connection_string.get_secret_value()), container, table
             )
         account = KeylessAccount(
-            settings.account_name or "", settings.client_id, settings.blob_service_uri, settings.table_service_uri
+            settings.account_name or "",
+            blob_uri=settings.blob_service_uri,
+            table_uri=settings.table_service_uri,
+            credential=partial(_storage_credential, settings, self._declarations.connections.storage),
         )
         return storage_account.connect(account, container, table)
 
@@ -146,7 +156,7 @@ class AzureClients:
 
     def _check_connections(self, *other_checks: Callable[[], object]) -> None:
         used = self._declarations.services
-        read_all(*(partial(self._read, kind) for kind in _CONNECTIONS if kind.service in used), *other_checks)
+        read_all(*(partial(self._read, kind) for kind in CONNECTIONS if kind.service in used), *other_checks)
         self._unchecked = False
 
     def _read[S: ConnectionSettings](self, kind: type[S]) -> S:
@@ -169,3 +179,25 @@ class AzureClients:
         if settings.connection_string:
             return KeyedNamespace(settings.connection_string.get_secret_value())
         return KeylessNamespace(settings.host or "", settings.client_id)
+
+
+def _storage_credential(settings: StorageSettings, name: str) -> AsyncTokenCredential:
+    """Create the credential that the Functions host would choose. This makes no request."""
+    client_id, tenant_id = settings.client_id, settings.tenant_id
+    try:
+        if settings.credential == "workloadidentity":
+            token_file = settings.token_file_path
+            return WorkloadIdentityCredential(tenant_id=tenant_id, client_id=client_id, token_file_path=token_file)
+        if settings.managed_identity_resource_id:
+            # The async SDK sends this name unchanged, so it must be App Service's own.
+            return ManagedIdentityCredential(identity_config={"mi_res_id": settings.managed_identity_resource_id})
+        if not client_id:
+            return DefaultAzureCredential()
+        if settings.credential == "managedidentity":
+            return ManagedIdentityCredential(client_id=client_id)
+        if tenant_id and settings.client_secret:
+            return ClientSecretCredential(tenant_id, client_id, settings.client_secret.get_secret_value())
+        return DefaultAzureCredential(managed_identity_client_id=client_id)
+    except ValueError as error:  # such as a workload identity outside its cluster
+        problem = SettingsError(f"{name}: The credential cannot be created. {error}")
+        raise TransientFailure(str(problem)) from problem

@@ -1,5 +1,6 @@
 """Reads and validates connection settings. Their names follow Azure Functions (Microsoft Learn, "Connections")."""
 
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
@@ -97,19 +98,37 @@ def _cosmos_string(secret: SecretStr) -> SecretStr:
     return secret
 
 
+def _table_uri_beside(blob_uri: str) -> str | None:
+    """Return the same account's table endpoint, unless the host name is custom, as an emulator's is."""
+    table_uri, count = re.subn(r"^(\w+://[^/]+?)\.blob\.", r"\1.table.", blob_uri, flags=re.IGNORECASE)
+    return table_uri if count else None
+
+
 def _storage_string(secret: SecretStr) -> SecretStr:
     parts = _parts(secret)
     with_key = parts.get("accountname") and is_base64(parts.get("accountkey", ""))
-    _expect(with_key or parts == {"usedevelopmentstorage": "true"}, "AccountName=<name>;AccountKey=<key in base64>;")
+    with_signature = "sharedaccesssignature" in parts and "accountkey" not in parts
+    is_emulator = parts == {"usedevelopmentstorage": "true"}
+    _expect(
+        with_key or with_signature or is_emulator,
+        "AccountName=<name>;AccountKey=<key in base64>; or BlobEndpoint=<URL>;SharedAccessSignature=<signature>",
+    )
     scheme, suffix = parts.get("defaultendpointsprotocol", "https"), parts.get("endpointsuffix", "core.windows.net")
     endpoints = [value for name, value in parts.items() if name.endswith("endpoint")]
     endpoints.append(f"{scheme}://{parts.get('accountname', 'emulator')}.blob.{suffix}")
     _expect(all(map(is_url, endpoints)), "endpoints that are URLs without user and query")
+    if with_signature and not parts.keys() & {"accountname", "tableendpoint"}:
+        table_uri = _table_uri_beside(parts.get("blobendpoint", ""))
+        _expect(table_uri, "TableEndpoint=<URL> beside the shared access signature")
+        return SecretStr(f"TableEndpoint={table_uri};{secret.get_secret_value()}")
     return secret
 
 
 def _service_uri(text: str) -> str:
-    _expect(is_url(text), "a URL like https://<account>.<service>.core.windows.net")
+    # The SDKs send a token only over HTTPS.
+    _expect(
+        is_url(text) and urlsplit(text).scheme == "https", "a URL like https://<account>.<service>.core.windows.net"
+    )
     return text
 
 
@@ -172,6 +191,7 @@ class ConnectionSettings(BaseModel):
         present = {key.casefold(): value for key, value in environment.items() if value.strip()}
         suffixes = [str(field.alias).removeprefix(default) for field in cls.model_fields.values()]
         given = {suffix: value for suffix in suffixes if (value := present.get((name + suffix).casefold()))}
+        given = cls._in_effect(given)
         for suffix, value in given.items():
             refuse_reference(name + suffix, value)
         faults = cls._contradictions(name, given)
@@ -193,6 +213,11 @@ class ConnectionSettings(BaseModel):
         return self
 
     @classmethod
+    def _in_effect(cls, given: dict[str, str]) -> dict[str, str]:
+        """Return the values to use, by suffix."""
+        return given
+
+    @classmethod
     def _contradictions(cls, name: str, given: Mapping[str, str]) -> list[str]:
         keyless = [suffixes for suffixes in cls.keyless if set(suffixes) <= given.keys()]
         faults = []
@@ -201,9 +226,13 @@ class ConnectionSettings(BaseModel):
             faults.append(f"{name}: Expected a connection string, or {cls.address} in {places}.")
         if "" in given and keyless:
             faults.append(f"{name}, {name}{keyless[0][0]}: Expected one of them, not both.")
+        return faults + cls._identity_faults(name, given)
+
+    @classmethod
+    def _identity_faults(cls, name: str, given: Mapping[str, str]) -> list[str]:
         if "__clientId" in given and "__credential" not in given:
-            faults.append(f"{name}__credential: Expected managedidentity beside {name}__clientId.")
-        return faults
+            return [f"{name}__credential: Expected managedidentity beside {name}__clientId."]
+        return []
 
 
 class CosmosSettings(ConnectionSettings):
@@ -219,7 +248,10 @@ class CosmosSettings(ConnectionSettings):
 
 
 class StorageSettings(ConnectionSettings):
-    """The connection to the storage account that holds the app's tables and its failed (parked) events."""
+    """The connection to the storage account that holds the app's tables and its failed (parked) events.
+
+    An existing app has this connection already, so its forms and their precedence are those of the Functions host.
+    """
 
     model_config = _setting_names(Connections().storage)
     service = Service.STORAGE
@@ -230,6 +262,26 @@ class StorageSettings(ConnectionSettings):
     account_name: StorageAccountName | None = None
     blob_service_uri: Annotated[str, AfterValidator(_service_uri)] | None = None
     table_service_uri: Annotated[str, AfterValidator(_service_uri)] | None = None
+    credential: Annotated[Literal["managedidentity", "workloadidentity"], BeforeValidator(str.lower)] | None = None  # type: ignore[assignment]
+    managed_identity_resource_id: str | None = None
+    tenant_id: str | None = None
+    token_file_path: str | None = None
+    client_secret: SecretStr | None = None
+
+    @classmethod
+    def _in_effect(cls, given: dict[str, str]) -> dict[str, str]:
+        if "" in given:
+            return {"": given[""]}
+        table_uri = _table_uri_beside(given.get("__blobServiceUri", ""))
+        if table_uri and "__accountName" not in given:
+            return {"__tableServiceUri": table_uri, **given}
+        return given
+
+    @classmethod
+    def _identity_faults(cls, name: str, given: Mapping[str, str]) -> list[str]:
+        if "__clientId" in given and "__managedIdentityResourceId" in given:
+            return [f"{name}__clientId, {name}__managedIdentityResourceId: Expected one of them, not both."]
+        return []
 
 
 class NamespaceSettings(ConnectionSettings):

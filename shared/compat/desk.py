@@ -67,8 +67,7 @@ class Desk:
     def table(self, name: str) -> TableClient:
         """Return a client for the named table in the app's storage account."""
         if name not in self._tables:
-            parked_events = self._clients().table
-            self._tables[name] = TableClient(parked_events.url, name, credential=parked_events.credential)
+            self._tables[name] = self._clients().other_table(name)
         return self._tables[name]
 
     async def container(self, name: str) -> ContainerProxy:

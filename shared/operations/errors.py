@@ -4,6 +4,7 @@ An error's message is one line that says what failed, why, and what to do next.
 """
 
 import asyncio
+import re
 from collections.abc import Awaitable, Iterable, Sequence
 
 
@@ -17,7 +18,8 @@ class ServiceUnavailable(Exception):
 
 def first_line(error: BaseException) -> str:
     """The first line of an error's message, without the headers and bodies that the Azure SDKs append."""
-    return str(error).strip().partition("\n")[0].rstrip(". \r") or type(error).__name__
+    line = str(error).strip().partition("\n")[0].rstrip(". \r")
+    return re.sub(r"\bsig=[^&\s]+", "sig=REDACTED", line) or type(error).__name__  # the secret in a signed URL
 
 
 def choices(consumers: Iterable[str]) -> str:

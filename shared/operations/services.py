@@ -114,8 +114,7 @@ class Services:
 
     def _table(self, name: str) -> TableClient:
         if name not in self._tables:
-            parked = self.storage.table
-            self._tables[name] = TableClient(parked.url, name, credential=parked.credential, retry_total=1)
+            self._tables[name] = self.storage.other_table(name, retry_total=1)
             self.runtime.on_close(self._tables[name].close)
         return self._tables[name]
 

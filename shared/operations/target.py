@@ -19,7 +19,7 @@ _CONNECTIONS = ("CosmosConnection", "ServiceBusConnection", "EventHubConnection"
 _KEYLESS = ("__accountendpoint", "__fullyqualifiednamespace")
 _ENDPOINT = re.compile(r"(?:accountendpoint=https?|endpoint=sb)://([\w.:\[\]-]+)(?:[/;]|$)", re.IGNORECASE)
 _URL_SUFFIXES = ("accountendpoint", "fullyqualifiednamespace", "blobserviceuri", "tableserviceuri")
-_STORAGE = re.compile(r"(?:^|;)\s*accountname=", re.IGNORECASE)
+_STORAGE = re.compile(r"(?:^|;)\s*(?:accountname|blobendpoint)=", re.IGNORECASE)
 _LOCAL = re.compile(r"(?:localhost|127(?:\.\d+){3}|\[::1\])(?::\d+)?(?:/|$)|usedevelopmentstorage=true")
 _SCHEME_OR_DEFAULT_PORT = re.compile(r"^\w+://|:(?:443|5671)(?=/|$)")
 
@@ -144,7 +144,9 @@ def _references(settings: Mapping[str, str]) -> frozenset[str]:
 
 
 def _is_storage(name: str, value: str) -> bool:
-    return name.lower().endswith(("__accountname", "__tableserviceuri")) or bool(_STORAGE.search(value))
+    return name.lower().endswith(("__accountname", "__blobserviceuri", "__tableserviceuri")) or bool(
+        _STORAGE.search(value)
+    )
 
 
 def connections_in(settings: Mapping[str, str]) -> set[str]:

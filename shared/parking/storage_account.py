@@ -1,13 +1,18 @@
 """Connects to the table and blob container that hold parked events (rejected events saved for an operator).
 
-The storage SDKs are imported on first use, to shorten startup. They make up a tenth of the app's imports, and most
-instances never park an event.
+The storage SDKs make up a tenth of an app's imports, and most instances never park an event. So importing this module
+does not import them; `import_sdks` does.
 """
 
+import re
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
 
 from azure.core.credentials_async import AsyncTokenCredential
+from azure.core.exceptions import AzureError
+from azure.core.pipeline.transport import AioHttpTransport
 from azure.identity.aio import DefaultAzureCredential, ManagedIdentityCredential
 
 if TYPE_CHECKING:
@@ -21,14 +26,17 @@ _NO_RETRIES = 0
 
 The trigger's retry policy repeats a failed invocation instead.
 """
+_SIGNATURE = re.compile(r"(?<=[=?&])sig=[^&;]+")
+"""The secret parameter of a shared access signature."""
+_PLACEHOLDER = "sig=REDACTED"
 
 
 @dataclass(frozen=True, slots=True)
 class KeyedAccount:
-    """A storage account that is accessed with an account key."""
+    """A storage account that is accessed with an account key or a shared access signature."""
 
     connection_string: str = field(repr=False)
-    """`AccountName=…;AccountKey=…`, optionally with custom endpoints, or `UseDevelopmentStorage=true`."""
+    """Any form that the SDKs take, such as `AccountName=…;AccountKey=…` or `UseDevelopmentStorage=true`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +53,8 @@ class KeylessAccount:
     """Replaces the blob endpoint derived from the name."""
     table_uri: str | None = None
     """Replaces the table endpoint derived from the name."""
+    credential: Callable[[], AsyncTokenCredential] | None = field(default=None, repr=False)
+    """Creates the credential, in place of the one that `client_id` selects."""
 
 
 type StorageAccount = KeyedAccount | KeylessAccount
@@ -58,14 +68,28 @@ class Clients:
     """The client for the table, which is `ParkedEvents` by default."""
     container: "ContainerClient"
     """The client for the blob container, which is `parked-events` by default."""
-    identity: DefaultAzureCredential | ManagedIdentityCredential | None = None
+    identity: AsyncTokenCredential | None = None
     """The credential that both clients share, or None if they use a connection string."""
+    signature: str | None = field(default=None, repr=False)
+
+    def other_table(self, name: str, **options: Any) -> "TableClient":
+        """Create a client for another table of the account, with the same credential. The caller closes it."""
+        from azure.data.tables.aio import TableClient
+
+        transport = _transport(self.signature)
+        return TableClient(self.table.url, name, credential=self.table.credential, transport=transport, **options)
 
     async def close(self) -> None:
         await self.table.close()
         await self.container.close()
         if self.identity:
             await self.identity.close()
+
+
+def import_sdks() -> None:
+    """Import what `connect` needs, so that it does not block an event loop."""
+    import_module("azure.data.tables.aio")
+    import_module("azure.storage.blob.aio")
 
 
 def connect(account: StorageAccount, container: str = CONTAINER, table: str = TABLE) -> Clients:
@@ -78,13 +102,20 @@ def connect(account: StorageAccount, container: str = CONTAINER, table: str = TA
 
     match account:
         case KeyedAccount(connection_string=text):
+            found = _SIGNATURE.search(text)
+            signature = found[0] if found else None
+            text = _SIGNATURE.sub(_PLACEHOLDER, text)
             return Clients(
-                TableClient.from_connection_string(text, table, retry_total=_NO_RETRIES),
-                ContainerClient.from_connection_string(text, container, retry_total=_NO_RETRIES),
+                TableClient.from_connection_string(
+                    text, table, transport=_transport(signature), retry_total=_NO_RETRIES
+                ),
+                ContainerClient.from_connection_string(
+                    text, container, transport=_transport(signature), retry_total=_NO_RETRIES
+                ),
+                signature=signature,
             )
-        case KeylessAccount(name=name, client_id=client_id):
-            identity = ManagedIdentityCredential(client_id=client_id) if client_id else DefaultAzureCredential()
-            credential: AsyncTokenCredential = identity
+        case KeylessAccount(name=name):
+            credential = _credential_of(account)
             return Clients(
                 TableClient(
                     account.table_uri or f"https://{name}.table.core.windows.net",
@@ -98,5 +129,34 @@ def connect(account: StorageAccount, container: str = CONTAINER, table: str = TA
                     credential,
                     retry_total=_NO_RETRIES,
                 ),
-                identity,
+                credential,
             )
+
+
+def _credential_of(account: KeylessAccount) -> AsyncTokenCredential:
+    if account.credential:
+        return account.credential()
+    return ManagedIdentityCredential(client_id=account.client_id) if account.client_id else DefaultAzureCredential()
+
+
+def _transport(signature: str | None) -> AioHttpTransport | None:
+    return _SigningTransport(signature) if signature else None
+
+
+class _SigningTransport(AioHttpTransport):  # type: ignore[misc]
+    """Puts the signature into a URL only while it is sent, because the SDKs quote URLs in logs, spans and errors."""
+
+    def __init__(self, signature: str) -> None:
+        super().__init__()
+        self._signature = signature
+
+    async def send(self, request: Any, **options: Any) -> Any:
+        url = request.url
+        request.url = url.replace(_PLACEHOLDER, self._signature)
+        try:
+            return await super().send(request, **options)
+        except AzureError as error:
+            failure = type(error)(f"The request failed with {type(error.inner_exception).__name__}.")
+        finally:
+            request.url = url
+        raise failure  # outside `except`, so that the original is not attached to it

@@ -1,11 +1,15 @@
 """Tests the validation of connection settings. An error must list every problem and never contain a secret."""
 
+from unittest.mock import Mock
+
+import azure.identity.aio
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from shared.app import IdempotentApp, Runtime, SettingsError
 from shared.app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings
+from shared.idempotency import TransientFailure
 from shared.parking.storage_account import KeyedAccount, connect
 
 KEY = "c2VjcmV0LWtleQ=="
@@ -16,6 +20,11 @@ WITH_ENDPOINTS = (
     f"AccountName=shop;AccountKey={KEY};TableEndpoint=http://127.0.0.1:1/shop;BlobEndpoint=http://127.0.0.1:1/shop"
 )
 STORAGE = f"DefaultEndpointsProtocol=https;AccountName=shop;AccountKey={KEY};EndpointSuffix=core.windows.net"
+BLOB, TABLE = "https://shop.blob.core.windows.net", "https://shop.table.core.windows.net"
+
+
+def named(**values: str) -> dict[str, str]:
+    return {f"AzureWebJobsStorage__{suffix}": value for suffix, value in values.items()}
 
 
 def clients(connection_string: str) -> object:
@@ -75,7 +84,6 @@ def test_one_error_lists_the_invalid_settings_of_every_service() -> None:
                 "CosmosConnection__accountEndpoint": "shop.documents.azure.com",
                 "CosmosConnection__clientId": "id",
                 "AzureWebJobsStorage": "AccountKey=secret",
-                "AzureWebJobsStorage__clientId": "id",
                 "ServiceBusConnection": "Endpoint=http://shop/;SharedAccessKeyName=app;SharedAccessKey=secret",
                 "EventHubConnection__fullyQualifiedNamespace": "https://shop",
             }
@@ -85,10 +93,9 @@ def test_one_error_lists_the_invalid_settings_of_every_service() -> None:
     assert "CosmosConnection: Expected AccountEndpoint=<URL>;AccountKey=<key in base64>;." in error_text
     assert "CosmosConnection__accountEndpoint: Expected a URL" in error_text
     assert "CosmosConnection__credential: Expected managedidentity" in error_text
-    assert "AzureWebJobsStorage: Expected AccountName=<name>;AccountKey=<key in base64>;." in error_text
+    assert "AzureWebJobsStorage: Expected AccountName=<name>;AccountKey=<key in base64>; or Blob" in error_text
     assert "ServiceBusConnection: Expected Endpoint=sb://<host>/;" in error_text
     assert "EventHubConnection__fullyQualifiedNamespace: " in error_text
-    assert "AzureWebJobsStorage__credential: Expected managedidentity" in error_text
     assert "secret" not in error_text
 
 
@@ -143,11 +150,15 @@ def test_storage_accepts_an_account_name_with_a_managed_identity() -> None:
     ("environment", "error_text"),
     [
         ({}, "AzureWebJobsStorage: Expected a connection string, or an account's name in"),
-        ({"AzureWebJobsStorage": STORAGE, "AzureWebJobsStorage__accountName": "shop"}, "one of them, not both"),
+        (named(blobServiceUri="https://hunter2.example/a.blob.b"), "AzureWebJobsStorage__tableServiceUri"),
+        (named(blobServiceUri=f"{BLOB}?sig=hunter2"), "AzureWebJobsStorage__blobServiceUri: Expected a URL"),
+        (named(blobServiceUri="http://hunter2.blob.example"), "AzureWebJobsStorage__blobServiceUri: Expected a URL"),
+        ({"AzureWebJobsStorage": "BlobEndpoint=https://a.example;SharedAccessSignature=sig=hunter2"}, "TableEndpoint"),
         ({"AzureWebJobsStorage": "hunter2"}, "AzureWebJobsStorage: Expected AccountName=<name>"),
         ({"AzureWebJobsStorage": "AccountName=shop;AccountKey=hunter2!"}, "AccountKey=<key in base64>"),
         ({"AzureWebJobsStorage__accountName": "hunter2.blob.core.windows.net"}, "AzureWebJobsStorage__accountName: "),
-        ({"AzureWebJobsStorage__accountName": "shop", "AzureWebJobsStorage__clientId": "hunter2"}, "__credential: "),
+        (named(accountName="shop", credential="hunter2"), "AzureWebJobsStorage__credential: "),
+        (named(accountName="shop", clientId="hunter2", managedIdentityResourceId="/id"), "one of them, not both"),
     ],
 )
 def test_a_storage_error_names_the_setting_and_expected_format_but_not_the_value(
@@ -317,11 +328,54 @@ def test_names_ignore_case() -> None:
     assert (settings.endpoint, settings.credential) == (URL, "managedidentity")
 
 
-async def test_keyless_storage_can_be_given_by_service_uris() -> None:
-    environment = {
-        f"AzureWebJobsStorage__{name}ServiceUri": f"https://shop.{name}.example" for name in ("blob", "table")
-    }
+@pytest.mark.parametrize(
+    ("environment", "blob", "table"),
+    [
+        (named(blobServiceUri=BLOB, tableServiceUri="https://own.example"), BLOB, "https://own.example"),
+        (named(blobServiceUri=f"{BLOB}/", queueServiceUri="https://shop.queue.core.windows.net"), BLOB, TABLE),
+        (named(blobServiceUri="https://a.z1.blob.example"), "https://a.z1.blob.example", "https://a.z1.table.example"),
+        (named(blobServiceUri="https://other.blob.example", accountName="shop"), "https://other.blob.example", TABLE),
+        (named(accountName="other", credential="unused") | {"AzureWebJobsStorage": STORAGE}, BLOB, TABLE),
+        ({"AzureWebJobsStorage": f"BlobEndpoint={BLOB}/;SharedAccessSignature=sv=1&sig=a"}, BLOB, TABLE),
+        ({"AzureWebJobsStorage": "AccountName=shop;SharedAccessSignature=sv=1&sig=a"}, BLOB, TABLE),
+    ],
+)
+async def test_storage_endpoints_are_those_of_the_host(environment: dict[str, str], blob: str, table: str) -> None:
     opened = Runtime(IdempotentApp(), environment).clients.storage()
-    assert opened.table.url.startswith("https://shop.table.example")
-    assert opened.container.url == "https://shop.blob.example/parked-events"
+    assert opened.table.url == table
+    assert opened.container.url.partition("?")[0] == f"{blob}/parked-events"
     await opened.close()
+
+
+@pytest.mark.parametrize(
+    ("identity", "kind", "arguments"),
+    [
+        (named(), "DefaultAzure", []),
+        (named(credential="managedidentity"), "DefaultAzure", []),
+        (named(credential="managedidentity", clientId="c"), "ManagedIdentity", [("client_id", "c")]),
+        (named(clientId="c"), "DefaultAzure", [("managed_identity_client_id", "c")]),
+        (named(managedIdentityResourceId="/r"), "ManagedIdentity", [("identity_config", {"mi_res_id": "/r"})]),
+        (named(tenantId="t", clientId="c", clientSecret="s"), "ClientSecret", ["t", "c", "s"]),
+        (
+            named(credential="WorkloadIdentity", tenantId="t", clientId="c", tokenFilePath="/f"),
+            "WorkloadIdentity",
+            [("tenant_id", "t"), ("client_id", "c"), ("token_file_path", "/f")],
+        ),
+    ],
+)
+async def test_the_storage_credential_is_that_of_the_host(identity, kind, arguments, monkeypatch) -> None:
+    """The SDK's credential is created, but never asked for a token."""
+    real = getattr(azure.identity.aio, f"{kind}Credential")
+    create = Mock(wraps=real)
+    monkeypatch.setattr(f"shared.app.clients.{kind}Credential", create)
+    opened = Runtime(IdempotentApp(), named(blobServiceUri=BLOB) | identity).clients.storage()
+    assert isinstance(opened.table.credential, real)
+    assert [*create.call_args.args, *create.call_args.kwargs.items()] == arguments
+    await opened.close()
+
+
+def test_a_workload_identity_without_its_token_file_names_the_connection(monkeypatch) -> None:
+    monkeypatch.delenv("AZURE_FEDERATED_TOKEN_FILE", raising=False)
+    environment = named(accountName="shop", credential="workloadidentity", tenantId="t", clientId="c")
+    with pytest.raises(TransientFailure, match="AzureWebJobsStorage: The credential cannot be created"):
+        Runtime(IdempotentApp(), environment).clients.storage()

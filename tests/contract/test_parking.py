@@ -5,22 +5,26 @@ Each event must be stored exactly once, whatever it contains. A failure to store
 
 import asyncio
 import json
+import logging
 import random
 import re
+import traceback
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import uuid4
 
 import pytest
 from aiohttp import web
 from azure.core.exceptions import HttpResponseError, ResourceNotFoundError
+from azure.storage.blob import generate_account_sas
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from local.stack.azurite import ACCOUNT_KEY
 from shared.idempotency import TransientFailure
+from shared.operations.errors import first_line
 from shared.parking.reading import ParkedRows
 from shared.parking.rows import row_of
 from shared.parking.storage_account import Clients, KeyedAccount, connect
@@ -281,6 +285,41 @@ async def test_a_failure_to_connect_is_transient_and_the_next_event_reconnects(
     await lot.park(parked.event(consumer=bench.consumer))
     assert len(await bench.rows()) == 1
     await lot.close()
+
+
+async def test_a_shared_access_signature_works_and_stays_out_of_the_sdks(storage: str, caplog) -> None:
+    expiry = datetime.now(UTC) + timedelta(hours=1)
+    token = generate_account_sas("devstoreaccount1", ACCOUNT_KEY, "sco", "rwdlacu", expiry, services="bt")
+    endpoints = re.findall(r"(?:Blob|Table)Endpoint=[^;]+", storage)
+    caplog.set_level(logging.DEBUG, "azure.core")
+    async with opened(";".join([*endpoints, f"SharedAccessSignature={token}"])) as bench:
+        assert await bench.park(body=b"x" * 70_000)
+        [row] = await bench.rows()
+        assert await bench.blob(row["BodyBlob"]) == b"x" * 70_000
+        async with bench.clients.other_table("ParkedEvents") as other:
+            await other.submit_transaction([("delete", row)])
+        assert await bench.rows() == []
+        known = [caplog.text, bench.clients, bench.clients.container.url, bench.clients.table.credential.signature]
+    assert token.partition("sig=")[2][:20] not in str(known)
+
+
+@pytest.mark.parametrize("size", [1, 70_000], ids=["table", "blob"])
+async def test_no_error_quotes_a_shared_access_signature(size: int) -> None:
+    """aiohttp's error for a response that is not HTTP has the whole URL."""
+
+    async def garble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readline()
+        writer.write(b"not HTTP\r\n\r\n")
+        await reader.read()
+        writer.close()
+
+    async with await asyncio.start_server(garble, "127.0.0.1", 0) as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/account"
+        async with opened(f"BlobEndpoint={url};TableEndpoint={url};SharedAccessSignature=sv=1&sig=hunter2") as bench:
+            with pytest.raises(TransientFailure) as raised:
+                await bench.park(body=b"x" * size)
+    assert "hunter2" not in "".join(traceback.format_exception(raised.value))
+    assert "hunter2" not in first_line(OSError(f"No connection to {url}?sig=hunter2&sv=1"))
 
 
 async def test_headers_query_and_system_properties_are_read_back(bench: ParkingBench) -> None:

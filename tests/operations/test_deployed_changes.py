@@ -110,6 +110,8 @@ async def test_a_local_change_is_not_audited(hotel, prod):
         (PROD, True),
         ({"AzureWebJobsStorage": "UseDevelopmentStorage=true", "Bus": "Endpoint=sb://a.example/;Key=k"}, True),
         ({"Data": "DefaultEndpointsProtocol=https;AccountName=shop;AccountKey=a2V5"}, True),
+        ({"Data": "BlobEndpoint=https://shop.blob.example;SharedAccessSignature=sig=a"}, True),
+        ({"Data__blobServiceUri": "https://shop.blob.example"}, True),
         ({"Bus": "Endpoint=sb://localhost.example/;Key=k"}, True),
         ({"AzureWebJobsStorage": "UseDevelopmentStorage=true", "Bus": "Endpoint=sb://localhost:5672/;Key=k"}, False),
         ({"CosmosConnection": "AccountEndpoint=https://127.0.0.1:8081/;", "MailUrl": "https://a.example"}, False),
