@@ -3,11 +3,16 @@
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from ..app import SettingsError, declarations_of
+from ..app import Declarations, SettingsError, declarations_of
+from ..app.clients import CONNECTIONS, AzureClients
 from ..app.names import binding_settings, name_settings, resolve
+from ..idempotency import TransientFailure
 from .refresh import template_warnings
 from .templates import has_templates
 from .versions import library_problem, pin_warnings
+
+_REFERENCE = "@Microsoft."
+"""Begins a Key Vault or App Configuration reference, which only Azure can resolve."""
 
 
 def deployment_errors(app: object, folder: Path, settings: Mapping[str, str] | None) -> Iterator[str]:
@@ -16,12 +21,13 @@ def deployment_errors(app: object, folder: Path, settings: Mapping[str, str] | N
         yield problem
     if settings is None:
         return
+    yield from _connection_errors(declarations_of(app), settings)
     declared = declarations_of(app).settings
     for name in _required(app):
         try:
             if name not in declared:
                 resolve(f"%{name}%", settings)
-            elif not settings.get(name, "").startswith("@Microsoft."):  # Only Azure can resolve a reference.
+            elif not settings.get(name, "").startswith(_REFERENCE):
                 declared[name].read(settings)
         except SettingsError as error:
             remedy = "Set its azd variable and run `azd provision`" if has_templates(folder) else "Set it in Azure"
@@ -36,6 +42,17 @@ def deployment_warnings(app: object, folder: Path, settings: Mapping[str, str] |
         )
     yield from pin_warnings(folder, refresh, has_hooks=has_templates(folder))
     yield from template_warnings(folder, refresh)
+
+
+def _connection_errors(declarations: Declarations, settings: Mapping[str, str]) -> Iterator[str]:
+    clients = AzureClients(declarations, settings, check_all=False)
+    hidden = {name.casefold().partition("__")[0] for name, value in settings.items() if value.startswith(_REFERENCE)}
+    for kind in CONNECTIONS:
+        if kind.service in declarations.services and declarations.connections[kind.service].casefold() not in hidden:
+            try:
+                clients.settings(kind)
+            except TransientFailure as error:
+                yield f"{error} Correct this in Azure before you deploy."
 
 
 def _required(app: object) -> list[str]:

@@ -20,6 +20,19 @@ def invoice(message) -> None: ...
 @app.timer_trigger("timer", "%Jobs:Nightly%")
 def nightly(timer) -> None: ...
 """
+CONNECTIONS = {
+    "AzureWebJobsStorage__blobServiceUri": "https://shop.blob.invalid",
+    "CosmosConnection": "@Microsoft.KeyVault(VaultName=v;SecretName=c)",
+    "ServiceBusConnection__fullyQualifiedNamespace": "shop.invalid",
+}
+
+
+def refused(cli, settings):
+    """Return the names of the settings for which the check fails."""
+    Path("azure.json").write_text(json.dumps({"Values": settings}))
+    code, result = cli("topology", "--predeploy", "--settings", "azure.json")
+    assert code == int(bool(result["errors"]))
+    return [each.partition(":")[0] for each in result["errors"]]
 
 
 def edit(name, old, new):
@@ -115,6 +128,13 @@ def test_required_settings_are_checked_against_those_of_the_function_app(cli):
     cli("topology")
     assert "not checked: Fee, Key, InvoiceQueue" in cli("topology", "--predeploy")[1]["warnings"][0]
     values = {"Fee": "x", "Key": "@Microsoft.KeyVault(VaultName=v;SecretName=k)", "jobs:nightly": "0 0 0 * * *"}
-    Path("azure.json").write_text(json.dumps({"Values": values}))
-    code, result = cli("topology", "--predeploy", "--settings", "azure.json")
-    assert (code, [each.partition(":")[0] for each in result["errors"]]) == (1, ["Fee", "InvoiceQueue"])
+    assert refused(cli, CONNECTIONS | values) == ["Fee", "InvoiceQueue"]
+
+
+def test_the_connections_that_the_app_would_refuse_are_errors(cli):
+    cli("init")
+    append("function_app.py", "app.once('work', identity=str)(lambda message: None)\n")
+    cli("topology")
+    assert refused(cli, CONNECTIONS) == []
+    assert refused(cli, {}) == ["CosmosConnection", "AzureWebJobsStorage", "ServiceBusConnection"]
+    assert refused(cli, CONNECTIONS | {"AzureWebJobsStorage": "UseDevelopmentStorage=TRUE"}) == ["AzureWebJobsStorage"]
