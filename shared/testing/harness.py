@@ -3,10 +3,12 @@
 import asyncio
 import inspect
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from datetime import datetime, timedelta
-from typing import Any, TypedDict, Unpack
+from typing import Any, Self, TypedDict, Unpack
+from unittest.mock import patch
 
-from ..app.discovery import connect_once
+from ..app.discovery import connect_once, declarations_of
 from ..app.once.runner import RUNNER
 from ..idempotency import Outcome, Property, Rejected, TransientFailure
 from .calls import Invocation, from_user_code
@@ -47,6 +49,9 @@ class Harness:
     To process messages concurrently, pass several `send` calls to `asyncio.gather`. Their handlers then take turns at
     every database read or write. An unexpected exception in a handler is raised to the test at once, and a
     transient failure once its retries are used up.
+
+    Inside `with Harness(app):`, a test can call `once` functions directly, and their keys are kept in memory. The end
+    of the block closes the harness.
     """
 
     def __init__(
@@ -82,6 +87,19 @@ class Harness:
         self._unrouted: list[PublishedMessage] = []
         self._sent: dict[str | None, tuple[Sequence[Envelope], int]] = {}
         self._lanes: dict[object, asyncio.Lock] = {}
+        self._exits = ExitStack()
+
+    def __enter__(self) -> Self:
+        connect_once(self._app, self._sandbox.mistakes)
+        self._mention_reports()
+        self._exits.callback(self._sandbox.close)
+        # `RUNNER` would not reach other threads, or a test that runs in another context than its fixture.
+        for protected in declarations_of(self._app).once.values():
+            self._exits.enter_context(patch.object(protected, "_runner", lambda: self._sandbox.once))
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._exits.close()
 
     @property
     def now(self) -> datetime:
