@@ -132,6 +132,7 @@ class _Server:
             if options.host:
                 skipped = await self._start_host(plan, settings)
                 self._app_url = {"AppUrl": f"http://127.0.0.1:{self._host_port}"}
+                extras["Skipped"] = skipped
                 self._services.publish(shared | provided, extras | self._app_url, options.settings_file)
             else:
                 await self._prepare_core_tools(provided)

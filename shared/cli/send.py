@@ -122,6 +122,8 @@ def command(
         ignored = _given(_MESSAGE_OPTIONS - {"message_id"} | {"file", "bypass_detection", "why"})
         run = fire(invocation, entity, timers[entity], containers, id=id, times=times, wait=wait, ignored=ignored)
         return asyncio.run(run)
+    if entities and entity not in entities.consumed:
+        entities.require_running([entity])
     # Before the input is read, because a mistyped timer name must not wait for a body.
     check_name(declarations, invocation.target, entity, entities.names if entities else (), timers)
     options = {"times": times, "wait": wait, "bypass_detection": bypass_detection, "why": why}

@@ -1,6 +1,6 @@
 """Finds the queues, topics and event hubs of an app's plain functions, which a running `dev` command has created."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -32,6 +32,7 @@ class DevEntities:
         self._bindings = self._content.get("entities", ())
         self.consumed: list[str] = self._content.get("consumed", [])
         """The sources of the app's idempotent consumers."""
+        self._skipped: Mapping[str, str] = self._content.get("skipped", {})
 
     @property
     def names(self) -> set[str]:
@@ -42,7 +43,8 @@ class DevEntities:
     def find(self, name: str) -> DevEntity | None:
         """Return the entity with this name, or else the one that triggers the function with this name.
 
-        Return None if there is none, or if an idempotent consumer reads it. Raises `InvalidRequest` if it is ambiguous.
+        Return None if there is none, or if an idempotent consumer reads it. Raises `InvalidRequest` if it is ambiguous,
+        or if `dev` skips every function that it would trigger.
         """
         if name in self.consumed:
             return None
@@ -54,6 +56,15 @@ class DevEntities:
             raise InvalidRequest(f"Several entities are named {name!r}. Pass the name of a function: {functions}.")
         if not (found := by_function or triggers or named):
             return None
+        self.require_running([each["function"] for each in by_function or triggers])
         first, sessions = found[0], all(each["sessions"] for each in found)
         connection_string = self._settings[first["connection"]]
         return DevEntity(first["kind"], first["name"], sessions, self._content["queuesusebase64"], connection_string)
+
+    def require_running(self, functions: Sequence[str]) -> None:
+        """Raise `InvalidRequest` if `dev` skips all of these functions."""
+        if functions and all(each in self._skipped for each in functions):
+            raise InvalidRequest(
+                f"Nothing was sent, because `dev` skips {functions[0]}: {self._skipped[functions[0]]}. "
+                "To try a duplicate, call the function twice in a test, inside `with Harness(app):`."
+            )

@@ -29,6 +29,8 @@ def test_a_storage_queue_app_runs_beside_functions_that_cannot(environment, tmp_
         ]
 
         assert "invoices, send_invoice." in app.send("invoice", {}, exit_code=2)
+        for name, reason in (("read_scan", "blobTrigger"), ("remind", "ReminderQueue")):
+            assert re.search(rf"(?s)skips\s+{name}: .*{reason}.*Harness", app.send(name, {}, exit_code=2))
         assert "48 KiB" in app.send("invoices", "x" * 48 * 1024, exit_code=2)
         (app.folder / "host.json").write_text(
             '{"version": "2.0", "extensions": {"queues": {"messageEncoding": "none"}}}'
@@ -37,6 +39,13 @@ def test_a_storage_queue_app_runs_beside_functions_that_cannot(environment, tmp_
         assert json.loads(app.send("invoices --json", {"invoiceId": "<é>"}))["copies"][0][0]["outcome"] == "sent"
         app.dev.until("send_invoice: succeeded")
         assert app.lines("mail.jsonl")[-1]["invoice"] == "<é>"
+
+        source = app.folder / "function_app.py"
+        unsupported = '@app.generic_input_binding("client", type="durableClient")\ndef send_invoice(client, '
+        source.write_text(source.read_text().replace("def send_invoice(", unsupported))
+        app.dev.until("Ready")
+        for name in ("send_invoice", "invoices"):
+            assert "Harness" in app.send(name, {}, exit_code=2)
 
 
 def test_a_service_bus_blueprint_on_a_plain_app_gets_every_copy(environment, tmp_path):
