@@ -1,4 +1,4 @@
-"""Decorators for declaring idempotent consumers. To use them, install `idempotent-consumers[app]`."""
+"""Decorators for declaring idempotent consumers. Install `idempotent-consumers[app]`, or `[once]` for `once` alone."""
 
 from ..transports.handshakes import graph_handshake
 from ..transports.http_answers import Answer, created

@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable, Iterable
 import azure.functions as func
 from azure.functions.decorators.function_app import FunctionBuilder
 
-from ..transports.settlement import Settlement, SettlementConverter
+from ..transports.settling import Settles
 
-type _Settling = Callable[[func.ServiceBusMessage, Settlement], Awaitable[None]]
+type _Settling = Callable[[func.ServiceBusMessage, Settles], Awaitable[None]]
 
 
 def supply_settlement(generated: Iterable[FunctionBuilder]) -> None:
@@ -23,6 +23,8 @@ def supply_settlement(generated: Iterable[FunctionBuilder]) -> None:
 
 
 def _with_client(settling: _Settling) -> Callable[[func.ServiceBusMessage], Awaitable[None]]:
+    from ..transports.settlement import SettlementConverter  # Only Service Bus consumers may load it.
+
     async def function(message: func.ServiceBusMessage) -> None:
         await settling(message, SettlementConverter.get_client())
 

@@ -1,14 +1,17 @@
-"""Opens the app's Azure SDK clients on first use, and closes them when the app stops."""
+"""Opens the app's Azure SDK clients on first use, and closes them when the app stops.
+
+An SDK is imported when the app declares something that needs it, so an app need not install the others.
+"""
 
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack, suppress
 from functools import partial
+from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
 from azure.core.credentials_async import AsyncTokenCredential
-from azure.cosmos.aio import ContainerProxy, CosmosClient
 from azure.identity.aio import (
     ClientSecretCredential,
     DefaultAzureCredential,
@@ -21,10 +24,8 @@ from ..parking import storage_account
 from ..parking.storage_account import KeyedAccount, KeylessAccount
 from ..relay.brokers import Brokers
 from ..relay.namespace import KeyedNamespace, KeylessNamespace, Namespace
-from ..stores.cosmos import CosmosStore
-from ..stores.cosmos_account import Account, check_container, check_contents, open_client
-from .declarations import Declarations
-from .errors import SettingsError
+from .declarations import Declarations, Trigger
+from .errors import DeclarationError, SettingsError
 from .handles import Container, Table
 from .names import resolve
 from .once.declaration import DEFAULT_TABLE
@@ -34,6 +35,7 @@ from .settings import (
     CosmosSettings,
     EventHubsSettings,
     NamespaceSettings,
+    Service,
     ServiceBusSettings,
     StorageSettings,
     is_secret_reference,
@@ -41,6 +43,10 @@ from .settings import (
 )
 
 if TYPE_CHECKING:
+    from azure.cosmos.aio import ContainerProxy, CosmosClient
+
+    from ..stores.cosmos import CosmosStore
+    from ..stores.cosmos_account import Account
     from ..stores.table import TableStore
 
 _logger = logging.getLogger("idempotency.app")
@@ -54,6 +60,7 @@ class AzureClients:
     """
 
     def __init__(self, declarations: Declarations, environment: Mapping[str, str], *, check_all: bool) -> None:
+        _import_declared(declarations, environment)
         self._declarations = declarations
         self._environment = environment
         self._unchecked = check_all
@@ -98,20 +105,25 @@ class AzureClients:
         except SettingsError as error:
             raise TransientFailure(str(error)) from error
 
-    async def cosmos(self) -> CosmosClient:
+    async def cosmos(self) -> "CosmosClient":
         """Return the shared Cosmos DB client."""
+        from ..stores.cosmos_account import open_client
+
         async with self._connecting:
             if self._cosmos is None:
                 self._cosmos = await self._opened.enter_async_context(open_client(self._account()))
             return self._cosmos
 
-    async def container(self, name: str) -> ContainerProxy:
+    async def container(self, name: str) -> "ContainerProxy":
         """Return the client of a container in the app's database, without checking the container."""
         database, name = self.resolve(self._declarations.topology.database), self.resolve(name)
         return (await self.cosmos()).get_database_client(database).get_container_client(name)
 
-    async def open_store(self, container: Container, hook: Hook) -> CosmosStore:
+    async def open_store(self, container: Container, hook: Hook) -> "CosmosStore":
         """Return a document store for a Cosmos DB container. Raises `ContainerUnusable` if it is misconfigured."""
+        from ..stores.cosmos import CosmosStore
+        from ..stores.cosmos_account import check_container, check_contents
+
         key = container.partition_key
         proxy = await self.container(container.name)
         await check_container(proxy, key, self._declarations.topology.container(container.name).default_ttl)
@@ -121,7 +133,7 @@ class AzureClients:
 
     def open_table(self, table: Table, hook: Hook, clock: Clock) -> "TableStore":
         """Return a document store that is backed by an Azure table. This makes no network request."""
-        from ..stores.table import TableStore  # imported here so that apps without tables do not load their SDK
+        from ..stores.table import TableStore
 
         clients = self.storage(table=self.resolve(table.name))
         self._opened.push_async_callback(clients.close)
@@ -168,7 +180,9 @@ class AzureClients:
             self._settings[kind] = settings
         return cast(S, self._settings[kind])
 
-    def _account(self) -> Account:
+    def _account(self) -> "Account":
+        from ..stores.cosmos_account import Account
+
         settings = self.settings(CosmosSettings)
         if settings.connection_string:
             return Account.from_connection_string(settings.connection_string.get_secret_value())
@@ -179,6 +193,28 @@ class AzureClients:
         if settings.connection_string:
             return KeyedNamespace(settings.connection_string.get_secret_value())
         return KeylessNamespace(settings.host or "", settings.client_id)
+
+
+def _import_declared(declarations: Declarations, environment: Mapping[str, str]) -> None:
+    """Import now what the first message would need. Later, the import would block the event loop."""
+    services = declarations.services
+    triggers = {each.trigger for each in declarations.consumers.values()}
+    parses_storage_string = Service.STORAGE in services and environment.get(declarations.connections.storage)
+    if declarations.tables:
+        import_module("..stores.table", __package__)
+        import_module("..stores.table_purge", __package__)
+    if declarations.tables or parses_storage_string:
+        storage_account.import_sdks()
+    try:
+        if Service.COSMOS in services:
+            import_module("..stores.cosmos", __package__)
+            import_module("..stores.cosmos_account", __package__)
+        if triggers & {Trigger.QUEUE, Trigger.SUBSCRIPTION}:
+            import_module("..transports.settlement", __package__)
+    except ModuleNotFoundError as error:
+        raise DeclarationError(
+            f"{error}. This app needs the package's `app` extra: in requirements.txt, replace [once] with [app]."
+        ) from error
 
 
 def _storage_credential(settings: StorageSettings, name: str) -> AsyncTokenCredential:

@@ -19,7 +19,6 @@ from ..idempotency.retries.policy import QueueLimits
 from ..relay import feed
 from ..transports import event_hubs, http, http_resource, service_bus, webhooks
 from ..transports import timer as timers
-from ..transports.settlement import Settlement
 from .declarations import ConsumerDeclaration, Endpoint, ResourceDeclaration
 from .openapi import openapi_document
 from .queue_limits import queue_limits
@@ -148,6 +147,9 @@ class _Functions:
         return replace(declared, consumer=replace(declared.consumer, counts_crashes=True))
 
     def _service_bus(self, name: str, subscribed: service_bus.Subscribed[Any], limits: QueueLimits | None) -> None:
+        # This import loads gRPC, and takes a converter name that Microsoft's Service Bus extension also needs.
+        from ..transports.settlement import Settlement
+
         async def function(message: func.ServiceBusMessage, settlement: Settlement) -> None:
             await service_bus.consume(subscribed, message, settlement, limits=limits)
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from ..app import DeclarationError
+from ..app import DeclarationError, declarations_of
 from ..app.discovery import connect_once
 from ..operations import scaffold
 from ..operations.errors import InvalidRequest
@@ -52,7 +52,9 @@ def command(
     """
     source, program = scaffold.package_source(source), invocation.program
     infra = scaffold.needs_infra(folder) if infra is None else infra
-    files = scaffold.project_files(folder, source, infra=infra)
+    # The templates turn on the worker's telemetry, which needs a package of the `app` extra.
+    extra = "app" if infra else _extra(invocation, folder)
+    files = scaffold.project_files(folder, source, infra=infra, extra=extra)
     vendored = {} if infra else scaffold.vendored_files(source)
     if refresh:
         _refresh(invocation, folder, files, vendored, infra=infra)
@@ -147,13 +149,26 @@ def _top_level(names: list[str]) -> str:
     return ", ".join(sorted({"".join(name.partition("/")[:2]) for name in names}))
 
 
+def _load_app(invocation: Invocation, folder: Path) -> object:
+    return replace(invocation, app_option=invocation.app_option or str(folder / APP_FILE)).load_app()
+
+
+def _extra(invocation: Invocation, folder: Path) -> str:
+    if "app" in scaffold.listed_extras(folder):
+        return "app"
+    try:
+        return scaffold.needed_extra(declarations_of(declaring(_load_app(invocation, folder))))
+    except (DeclarationError, InvalidRequest):  # The app is still to be created, or `_topology` reports the error.
+        return "app"
+
+
 def _topology(invocation: Invocation, folder: Path) -> tuple[str, str | None]:
     """Return the text of topology.json, and the user's next step if the file is not up to date.
 
     The text is empty if the app needs no such file. Raises `InvalidRequest` if it cannot be derived.
     """
     try:
-        app = replace(invocation, app_option=invocation.app_option or str(folder / APP_FILE)).load_app()
+        app = _load_app(invocation, folder)
         if declaring(app) is not app:
             return "", _USE_THE_LIBRARY
         connect_once(app)

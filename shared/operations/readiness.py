@@ -8,6 +8,7 @@ from ..app.clients import CONNECTIONS, AzureClients
 from ..app.names import binding_settings, name_settings, resolve
 from ..idempotency import TransientFailure
 from .refresh import template_warnings
+from .scaffold import listed_extras, needed_extra
 from .templates import has_templates
 from .versions import library_problem, pin_warnings
 
@@ -19,10 +20,13 @@ def deployment_errors(app: object, folder: Path, settings: Mapping[str, str] | N
     """Yield each reason not to deploy. `settings` are those of the function app, or None if they are not known."""
     if problem := library_problem(folder):
         yield problem
+    declarations = declarations_of(app)
+    if listed_extras(folder) == {"once"} and needed_extra(declarations) != "once":
+        yield "The app declares a consumer or a Cosmos DB container. In requirements.txt, replace [once] with [app]."
     if settings is None:
         return
-    yield from _connection_errors(declarations_of(app), settings)
-    declared = declarations_of(app).settings
+    yield from _connection_errors(declarations, settings)
+    declared = declarations.settings
     for name in _required(app):
         try:
             if name not in declared:

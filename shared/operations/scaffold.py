@@ -10,6 +10,7 @@ from string import Template
 from urllib.parse import urlsplit
 from urllib.request import url2pathname
 
+from ..app import Declarations, Service
 from .errors import InvalidRequest
 from .templates import has_templates
 from .text import shell_words
@@ -69,13 +70,26 @@ def needs_infra(folder: Path) -> bool:
     return has_templates(folder) or not any((folder / name).exists() for name in (APP_FILE, "host.json"))
 
 
-def project_files(folder: Path, source: str, *, infra: bool = True) -> dict[str, str]:
+def needed_extra(declarations: Declarations) -> str:
+    """Return the extra of this package that an app must deploy."""
+    return "app" if declarations.consumers or Service.COSMOS in declarations.services else "once"
+
+
+def listed_extras(folder: Path) -> set[str]:
+    """Return the extras of this package that requirements.txt names."""
+    lists = re.findall(
+        r"(?im)^[^#\n]*idempotent[-_.]consumers[^#\[\n]*\[(.*?)\]", read_text(folder / "requirements.txt")
+    )
+    return set(re.findall(r"\w+", " ".join(lists)))
+
+
+def project_files(folder: Path, source: str, *, infra: bool = True, extra: str = "app") -> dict[str, str]:
     """Return the text of each project file except topology.json, keyed by relative path.
 
     An existing app gets no example. Without `infra`, it gets no file that could change how it runs or is packaged.
     """
     name = project_name(folder)
-    values = {extra: _requirement(extra, source, infra=infra) for extra in ("app", "cli")}
+    values = {"app": _requirement(extra, source, infra=infra), "cli": _requirement("cli", source, infra=infra)}
     values |= {"name": name, "deploy": _starter("deploy-azd.md" if infra else "deploy-func.md").rstrip()}
     names = ["requirements.txt", "requirements-dev.txt", ".gitignore", ".funcignore", *_EXAMPLE]
     files = {each: Template(_starter(each)).substitute(values) for each in names}

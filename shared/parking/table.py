@@ -22,7 +22,7 @@ from azure.core.exceptions import (
 from ..idempotency import TransientFailure
 from ..transports.parking import ParkedEvent
 from .rows import Row, row_of, row_with_time
-from .storage_account import Clients
+from .storage_account import Clients, import_sdks
 
 _SECONDS = 10.0
 """The timeout for one write. It is generous: writing up to 1 MB normally takes tens of milliseconds."""
@@ -55,7 +55,8 @@ class TableParkingLot:
     async def park(self, event: ParkedEvent) -> bool:
         """Save the event for an operator. Return False if it was already saved."""
         if self._clients is None:
-            self._clients = self._connected()
+            await asyncio.to_thread(import_sdks)
+            self._clients = self._clients or self._connected()
         row = row_of(event)
         existing = await self._write(self._clients, row)
         if existing is not None and _is_other_event(existing, row):

@@ -133,7 +133,7 @@ def test_an_existing_app_gets_the_wheel_a_launch_file_and_no_advice_that_affects
     assert result["created"] == [f"vendor/{WHEEL}", ".vscode/launch.json"]
     assert Path("vendor", WHEEL).read_bytes() == b"PK\xff"
     requirement, ignore, code = result["manual_steps"]
-    assert requirement == f"Add to requirements.txt: ./vendor/{WHEEL}[app]"
+    assert requirement == f"Add to requirements.txt: ./vendor/{WHEEL}[once]"
     assert ignore == "Add to .funcignore: .idempotent-consumers"
     assert "IdempotentApp(strict=True)" in code
 
@@ -142,8 +142,17 @@ def test_a_source_that_azure_cannot_reach_is_replaced_step_by_step(cli, existing
     requirement, _, advice, _ = cli("init", "--source", "dist")[1]["manual_steps"]
     assert "pip wheel --no-deps --wheel-dir vendor" in advice
     Path("requirements.txt").write_text(requirement.partition(": ")[2])
-    assert cli("init", "--source", f"dist/{WHEEL}")[1]["manual_steps"][0].endswith(f"with: ./vendor/{WHEEL}[app]")
+    assert cli("init", "--source", f"dist/{WHEEL}")[1]["manual_steps"][0].endswith(f"with: ./vendor/{WHEEL}[once]")
     assert "cannot reach" not in str(cli("init", "--source", "https://example.invalid/x.whl")[1])
+
+
+@pytest.mark.parametrize(
+    ("code", "listed", "extra"), [("once", "", "once"), ("consumer", "", "app"), ("once", "app", "app")]
+)
+def test_the_requirement_names_the_smallest_extra_unless_the_user_chose_more(cli, existing, code, listed, extra):
+    Path("function_app.py").write_text({"once": TIMER, "consumer": CONSUMER}[code])
+    Path("requirements.txt").write_text(listed and f"idempotent-consumers[{listed}] @ file:///old.whl")
+    assert cli("init", "--source", f"dist/{WHEEL}")[1]["manual_steps"][0].endswith(f"{WHEEL}[{extra}]")
 
 
 def test_an_app_without_declarations_needs_no_topology_file(cli, existing):

@@ -79,6 +79,8 @@ def test_a_project_without_templates_deploys_only_the_installed_build(cli):
     write_wheel()
     assert cli("init", "--refresh", "--source", WHEEL)[1]["written"] == [f"vendor/{WHEEL}"]
     assert cli("topology", "--predeploy")[0] == 0
+    edit("requirements.txt", "[app]", "[once]")
+    assert "replace [once] with [app]" in cli("topology", "--predeploy")[1]["errors"][0]
     edit("requirements.txt", "-c constraints.txt", "")
     Path("vendor", WHEEL).write_text("no archive")
     result = cli("topology", "--predeploy")[1]

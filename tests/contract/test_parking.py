@@ -8,6 +8,7 @@ import json
 import logging
 import random
 import re
+import threading
 import traceback
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -18,7 +19,7 @@ from uuid import uuid4
 import pytest
 from aiohttp import web
 from azure.core.exceptions import HttpResponseError, ResourceNotFoundError
-from azure.storage.blob import generate_account_sas
+from azure.storage.queue import generate_account_sas
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -285,6 +286,14 @@ async def test_a_failure_to_connect_is_transient_and_the_next_event_reconnects(
     await lot.park(parked.event(consumer=bench.consumer))
     assert len(await bench.rows()) == 1
     await lot.close()
+
+
+async def test_the_first_event_imports_the_sdks_outside_the_event_loop(bench: ParkingBench, monkeypatch) -> None:
+    threads = []
+    monkeypatch.setattr("shared.parking.table.import_sdks", lambda: threads.append(threading.current_thread()))
+    await bench.park()
+    await bench.park()
+    assert [each is threading.current_thread() for each in threads] == [False]
 
 
 async def test_a_shared_access_signature_works_and_stays_out_of_the_sdks(storage: str, caplog) -> None:

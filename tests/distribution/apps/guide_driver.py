@@ -1,0 +1,34 @@
+"""Runs the function_app.py of the guide to existing apps, and prints the modules that were loaded at each stage."""
+
+import asyncio
+import json
+import logging
+import sys
+from uuid import uuid4
+
+import azure.functions as func
+from function_app import app, send_invoice
+
+logging.basicConfig(level=logging.INFO, stream=sys.stdout)
+functions = {each.get_function_name(): each.get_user_function() for each in app.get_functions()}
+indexed = set(sys.modules)
+
+invoice = json.dumps({"invoiceId": str(uuid4())}).encode()
+without_id = json.dumps({"attachment": "x" * 70_000}).encode()  # is parked, partly in a blob
+for body in (invoice, invoice, without_id):
+    functions["send_invoice"](func.QueueMessage(id=str(uuid4()), body=body))
+
+
+async def purge():
+    await functions["purge_tables"](None)
+    await app.runtime.close()
+
+
+asyncio.run(purge())
+late = set(sys.modules) - indexed
+
+from idempotent_consumers.testing import Harness  # noqa: E402
+
+with Harness(app):
+    send_invoice(func.QueueMessage(body=invoice))
+json.dump({"all": sorted(sys.modules), "late": sorted(late)}, sys.stdout)
