@@ -64,8 +64,8 @@ async def test_the_guides_app_runs_with_the_extra_alone_and_imports_no_other_sdk
             modules = json.loads(output.splitlines()[-1])
             assert [name for name in modules["all"] if name.startswith(UNUSED)] == []
             late = [name for name in modules["late"] if name.partition(".")[0] not in sys.stdlib_module_names]
-            # Late imports block an event loop. azure-core has a few small ones of its own.
-            assert [name for name in late if not name.startswith("azure.core.")] == []
+            # Late imports block an event loop. These two packages have a few small ones of their own.
+            assert [name for name in late if not name.startswith(("azure.core.", "opentelemetry.context."))] == []
 
 
 @pytest.mark.parametrize("program", [EXTENSION + GUIDE, GUIDE + EXTENSION], ids=["before", "after"])
