@@ -3,7 +3,7 @@
 import io
 import json
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -17,7 +17,9 @@ from ...idempotency import DeduplicationKey, Delivery, Fingerprint, Malformed, N
 from ...idempotency.once import NO_FINGERPRINT, SOURCE
 from ...idempotency.storage.serialization import to_json
 from ...transports.parking import ParkedEvent, Position
+from . import content
 from .declaration import OnceDeclaration
+from .frameworks import is_from
 
 KEY_PROPERTY = "idempotency.key"
 """The property of a parked message that holds the digest of its key."""
@@ -48,7 +50,7 @@ def fingerprint_of(declaration: OnceDeclaration, message: Any) -> Fingerprint:
     )
     try:
         with _rewinding(message):
-            return Fingerprint.of(_as_bytes(declaration.fingerprint(message), _unknown_type), target)
+            return Fingerprint.of(_as_bytes(declaration.fingerprint(message)), target)
     except Rejection as rejection:
         raise rejection from None
     except Exception as error:
@@ -67,15 +69,14 @@ def delivery_of(message: object) -> Delivery:
 def parked_event(
     name: str, key: DeduplicationKey | None, message: Any, others: Mapping[str, object], rejected: Rejected
 ) -> ParkedEvent:
-    """`others` are the remaining arguments of a helper function. The content of an HTTP request is not saved."""
+    """`others` are the remaining arguments of a helper function."""
     properties = dict(_attribute(message, Mapping, "application_properties") or {})
-    properties |= {
-        f"argument.{each}": _as_bytes(value, _type_name).decode(errors="replace") for each, value in others.items()
-    }
+    for parameter, value in others.items():
+        properties[f"argument.{parameter}"] = content.of_other_argument(value).decode(errors="replace")
     delivery = replace(
         delivery_of(message),
         message_id=key.text if key else _attribute(message, str, "message_id", "id"),
-        body=b"" if isinstance(message, func.HttpRequest) else _content(message),
+        body=content.of_message(message),
         properties=properties | ({KEY_PROPERTY: key.digest} if key else {}),
         **{field: _attribute(message, str, field) for field in _BROKER_FIELDS},
     )
@@ -101,46 +102,20 @@ def _rewinding(message: object) -> Iterator[None]:
         stream.seek(position)
 
 
-def _content(message: Any) -> bytes:
-    return _as_bytes(message.get_body() if hasattr(message, "get_body") else message, _public_fields)
-
-
-def _public_fields(value: Any) -> object:
-    """Describe an object that JSON lacks, such as an Event Grid event or a blob. A blob's content is not read."""
-    if hasattr(value, "get_body"):
-        return value.get_body().decode(errors="backslashreplace")
-    if isinstance(value, bytes):
-        return value.decode(errors="backslashreplace")
-    if isinstance(value, func.DocumentList | set | frozenset):
-        return to_json(list(value))
-    if type(value).__module__.startswith("azure.functions"):
-        names = [name for name in dir(type(value)) if isinstance(getattr(type(value), name), property)]
-        data = {"data": value.get_json()} if hasattr(value, "get_json") else {}
-        return to_json({name: getattr(value, name) for name in names} | data)
-    return to_json({name: each for name, each in getattr(value, "__dict__", {}).items() if name[0] != "_"}) or repr(
-        value
-    )
-
-
-def _type_name(value: object) -> str:
-    """Other arguments are often clients, whose fields may hold credentials."""
-    return f"<{type(value).__name__}>"
+def _as_bytes(value: object) -> bytes:
+    if isinstance(value, bytes | bytearray):
+        return bytes(value)
+    text = value if isinstance(value, str) else json.dumps(to_json(value), default=_unknown_type, ensure_ascii=False)
+    return text.encode(errors="surrogatepass")
 
 
 def _unknown_type(value: object) -> object:
     raise TypeError(f"A {type(value).__name__} is not bytes, text or JSON.")
 
 
-def _as_bytes(value: object, default: Callable[[Any], object]) -> bytes:
-    if isinstance(value, bytes | bytearray):
-        return bytes(value)
-    text = value if isinstance(value, str) else json.dumps(to_json(value), default=default, ensure_ascii=False)
-    return text.encode(errors="surrogatepass")
-
-
 def _attribute(message: object, kind: type, *names: str) -> Any:
     """Read metadata of the SDK's message types. The fields of a user's own type mean something else."""
-    if not any(each.__module__.startswith("azure.functions") for each in type(message).__mro__):
+    if not is_from(message, "azure.functions"):
         return None
     return next((value for name in names if isinstance(value := getattr(message, name, None), kind)), None)
 

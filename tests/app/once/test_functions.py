@@ -8,17 +8,24 @@ import typing
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import azure.functions as func
 import pytest
+from azure.eventhub import EventData
 from azure.functions.blob import InputStream
 from azure.functions.servicebus import ServiceBusMessage
+from azure.servicebus import ServiceBusMessage as SentMessage
+from azure.storage.blob import BlobClient
 from azure_functions_runtime.bindings.out import Out
 from pydantic import BaseModel, SecretStr
 
 from shared.app import IdempotentApp, IdempotentBlueprint, SettingsError
 from shared.idempotency import Reason, UnitOfWork
 from shared.testing import Harness, Message, verify
+
+from . import starlette
 
 
 def queued(**body):
@@ -221,7 +228,12 @@ async def test_messages_without_a_usable_id_or_with_a_reused_one_are_parked():
         ({"a": Decimal("1.5")}, b'{"a": "1.5"}'),
         (func.Document({"a": 1}), b'{"a": 1}'),
         (Point(1), b'{"x": 1}'),
+        (Receipt(amount="1.10"), b'{"amount": "1.10"}'),
+        (SimpleNamespace(x=1, _own=2, at=Point(2)), b'{"x": 1, "at": {"x": 2}}'),
         (func.EventHubEvent(body=b"event"), b"event"),
+        (EventData(b"\x1f\x8b\xff"), b"\x1f\x8b\xff"),
+        (SentMessage(b"\x1f\x8b\xff"), b"\x1f\x8b\xff"),
+        ([EventData(b"first")], b'["first"]'),
         (
             func.EventGridEvent(
                 id="e", data={"a": 1}, topic="t", subject="s", event_type="", event_time=None, data_version=""
@@ -237,6 +249,40 @@ async def test_any_kind_of_argument_is_parked_with_its_content(item, body):
     harness = Harness(app)
     await harness.call(work, item)
     assert body in harness.rejected()[0].body
+
+
+SECRET = "c2VjcmV0"
+BLOB = BlobClient("http://127.0.0.1/shop", "files", "a.csv", credential={"account_name": "shop", "account_key": SECRET})
+
+
+@dataclass
+class Job:
+    source: object
+
+
+@pytest.mark.parametrize(
+    ("item", "kept"),
+    [
+        (BLOB, "<BlobClient shop/files/a.csv>"),
+        (BlobClient.from_blob_url(f"http://127.0.0.1/shop/files/a.csv?sv=1&sig={SECRET}"), "files/a.csv"),
+        (InputStream(data=b"", uri=f"http://127.0.0.1/shop/files/a.csv?sig={SECRET}"), "files/a.csv"),
+        ({"id": 7, "blob": BLOB}, "files/a.csv"),
+        (Job(BLOB), "files/a.csv"),
+        (SimpleNamespace(id=7, api=SimpleNamespace(headers={"Authorization": SECRET})), '"id": 7'),
+        (SimpleNamespace(api_key=SECRET, close=print), "<SimpleNamespace>"),
+        (Job(starlette.request({"Authorization": SECRET})), "<Request>"),
+    ],
+    ids=["key", "signature", "stream", "in JSON", "in a dataclass", "in an object", "other client", "request"],
+)
+async def test_no_credential_is_parked(item, kept):
+    app, parked = IdempotentApp(), []
+    work = app.once("work", identity=lambda _: None)(lambda item, client: item)
+    harness = Harness(app)
+    harness._sandbox.once.runtime.parking = SimpleNamespace(park=AsyncMock(side_effect=parked.append))
+    await harness.call(work, item, BLOB)
+    [event] = parked
+    assert kept in event.delivery.body.decode()
+    assert SECRET not in f"{event.delivery.body} {event.delivery.properties}"
 
 
 async def test_an_http_client_gets_the_first_successful_response_or_an_error():
