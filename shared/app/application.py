@@ -88,11 +88,12 @@ class _Registry(ConsumerApi):
         if self._parent:
             return self._parent._once_runner(name)
         with _STARTING:
-            if self._runner is None or name not in self._runner.runtime.declarations.once:
+            if not (self._runner and self._runner.is_running and name in self._runner.runtime.declarations.once):
                 connection = self.declarations.connections.storage
                 if not any(each.casefold().partition("__")[0] == connection.casefold() for each in os.environ):
                     raise SettingsError(
-                        f"@app.once needs the setting {connection}. In a test, use Harness(app).call(function, ...)."
+                        f"@app.once needs the setting {connection}. In a test, call the function inside "
+                        "`with Harness(app):`."
                     )
                 self._runner = BackgroundRunner(Runtime(self.declarations, os.environ))
             return self._runner

@@ -1,8 +1,10 @@
 """`once` with the real Table storage SDK and Azurite, called as the worker calls it."""
 
 import asyncio
+import gc
 import inspect
 import logging
+import multiprocessing
 import time
 from dataclasses import replace
 from datetime import timedelta
@@ -120,7 +122,7 @@ async def test_no_trigger_acknowledges_a_message_that_has_not_been_processed(sto
     assert len(runs) == before
 
     storage.status = None
-    once = ONCE(app._runner.runtime, app.declarations.once["work"].declaration)
+    once = ONCE(app._runner.runtime, app.declarations.once["work"].declaration, 0)
     object.__setattr__(claims := Claims(), "skew", -once.claims.lease)  # Every earlier lease has now expired.
     storage._monkeypatch.setattr(Runtime, "once", lambda *_: replace(once, claims=claims))
     for _ in range(2):
@@ -152,6 +154,25 @@ async def test_a_loop_that_catches_every_exception_cannot_hide_an_outage(storage
     storage.status = None
     await storage.invoke("abc")
     assert done == ["a", "b", "c"]
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+async def test_a_forked_process_has_its_own_connections_and_leaves_those_of_its_parent_alone(storage):
+    work = storage.app.once(uuid4().hex, identity=str, wait=timedelta())(lambda id: uuid4().hex)
+
+    def child(expected):
+        assert work("a") == expected
+        gc.collect()
+
+    def parent():
+        result = work("a")
+        process = multiprocessing.get_context("fork").Process(target=child, args=[result])
+        process.start()
+        process.join(30)
+        process.kill()
+        return process.exitcode, work("a") == result
+
+    assert await asyncio.to_thread(parent) == (0, True)
 
 
 async def test_the_claim_is_renewed_while_the_function_blocks_its_event_loop(storage):

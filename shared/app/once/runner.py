@@ -37,6 +37,8 @@ class Runner(Protocol):
 
 RUNNER: ContextVar[Runner | None] = ContextVar("idempotent_consumers.once", default=None)
 """The test kit sets this to replace the app's own runner."""
+_RUNNERS: list[object] = []
+"""A forked process must keep the runners that it has inherited. Closing their sockets would disconnect its parent."""
 
 
 class BackgroundRunner[T: OnceRuntime]:
@@ -50,7 +52,13 @@ class BackgroundRunner[T: OnceRuntime]:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="idempotency-once", daemon=True)
         self._thread.start()
+        _RUNNERS.append(self)
         atexit.register(self.close)
+
+    @property
+    def is_running(self) -> bool:
+        """False after `close`, and in a forked process, which does not inherit the thread."""
+        return self._thread.is_alive()
 
     async def run[R](self, call: Coroutine[Any, Any, R]) -> R:
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, self._loop))
@@ -59,8 +67,8 @@ class BackgroundRunner[T: OnceRuntime]:
         return asyncio.run_coroutine_threadsafe(call, self._loop).result()
 
     def close(self) -> None:
-        """Close the clients and end the thread, unless that has been done or this is a forked process."""
-        if not self._thread.is_alive():
+        """Close the clients and end the thread."""
+        if not self.is_running:
             return
         self.block(self._close())
         self._loop.call_soon_threadsafe(self._loop.stop)
