@@ -12,7 +12,7 @@ from pathlib import Path
 
 _MAX_BYTES = 256 * 1024
 _DEFAULT_TIMEOUT = 1800.0
-"""The host's default on every plan except the classic Consumption plan, where it is five minutes."""
+_CLASSIC_CONSUMPTION_TIMEOUT = 300.0
 _MAX_MARGIN = 10.0
 _TIME_SPAN = re.compile(r"(?:([0-9]{1,5})[.:])??([0-9]{1,2}):([0-9]{1,2})(?::([0-9]{1,2}(?:\.[0-9]{1,7})?))?")
 """A .NET `TimeSpan`: optional days, hours, minutes and optional seconds. A number alone counts days."""
@@ -45,10 +45,10 @@ def invocation_limit(environment: Mapping[str, str]) -> float:
     text = (read_host_settings(environment) or {}).get("functiontimeout", "").strip()
     if text in ("-1", "-1.00:00:00"):
         return math.inf
-    seconds = _DEFAULT_TIMEOUT
+    seconds = _CLASSIC_CONSUMPTION_TIMEOUT if environment.get("WEBSITE_SKU") == "Dynamic" else _DEFAULT_TIMEOUT
     if parts := _TIME_SPAN.fullmatch(f"{text}.0:0" if text.isdecimal() else text):
         days, hours, minutes, rest = (float(part or 0) for part in parts.groups())
-        seconds = ((days * 24 + hours) * 60 + minutes) * 60 + rest or _DEFAULT_TIMEOUT
+        seconds = ((days * 24 + hours) * 60 + minutes) * 60 + rest or seconds
     return seconds - min(seconds / 10, _MAX_MARGIN)
 
 

@@ -29,6 +29,12 @@ def test_the_limit_leaves_time_before_the_hosts_timeout(tmp_path, timeout, secon
     assert invocation_limit({"FUNCTIONS_APPLICATION_DIRECTORY": str(tmp_path)}) == seconds
 
 
+@pytest.mark.parametrize(("host", "seconds"), [("{}", 290), ('{"functionTimeout": "00:10:00"}', 590)])
+def test_the_classic_consumption_plan_has_a_shorter_default(tmp_path, host, seconds):
+    (tmp_path / "host.json").write_text(host)
+    assert invocation_limit({"FUNCTIONS_APPLICATION_DIRECTORY": str(tmp_path), "WEBSITE_SKU": "Dynamic"}) == seconds
+
+
 def test_an_app_setting_overrides_host_json(tmp_path):
     (tmp_path / "host.json").write_text('{"functionTimeout": "01:00:00"}')
     settings = {"FUNCTIONS_APPLICATION_DIRECTORY": str(tmp_path), "AzureFunctionsJobHost__functionTimeout": "00:10:00"}
