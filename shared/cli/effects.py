@@ -42,7 +42,11 @@ async def _resolve(
     dry_run: bool,
     why: str | None,
 ) -> None:
-    """Record whether an external call happened. Check with the external service first."""
+    """Record whether an external call happened. Check with the external service first.
+
+    For a `once` function, pass the key and the `once` name. `--not-done --correct` also frees a finished key, so that
+    the next copy of its message runs the function again.
+    """
     if not_done == (done is not None):
         raise click.UsageError("Pass either --done RESULT or --not-done.")
     result = None if done is None else effects.parse_result(done)

@@ -69,8 +69,8 @@ async def resolve(
 
     `result` is None if the call did not happen. If `correct` is true, an outcome that is already recorded is replaced.
     """
-    if effect in services.runtime.declarations.once and (key := await once_keys.stopped(services, effect, name)):
-        return await once_keys.resolve(services, key, audit, result)
+    if effect in services.runtime.declarations.once and (key := await once_keys.resolvable(services, effect, name)):
+        return await once_keys.resolve(services, key, audit, result, correct=correct)
     parameters = {"effect": effect, "done": result is not None, **({"result": result.result} if result else {})}
     change = partial(resolve_effect, step=effect, answer=result, correct=correct)
     return await _change(services, name, audit, "correct" if correct else "resolve", change, parameters)

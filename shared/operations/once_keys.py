@@ -1,4 +1,4 @@
-"""Lists and resolves the stopped keys of `once` functions, whose worker crashed under `in_doubt="stop"`.
+"""Lists and resolves the stopped keys of `once` functions, whose work may or may not be done, and frees finished keys.
 
 A table has no index with which to find them. But a key is stopped only when a message is parked for it.
 """
@@ -22,6 +22,7 @@ from .pending import WHY, Pending, Step, changing
 from .services import Services
 
 IN_DOUBT = "in-doubt call"
+_FINISHED = "finished"
 _DIGEST = re.compile(r"[0-9a-f]{40}")
 _MAX_MESSAGES = 1_000
 _ADVICE = (
@@ -57,10 +58,17 @@ async def marker_of(services: Services, function: str, key: str) -> tuple[Docume
 
 async def stopped(services: Services, function: str, key: str) -> Pending | None:
     """Return the key if it waits for an operator."""
+    item = await resolvable(services, function, key)
+    return item if item and item.state == IN_DOUBT else None
+
+
+async def resolvable(services: Services, function: str, key: str) -> Pending | None:
+    """Return the key if it is stopped or finished."""
     if not _DIGEST.fullmatch(key) or (found := await marker_of(services, function, key)) is None:
         return None
     document, marker = found
-    if not (marker.claim and marker.claim.refusal):
+    stop = marker.claim.refusal if marker.claim else None
+    if marker.claim and not stop:
         return None
     container = services.runtime.declarations.once[function].declaration.container.name
     partition, _ = _keys(services, function).place_of(key)
@@ -71,23 +79,28 @@ async def stopped(services: Services, function: str, key: str) -> Pending | None
         message_id=marker.message_id,
         partition=partition,
         since=marker.processed_at,
-        state=IN_DOUBT,
-        description=cause_of(marker.claim.refusal.description),
+        state=IN_DOUBT if stop else _FINISHED,
+        description=cause_of(stop.description) if stop else "",
         next_step=Step(_ADVICE, ("effects", "resolve", key, function, "--done", "RESULT", *WHY)),
         stored=Stored(container, partition, {**document.body, "_etag": document.etag}),
         calls=[{**call, "result": None, "expected_result": "what the function returns"}],
     )
 
 
-async def resolve(services: Services, item: Pending, audit: Audit | None, result: Done | None) -> Pending:
-    """Finish a stopped key with `result`, or free it if `result` is None."""
+async def resolve(
+    services: Services, item: Pending, audit: Audit | None, result: Done | None, *, correct: bool
+) -> Pending:
+    """Finish a stopped key with `result`, or free it if `result` is None. `correct` allows freeing a finished key."""
+    if item.state == _FINISHED and (result or not correct):
+        raise InvalidRequest(f"{item.name} is finished. To let its function run again, pass --not-done --correct.")
     function = item.owner
     text, problems = results.record(str, result.result, {}) if result else (None, [])
     for problem in problems:
         raise InvalidRequest(f"Cannot record {problem}.")
     if audit:
+        action = "correct" if correct else "resolve"
         parameters = {"effect": function, "done": result is not None, **({"result": result.result} if result else {})}
-        async with changing(services, audit, "resolve", item, parameters):
+        async with changing(services, audit, action, item, parameters):
             marker, etag = cast(Marker, item.stored.marker), item.stored.body["_etag"]
             await _keys(services, function).resolve(marker, etag, Done(text) if result else None)
     return item
@@ -95,4 +108,4 @@ async def resolve(services: Services, item: Pending, audit: Audit | None, result
 
 def _keys(services: Services, function: str) -> Once:
     declaration = services.runtime.declarations.once[function].declaration
-    return services.runtime.once(declaration, declaration.wait.total_seconds())
+    return services.runtime.once(declaration, 0)  # Reading and resolving a key never wait.

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import re
 import sys
 from dataclasses import replace
 from datetime import timedelta
@@ -163,6 +164,23 @@ async def test_work_that_was_done_gives_its_result_to_every_copy(shop):
     assert "already processed" in (await shop.cli("parked", "resubmit", "--consumer", "item", *WHY)).out
     assert (await shop.deliver("item", id="a"), len(shop.runs)) == ("by hand", 1)
     assert (await shop.cli("status")).code == 0
+
+
+@pytest.mark.parametrize("name", ["mail", "refund"])
+async def test_a_finished_key_is_freed_only_as_a_correction(shop, name):
+    await shop.deliver(name, id="a")
+    key = re.search(r"key ([0-9a-f]{40})", json.dumps(await shop.cli.json("explain", "a")))[1]
+    resolve = ("effects", "resolve", key, name, *WHY)
+    for options in (["--not-done"], ["--done", "null", "--correct"]):
+        assert "pass --not-done --correct" in (await shop.cli(*resolve, *options)).err
+    assert (await shop.cli(*resolve, "--not-done", "--correct", "--dry-run")).code == 0
+    await shop.deliver(name, id="a")
+    assert len(shop.runs) == 1
+
+    assert (await shop.cli(*resolve, "--not-done", "--correct")).code == 0
+    await shop.deliver(name, id="a")
+    assert len(shop.runs) == 2
+    assert "correct" in {each["what"] for each in (await shop.cli.json("explain", "a"))["events"]}
 
 
 async def test_two_equal_messages_without_an_id_are_both_kept_and_can_be_corrected(shop, tmp_path):
