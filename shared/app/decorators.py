@@ -189,11 +189,11 @@ class ConsumerApi(ABC):
         *,
         identity: Callable[[Any], object],
         fingerprint: Callable[[Any], object] | None = None,
-        in_doubt: Literal["repeat", "stop"] = "repeat",
+        in_doubt: Literal["repeat", "stop", "stop_on_error"] = "repeat",
         outputs: Literal["repeat", "skip"] = "repeat",
         container: Container = DEFAULT_TABLE,
         retention: timedelta = timedelta(days=28),
-        wait: timedelta = timedelta(minutes=4),
+        wait: timedelta | None = None,
     ) -> Decorator:
         """Run any function once for each identity. A copy gets the recorded result, and a concurrent copy waits for it.
 
@@ -207,16 +207,20 @@ class ConsumerApi(ABC):
         * `fingerprint`: a function of the same argument that returns the content that a copy must repeat. A message
           with a known id and other content is then saved for an operator (parked).
         * `in_doubt`: what happens after a crash. With `"repeat"`, the next copy runs the function again. With `"stop"`,
-          copies are parked until an operator has found out whether the work was done.
+          copies are parked until an operator has found out whether the work was done. `"stop_on_error"` also stops
+          after a 5xx response or any exception except `NotPerformed`, which suits a payment.
         * `outputs`: with `"repeat"`, a copy sets the output bindings to their recorded values again. With `"skip"`, it
           does not, at the risk of losing an output.
         * `container`: where the keys are kept. The default is a table in the app's storage account, which is created on
           first use.
         * `retention`: how long a finished key is kept. A copy that arrives later runs the function again.
-        * `wait`: how long a call waits for a concurrent copy or for the store, before it raises `TransientFailure`.
+        * `wait`: how long a call waits for a concurrent copy or for the store. The default is four minutes, but at
+          most half of `functionTimeout`, and 200 seconds for HTTP.
         """
 
         def protect(target: Any, /) -> Any:
+            if isinstance(target, staticmethod | classmethod):
+                return type(target)(protect(target.__func__))
             # Above an SDK decorator, the function inside its builder is the one that the worker calls.
             built = target._function if isinstance(target, FunctionBuilder) else None
             function = built.get_user_function() if built else target

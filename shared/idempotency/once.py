@@ -9,7 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, cast
+from typing import Any, Protocol, cast
 from uuid import uuid4
 
 from .clock import Clock
@@ -21,6 +21,7 @@ from .identity.delivery import Delivery
 from .identity.fingerprint import Fingerprint, Form
 from .identity.identified_message import IdentifiedMessage
 from .identity.keys import DeduplicationKey
+from .markers.claims import Claim
 from .markers.marker import MARKER_PREFIX, Marker
 from .markers.placement import InboxMarker, marker_in
 from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected
@@ -35,6 +36,7 @@ NO_FINGERPRINT = Fingerprint(Form.RAW, "")
 """Stands for the content if the function declares no fingerprint. It matches every other fingerprint."""
 _LONG_WAIT = 5.0
 """The seconds after which a wait for another call is reported a second time, as a long one."""
+_IN_DOUBT = "so it is unknown whether the work was done. Find out, and record it with `effects resolve`."
 _logger = logging.getLogger("idempotency.once")
 
 
@@ -65,22 +67,47 @@ class Once:
         marker = marker_in(document)
         return (document, marker) if document and marker and marker.consumer == self.name else None
 
-    async def resolve(self, stopped: Marker, etag: str, answer: Done | None) -> None:
-        """Finish a stopped key with an operator's result, or free it. Raises `CommitConflict` if it has changed."""
-        partition, marker_id = self.place_of(stopped.key)
+    async def resolve(self, marker: Marker, etag: str, answer: Done | None) -> None:
+        """Finish a key with an operator's result, or free it. Raises `CommitConflict` if it has changed."""
+        partition, marker_id = self.place_of(marker.key)
         operations: Sequence[Operation] = [Delete(marker_id, etag)]
         if answer:
-            finished = replace(stopped, claim=None, result=answer.result, processed_at=self.clock.now())
+            finished = replace(marker, claim=None, result=answer.result, processed_at=self.clock.now())
             operations = over_claim(self.placement.with_marker(marker_id, finished, ()), etag)
         await self.store.commit(partition, operations)
 
 
-class Run:
-    """One call of a `once` function. Always call `abandon` at the end, from any thread."""
+class Copy(Protocol):
+    """Compares a delivery with the recorded result of its finished key."""
 
-    def __init__(self, once: Once, delivery: Delivery, park: Callable[[Rejected], Awaitable[object]]) -> None:
-        """`park` saves a rejected message for an operator."""
+    def is_next_step(self, result: Json) -> bool:
+        """Whether the function sent this message to itself, so that it must run again."""
+        ...
+
+    def check(self, result: Json) -> None:
+        """Raise a `Rejection` if the delivery needs something that was not recorded."""
+        ...
+
+
+class Run:
+    """One call of a `once` function. Always call `abandon` at the end, from any thread.
+
+    If the function has run without a claim, `finish` and `free` do nothing.
+    """
+
+    def __init__(
+        self,
+        once: Once,
+        delivery: Delivery,
+        park: Callable[[Rejected], Awaitable[object]],
+        *,
+        copy: Copy | None = None,
+        is_store_down: bool = False,
+    ) -> None:
+        """`park` saves a rejected message for an operator. With `is_store_down`, the store gets one try to answer."""
         self._once, self._delivery, self._park = once, delivery, park
+        self._copy = copy
+        self._is_store_down = is_store_down
         self._began = once.clock.monotonic()
         self._time_left = once.wait
         self._message: IdentifiedMessage | None = None
@@ -125,20 +152,37 @@ class Run:
 
     async def finish(self, result: Json) -> None:
         """Record the result. The work is done, so a failure to record it is logged and does not fail the call."""
+        if self._renewal is None:
+            return
         message = cast(IdentifiedMessage, self._message)
         marker = self._once.placement.with_marker(message.marker_id, message.marker(result, self._once.clock.now()), ())
         # The work is done whoever holds the claim now, so the result also replaces another worker's claim or a stop.
         await self._end(message, lambda etag: over_claim(marker, etag), lambda now: not now or bool(now.claim))
         self._report(Processed(result))
 
-    async def free(self, error: Exception) -> None:
+    async def free(self, error: BaseException) -> None:
         """Remove the claim after the function has failed, so that the next delivery runs it again."""
+        if self._renewal is None:
+            return
         message = cast(IdentifiedMessage, self._message)
-        await self._end(
-            message,
-            lambda etag: [Delete(message.marker_id, etag)],
-            lambda now: now is not None and now.attempt_id == message.attempt_id,
-        )
+        await self._end(message, lambda etag: [Delete(message.marker_id, etag)], self._is_ours)
+        self.report_failure(error)
+
+    async def stop(self, error: BaseException) -> None:
+        """Stop the key and park the message, because the failed function may have done its work."""
+        once, message = self._once, cast(IdentifiedMessage, self._message)
+        stop = Uncertain(f"The call for {message.key} failed with {type(error).__name__}, {_IN_DOUBT}")
+        now = once.clock.now()
+        stopped = replace(message.marker(None, now), claim=Claim(until=now, released=True, refusal=stop, closed=True))
+        marker = once.placement.with_marker(message.marker_id, stopped, ())
+        await self._end(message, lambda etag: over_claim(marker, etag), self._is_ours)
+        try:
+            await self._retrying(lambda: self._park(Rejected(stop.reason, stop.description)))
+        except TransientFailure as failure:
+            _logger.error("%s It could not be parked, so it is listed only if a copy arrives: %s", stop, failure)
+        self.report_failure(error)
+
+    def report_failure(self, error: BaseException) -> None:
         self._report(None, error)
 
     def abandon(self) -> None:
@@ -155,7 +199,7 @@ class Run:
         found, conflict.found = conflict.found, None
         document = found or await self._read(message, conflict.bookmark)
         marker, stop = marker_in(document), None
-        if marker and marker.attempt_id != message.attempt_id:
+        if marker and marker.attempt_id != message.attempt_id and not self._is_next_step(marker):
             if duplicate := self._judge(message, marker):
                 return duplicate
             stop = _stop(message, marker) if self._once.stop_in_doubt else None
@@ -167,6 +211,12 @@ class Run:
         if stop:
             raise stop
         return None
+
+    def _is_ours(self, marker: Marker | None) -> bool:
+        return marker is not None and marker.attempt_id == cast(IdentifiedMessage, self._message).attempt_id
+
+    def _is_next_step(self, marker: Marker) -> bool:
+        return marker.claim is None and self._copy is not None and self._copy.is_next_step(marker.result)
 
     def _judge(self, message: IdentifiedMessage, marker: Marker) -> Duplicate | None:
         """Decide what another run's marker means. None means that its owner has crashed."""
@@ -183,7 +233,11 @@ class Run:
             raise FingerprintMismatch(f"An earlier call used the id of {message.key} for other content.")
         if claim and claim.refusal:
             raise claim.refusal
-        return None if claim else Duplicate(marker.result, marker.processed_at)
+        if claim:
+            return None
+        if self._copy:
+            self._copy.check(marker.result)
+        return Duplicate(marker.result, marker.processed_at)
 
     async def _wrote_claim(self, stop: Uncertain | None = None) -> bool:
         try:
@@ -220,6 +274,7 @@ class Run:
 
         cast(asyncio.Task[None], self._renewal).cancel()
         self._time_left = max(self._time_left, self._once.claims.lease.total_seconds())
+        self._is_store_down = False
         try:
             await self._retrying(write)
         except (TransientFailure, Rejection) as failure:
@@ -240,6 +295,9 @@ class Run:
                 try:
                     return await attempt()
                 except TransientFailure as failure:
+                    self._is_store_down = self._is_store_down and failure.is_outage
+                    if self._is_store_down:
+                        raise
                     delay, now = backoff.delay_after(failure), once.clock.monotonic()
                     event = Retrying(**self._subject(), cause=failure, delay=delay)
                     if not isinstance(failure, Contended):
@@ -260,11 +318,11 @@ class Run:
             self._report(Busy(str(failure)))
             raise
         except TransientFailure as failure:
-            self._report(None, failure)
+            self.report_failure(failure)
             raise
 
     def _report(
-        self, outcome: Outcome | None, error: Exception | None = None, cause: BaseException | None = None
+        self, outcome: Outcome | None, error: BaseException | None = None, cause: BaseException | None = None
     ) -> None:
         attempt_id = self._message.attempt_id if self._message else None
         seconds = self._once.clock.monotonic() - self._began
@@ -281,7 +339,5 @@ class Run:
 
 
 def _stop(message: IdentifiedMessage, claim: Marker) -> Uncertain:
-    return Uncertain(
-        f"The worker that ran {message.key} stopped after {claim.processed_at.isoformat(timespec='seconds')}, so it "
-        "is unknown whether the work was done. Find out, and record it with `effects resolve`."
-    )
+    last_seen = claim.processed_at.isoformat(timespec="seconds")
+    return Uncertain(f"The call for {message.key} crashed or was cancelled after {last_seen}, {_IN_DOUBT}")

@@ -43,12 +43,13 @@ _ADVICE = {
 
 async def predict(services: Services, message: OpenMessage) -> Prediction:
     function, key = message.failed.consumer, once_keys.key_of(message)
-    if (
-        key
-        and message.failed.reason == Reason.UNCERTAIN
-        and (found := await once_keys.marker_of(services, function, key))
-    ):
+    reason = message.failed.reason
+    depends_on_key = reason in (Reason.UNCERTAIN, Reason.UNACCOUNTED)
+    found = await once_keys.marker_of(services, function, key) if key and depends_on_key else None
+    if found:
         claim = found[1].claim
+        if claim is None and reason == Reason.UNACCOUNTED:
+            return Prediction(Advice.SKIP, "Its key is finished, so its output would not be written. See `status`.")
         if claim is None:
             return Prediction(Advice.DONE, "Its key is finished.")
         if claim.refusal:

@@ -170,7 +170,8 @@ def _type_remedy(kind: str | None, options: Sequence[str]) -> Step:
 
 async def _once_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
     step = await once_resubmission.next_step(services, source, message)
-    opened = await peek(source, message) if message.reason in _DEPEND_ON_MARKER else None
+    lacks_output = message.reason == Reason.UNACCOUNTED
+    opened = await peek(source, message) if lacks_output or message.reason in _DEPEND_ON_MARKER else None
     if not (key := opened and once_keys.key_of(opened)):
         return step
     found = await once_keys.marker_of(services, message.consumer, key)
@@ -181,6 +182,10 @@ async def _once_step(services: Services, source: FailedMessages, message: Failed
         return Step(advice, resubmit) if can_resubmit else step
     if message.reason == Reason.FINGERPRINT_MISMATCH:
         return _with_first_message(step, marker, source, message) if can_resubmit else step
+    if lacks_output and not marker.claim:
+        discard = Step("If the output was written, discard the copy.", (source.command, "discard", message.name, *WHY))
+        free = ("effects", "resolve", key, message.consumer, "--not-done", "--correct", *WHY)
+        return Step("If the output is missing, free the key, so that the function can run again.", free, discard)
     return step if marker.claim else Step(_PROCESSED, resubmit)
 
 

@@ -57,9 +57,9 @@ class World:
     async def park(self, rejected):
         self.parked.append(rejected)
 
-    async def call(self, *, seconds=0, error=None, content=None, after=0):
+    async def call(self, *, seconds=0, error=None, content=None, after=0, **options):
         await asyncio.sleep(after)
-        run = Run(self.once, Delivery(source="once", message_id=None, body=b""), self.park)
+        run = Run(self.once, Delivery(source="once", message_id=None, body=b""), self.park, **options)
         try:
             if outcome := await run.begin(KEY, Fingerprint.of(content) if content else NO_FINGERPRINT):
                 return outcome
@@ -202,6 +202,16 @@ def test_a_long_outage_fails_the_call_without_running_it():
     world.store.on_commit += [OUTAGE] * 1_000
     assert (world.run(world.call()), world.runs) == (OUTAGE, [])
     assert 230 <= world.loop.time() <= 240
+
+
+def test_a_store_that_was_down_is_waited_for_again_once_it_has_answered():
+    world = World()
+    world.store.on_commit += [OUTAGE]
+    assert world.run(world.call(is_store_down=True)) is OUTAGE
+    world.store.on_commit += [None, None, OUTAGE]  # The claim, the copy's try, and the first try to record the result.
+    world.store.on_read += [None, OUTAGE]
+    _, copy = world.run(world.call(seconds=5, is_store_down=True), world.call(after=1, is_store_down=True))
+    assert copy.result == "run 1"
 
 
 def test_a_message_that_cannot_be_parked_is_not_acknowledged():

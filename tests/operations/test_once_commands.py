@@ -41,6 +41,8 @@ def declare(runs):
         runs.append(body)
         if body.get("crash") and runs.count(body) == 1:
             raise Crash
+        if body.get("fail") and runs.count(body) == 1:
+            raise TimeoutError
 
     @app.queue_trigger("message", "%InvoiceQueue%", "Mail")
     @app.once("mail", identity=invoice_id, in_doubt="stop")
@@ -57,7 +59,14 @@ def declare(runs):
         work(item)
         return "first"
 
-    return app, {"mail": mail, "refund": refund, "item": item}
+    @app.queue_trigger("message", "%InvoiceQueue%", "Mail")
+    @app.blob_output("$return", "receipts/a", "Mail")
+    @app.once("pay", identity=invoice_id, in_doubt="stop_on_error")
+    def pay(message: func.QueueMessage):
+        work(message.get_json())
+        return bytes(300_000)
+
+    return app, {"mail": mail, "refund": refund, "item": item, "pay": pay}
 
 
 @pytest.fixture
@@ -77,6 +86,7 @@ async def shop(azurite, tmp_path, monkeypatch):
         text, fields = json.dumps(body).encode(), {"application_properties": {"region": "eu"}, "user_properties": {}}
         message = {
             "mail": func.QueueMessage(id=str(uuid4()), body=text),
+            "pay": func.QueueMessage(id="redelivered", body=text),
             "refund": ServiceBusMessage(body=text, message_id="m", subject="Refund", **fields),
             "item": body,
         }[name]
@@ -166,6 +176,17 @@ async def test_work_that_was_done_gives_its_result_to_every_copy(shop):
     assert (await shop.cli("status")).code == 0
 
 
+async def test_a_failed_payment_is_listed_at_once_and_its_redelivery_is_not_listed_twice(shop):
+    with pytest.raises(TimeoutError):
+        await shop.deliver("pay", id="a", fail=True)
+    for _ in range(2):
+        [key] = (await shop.cli.json("status", code=1))["groups"]
+        assert (key["reason"], [each["count"] for each in key["related"]]) == ("in-doubt call", [1])
+        assert "TimeoutError" in key["description"]
+        await shop.deliver("pay", id="a", fail=True)
+    assert len(shop.runs) == 1
+
+
 @pytest.mark.parametrize("name", ["mail", "refund"])
 async def test_a_finished_key_is_freed_only_as_a_correction(shop, name):
     await shop.deliver(name, id="a")
@@ -181,6 +202,19 @@ async def test_a_finished_key_is_freed_only_as_a_correction(shop, name):
     await shop.deliver(name, id="a")
     assert len(shop.runs) == 2
     assert "correct" in {each["what"] for each in (await shop.cli.json("explain", "a"))["events"]}
+
+
+async def test_a_copy_that_lacks_its_output_is_resubmitted_only_after_its_key_is_freed(shop):
+    for _ in range(2):
+        await shop.deliver("pay", id="a")
+    resubmit = ("parked", "resubmit", "--consumer", "pay", *WHY)
+    await shop.cli(*resubmit)
+    assert await shop.queued("mail") == []
+
+    key = re.search(r"effects resolve (\w+) pay --not-done --correct", (await shop.cli("status")).out)[1]
+    assert (await shop.cli("effects", "resolve", key, "pay", "--not-done", "--correct", *WHY)).code == 0
+    assert (await shop.cli(*resubmit)).code == 0
+    assert await shop.queued("mail") == [{"id": "a"}]
 
 
 async def test_two_equal_messages_without_an_id_are_both_kept_and_can_be_corrected(shop, tmp_path):

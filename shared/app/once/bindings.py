@@ -1,34 +1,38 @@
-"""Finds the Azure function of each `once` function, and checks that its trigger cannot lose a waiting message."""
+"""Finds the Azure function of each `once` function, and adapts that function to what its trigger can lose."""
 
 import inspect
 import json
+import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from azure.functions.decorators.function_app import Function, FunctionBuilder
 
-from ...idempotency.diagnostics.mistakes import LikelyMistake, Mistakes
-from ..errors import DeclarationError
+from ...idempotency.diagnostics.mistakes import LikelyMistake, Mistakes, warn_once
+from ..errors import DeclarationError, SettingsError
+from ..host_settings import invocation_limit
+from ..names import resolve
 from .callers import guarded, refers_to
-from .protected import ATTRIBUTE, Protected
+from .protected import ATTRIBUTE, DEFAULT_WAIT, HTTP_WAIT, Protected
 
 _SKIPPING = ("eventHubTrigger", "cosmosDBTrigger", "kafkaTrigger")
 """The triggers that move their checkpoint past a batch whose invocation has failed."""
-_ACKNOWLEDGING = (
-    *_SKIPPING,
-    "queueTrigger",
-    "serviceBusTrigger",
-    "eventGridTrigger",
-    "blobTrigger",
-    "sqlTrigger",
-    "timerTrigger",
-)
+_DROPPING = (*_SKIPPING, "sqlTrigger", "timerTrigger")
+"""The triggers that have no dead-letter queue, so that a message is lost when its retries end."""
+_ACKNOWLEDGING = (*_DROPPING, "queueTrigger", "serviceBusTrigger", "eventGridTrigger", "blobTrigger")
 """The triggers that take a normal return to mean that the message has been processed."""
 _RETRY = (
     '@app.retry(strategy="exponential_backoff", max_retry_count="-1", minimum_interval="00:00:01", '
     'maximum_interval="00:01:00")'
 )
 _TIMER_RETRY = '@app.retry(strategy="fixed_delay", max_retry_count="5", delay_interval="00:01:00")'
+_MANUAL_SETTLEMENT = (
+    "%s: Its trigger has auto_complete_messages=False. Nothing completes a copy or a parked message, and a message "
+    "that the function abandons counts as done. Put @app.once on a helper that does the work, and settle in its caller."
+)
+
+type _Triggers = Mapping[Function, Mapping[str, Any]]
 
 
 def bindings_of(function: Function) -> dict[str, Mapping[str, Any]]:
@@ -39,16 +43,20 @@ def bindings_of(function: Function) -> dict[str, Mapping[str, Any]]:
 def connect(protected: Iterable[Protected], builders: Sequence[FunctionBuilder], mistakes: Mistakes) -> None:
     """Tell each `once` function its bindings. Raises `DeclarationError` if its trigger could lose a message."""
     functions = [each._function for each in builders]
-    triggers = {each: bindings_of(each)[trigger.name] for each in functions if (trigger := each.get_trigger())}
+    triggers = {each: bindings_of(each)[found.name] for each in functions if (found := each.get_trigger())}
     for once in protected:
-        own = [each for each in triggers if getattr(each.get_user_function(), ATTRIBUTE, None) is once]
-        for function in own:
-            if (name := triggers[function]["name"]) in once.signature.parameters:
-                once.parameter, once.bindings = name, bindings_of(function)
-        callers = own or [each for each in triggers if refers_to(each.get_user_function(), once.wrapper)]
+        own = {each: trigger for each, trigger in triggers.items() if _is_protected_by(once, each)}
+        for function, trigger in own.items():
+            if trigger["name"] in once.signature.parameters:
+                once.parameter, once.bindings = trigger["name"], bindings_of(function)
+                once.own_queues = _outputs_to_own_queue(trigger, once.bindings)
+        callers = own or {
+            each: trigger for each, trigger in triggers.items() if refers_to(each.get_user_function(), once.wrapper)
+        }
+        _adapt(once, callers, callers or triggers)
         try:
-            for function in callers or triggers:
-                for problem in _problems(once, function, triggers[function], is_known=bool(callers)):
+            for function, trigger in (callers or triggers).items():
+                for problem in _problems(once, function, trigger, is_known=bool(callers)):
                     mistakes.report(f"{once.declaration.name}: {problem}")
             if (
                 not own
@@ -61,28 +69,69 @@ def connect(protected: Iterable[Protected], builders: Sequence[FunctionBuilder],
                 )
         except LikelyMistake as error:
             raise DeclarationError(str(error)) from None
-        for function in () if own else triggers:
-            if triggers[function]["type"] in _ACKNOWLEDGING:
+        if any(trigger.get("autoCompleteMessages") is False for trigger in own.values()):
+            warn_once(_MANUAL_SETTLEMENT, once.declaration.name)
+        for function, trigger in (own or triggers).items():
+            if trigger["type"] in _ACKNOWLEDGING or (own and trigger["type"] != "httpTrigger"):
                 function._func = guarded(function._func)
 
 
+def _is_protected_by(once: Protected, function: Function) -> bool:
+    return getattr(function.get_user_function(), ATTRIBUTE, None) is once
+
+
+def _outputs_to_own_queue(trigger: Mapping[str, Any], bindings: Mapping[str, Mapping[str, Any]]) -> set[str]:
+    if "queueName" not in trigger:
+        return set()
+    outputs = {name: each for name, each in bindings.items() if "queueName" in each and name != trigger["name"]}
+    return {name.removeprefix("$") for name, each in outputs.items() if _queue_of(each) == _queue_of(trigger)}
+
+
+def _queue_of(binding: Mapping[str, Any]) -> tuple[str, str, str]:
+    """The host ignores case, and also looks for a connection's name with the prefix `AzureWebJobs`."""
+    service, queue = binding["type"].removesuffix("Trigger"), binding["queueName"]
+    connection = binding.get("connection") or ("Storage" if service == "queue" else "ServiceBus")
+    with suppress(SettingsError):
+        queue = resolve(queue, os.environ)
+    return service, connection.lower().removeprefix("azurewebjobs"), queue.lower()
+
+
+def _adapt(once: Protected, known: _Triggers, possible: _Triggers) -> None:
+    """Decide how long the function waits, and what it does instead of failing an invocation that would be dropped."""
+    is_http = any(trigger["type"] == "httpTrigger" for trigger in known.values())
+    once.default_wait = min(HTTP_WAIT if is_http else DEFAULT_WAIT, invocation_limit(os.environ) / 2)
+    once.may_run_unprotected = once.declaration.in_doubt == "repeat" and any(
+        trigger["type"] in _SKIPPING and not _retries_without_limit(each) for each, trigger in known.items()
+    )
+    once.may_be_dropped = any(
+        trigger["type"] in _DROPPING and not _retries_without_limit(each) for each, trigger in possible.items()
+    )
+
+
+def _retries_without_limit(function: Function) -> bool:
+    retry = function.get_settings_dict("retry_policy") or {}
+    return str(retry.get("max_retry_count")).strip() == "-1"
+
+
 def _problems(once: Protected, function: Function, trigger: Mapping[str, Any], *, is_known: bool) -> Iterator[str]:
-    name, retry = function.get_function_name(), function.get_settings_dict("retry_policy") or {}
+    name = function.get_function_name()
     is_batch = trigger["type"] in ("cosmosDBTrigger", "sqlTrigger") or str(trigger.get("cardinality")).upper() == "MANY"
     if is_batch and once.bindings:
         yield (
             f"{name} receives batches, and a redelivered batch can hold other messages, which would then be skipped. "
             "Move the work for one item into a function of its own, and put @app.once on that function."
         )
-    if trigger["type"] in _SKIPPING and str(retry.get("max_retry_count")).strip() != "-1":
+    if trigger["type"] in _SKIPPING and not _retries_without_limit(function) and not once.may_run_unprotected:
         problem = (
             f"The trigger of {name} skips its events when an invocation fails, so an outage of the store would lose "
-            f"them. Add an unlimited retry policy to {name}: {_RETRY}"
+            f"them. Add an unlimited retry policy to {name}: {_RETRY}. An event that always raises then blocks its "
+            "partition, so catch such exceptions."
         )
         if is_known:
-            raise DeclarationError(f"{once.declaration.name}: {problem}")
+            cause = f'With in_doubt="{once.declaration.in_doubt}", it must never run unprotected.'
+            raise DeclarationError(f"{once.declaration.name}: {cause} {problem}")
         yield f"It was not possible to find out which function calls it. {problem}"
-    if trigger["type"] == "timerTrigger" and is_known and not retry:
+    if trigger["type"] == "timerTrigger" and is_known and not function.get_settings_dict("retry_policy"):
         yield (
             f"The timer {name} has no @app.retry, so an outage of the store would make it skip a run. "
             f"Add this decorator to {name}: {_TIMER_RETRY}"

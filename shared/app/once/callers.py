@@ -1,20 +1,19 @@
-"""Finds the Azure functions that call a `once` helper, and keeps them from acknowledging an item that it has not run.
+"""Finds the Azure functions that call a `once` function, and keeps them from acknowledging what it has not run.
 
-A loop over a batch often logs each item's exception and continues. That would also swallow an outage of the store.
+A decorator, or a loop over a batch, often logs an exception and continues. That would swallow an outage of the store.
 """
 
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from types import CodeType
 from typing import Any
 
-from ...idempotency import TransientFailure
 from .wrapping import wrap
 
 _GUARDED = "_idempotent_guarded"
-UNFINISHED: ContextVar[list[TransientFailure] | None] = ContextVar("idempotent_consumers.unfinished", default=None)
+UNFINISHED: ContextVar[list[Exception] | None] = ContextVar("idempotent_consumers.unfinished", default=None)
 """The failures for which `once` did not run a function during the current invocation."""
 
 
@@ -36,15 +35,30 @@ def guarded(function: Callable[..., Any]) -> Callable[..., Any]:
     return wrapper
 
 
+def inescapable(error: Exception) -> Exception:
+    """Return the error, and make a guarded function raise it at its end if that function has caught it."""
+    unfinished = UNFINISHED.get()
+    if unfinished is not None:
+        unfinished.append(error)
+    return error
+
+
+def guarding_inner_calls() -> AbstractContextManager[None]:
+    """Fail a `once` function whose helper has given up. If its key were finished, the redelivery would skip both."""
+    return nullcontext() if UNFINISHED.get() is None else _raising_unfinished()
+
+
 @contextmanager
 def _raising_unfinished() -> Iterator[None]:
-    failures: list[TransientFailure] = []
+    failures: list[Exception] = []
     outer = UNFINISHED.get()
     UNFINISHED.set(failures)
     try:
         yield
     finally:
         UNFINISHED.set(outer)
+        if outer is not None:
+            outer += failures
     if failures:
         raise failures[0]
 

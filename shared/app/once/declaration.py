@@ -25,11 +25,11 @@ class OnceDeclaration:
     function: Callable[..., Any]
     identity: Callable[[Any], object]
     fingerprint: Callable[[Any], object] | None
-    in_doubt: Literal["repeat", "stop"]
+    in_doubt: Literal["repeat", "stop", "stop_on_error"]
     outputs: Literal["repeat", "skip"]
     container: Container
     retention: timedelta
-    wait: timedelta
+    wait: timedelta | None
 
     def __post_init__(self) -> None:
         function = self.function
@@ -45,9 +45,12 @@ class OnceDeclaration:
         for option, given in {"identity": self.identity, "fingerprint": self.fingerprint or str}.items():
             require(
                 callable(given) and not inspect.iscoroutinefunction(given),
-                f"Pass {option}= a function without `async`, such as lambda message: message.get_json()[...].",
+                f"Pass {option}= a function without `async`, such as lambda message: message.message_id.",
             )
-        require(self.in_doubt in ("repeat", "stop"), 'Pass in_doubt="repeat" or in_doubt="stop".')
+        require(
+            self.in_doubt in ("repeat", "stop", "stop_on_error"),
+            'Pass in_doubt="repeat", in_doubt="stop" or in_doubt="stop_on_error".',
+        )
         require(self.outputs in ("repeat", "skip"), 'Pass outputs="repeat" or outputs="skip".')
         require(isinstance(self.container, Container), "Pass container=app.container(name, partition_key=...).")
         require(
@@ -55,7 +58,8 @@ class OnceDeclaration:
             "Pass retention= as a positive timedelta of at most 68 years.",
         )
         require(
-            isinstance(self.wait, timedelta) and self.wait >= timedelta(), "Pass wait= as a timedelta of zero or more."
+            self.wait is None or (isinstance(self.wait, timedelta) and self.wait >= timedelta()),
+            "Pass wait= as a timedelta of zero or more.",
         )
         require(self.first_parameter, "The function needs a parameter, from which identity= reads the key.")
 

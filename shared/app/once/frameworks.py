@@ -1,5 +1,9 @@
 """Recognises the types of the Azure SDKs and of Starlette, without importing a package that the app may lack."""
 
+from http import HTTPStatus
+from importlib import import_module
+from typing import Any
+
 import azure.functions as func
 
 
@@ -11,3 +15,19 @@ def is_from(value: object, package: str) -> bool:
 def is_request(value: object) -> bool:
     """FastAPI and HTTP streams use Starlette's classes."""
     return isinstance(value, func.HttpRequest) or is_from(value, "starlette.requests")
+
+
+def error_status(value: Any, message: object) -> int | None:
+    """Return the status of an error response. Under another trigger, a `func.HttpResponse` is only a value."""
+    is_response = is_from(value, "starlette.responses") or (
+        isinstance(value, func.HttpResponse) and is_request(message)
+    )
+    return int(value.status_code) if is_response and value.status_code >= HTTPStatus.BAD_REQUEST else None
+
+
+def response_to(request: object, response: func.HttpResponse) -> object:
+    """Return the response in the request's framework."""
+    if isinstance(request, func.HttpRequest):
+        return response
+    build = import_module("starlette.responses").Response
+    return build(response.get_body(), response.status_code, dict(response.headers), response.mimetype)

@@ -7,13 +7,14 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
 import azure.functions as func
 
-from ...idempotency import DeduplicationKey, Delivery, Fingerprint, Malformed, NoStableKey, Rejected, Rejection
+from ...idempotency import DeduplicationKey, Delivery, Fingerprint, Malformed, NoStableKey, Rejection
 from ...idempotency.once import NO_FINGERPRINT, SOURCE
 from ...idempotency.storage.serialization import to_json
 from ...transports.parking import ParkedEvent, Position
@@ -27,7 +28,7 @@ _BROKER_FIELDS = ("content_type", "subject", "session_id", "partition_key", "cor
 
 
 def key_of(declaration: OnceDeclaration, message: object) -> DeduplicationKey:
-    """Raises a `Rejection` for any failure, because a retry would fail in the same way."""
+    """Raises a `Rejection` for any failure. Its `__cause__` is the exception of `identity`, if there was one."""
     try:
         with _rewinding(message):
             return DeduplicationKey.of(declaration.name, SOURCE, declaration.identity(message))
@@ -57,19 +58,32 @@ def fingerprint_of(declaration: OnceDeclaration, message: Any) -> Fingerprint:
         raise _rejection(Malformed, "fingerprint", error) from error
 
 
+def fault_behind(rejection: Rejection) -> Exception | None:
+    """Return the exception of `identity` or `fingerprint`, if it shows that the code or a service is at fault."""
+    error = rejection.__cause__
+    if isinstance(error, AttributeError):
+        return error if is_from(error.obj, "azure") else None
+    return error if isinstance(error, TimeoutError | ConnectionError) else None
+
+
+def delivery_count(message: object) -> int | None:
+    count: int | None = _attribute(message, int, "dequeue_count", "delivery_count")
+    return count
+
+
 def delivery_of(message: object) -> Delivery:
     """Describe the call for telemetry, without its content."""
-    count = _attribute(message, int, "dequeue_count", "delivery_count")
+    count = delivery_count(message)
     enqueued_at = _attribute(message, datetime, "insertion_time", "enqueued_time_utc", "enqueued_time")
     if enqueued_at and enqueued_at.tzinfo is None:
         enqueued_at = enqueued_at.replace(tzinfo=UTC)
     return Delivery(source=SOURCE, message_id=None, body=b"", attempt=count or 1, enqueued_at=enqueued_at)
 
 
-def parked_event(
-    name: str, key: DeduplicationKey | None, message: Any, others: Mapping[str, object], rejected: Rejected
-) -> ParkedEvent:
-    """`others` are the remaining arguments of a helper function."""
+def to_park(
+    name: str, key: DeduplicationKey | None, message: Any, others: Mapping[str, object]
+) -> partial[ParkedEvent]:
+    """Return the parked message, lacking its reason and description. `others` are a helper's remaining arguments."""
     properties = dict(_attribute(message, Mapping, "application_properties") or {})
     for parameter, value in others.items():
         properties[f"argument.{parameter}"] = content.of_other_argument(value).decode(errors="replace")
@@ -82,12 +96,11 @@ def parked_event(
     )
     # A redelivery shares its row with the first delivery, but two messages with equal content must not.
     own_id = message.id if isinstance(message, func.QueueMessage) else _attribute(message, int, "sequence_number")
-    return ParkedEvent(
+    return partial(
+        ParkedEvent,
         consumer=name,
         position=Position(hub=SOURCE, partition=SOURCE, sequence_number=0),
         delivery=delivery,
-        reason=rejected.reason,
-        description=rejected.description,
         discriminator=uuid4().hex if own_id is None else f"{own_id}@{delivery.enqueued_at}",
     )
 

@@ -4,27 +4,42 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-import azure.functions as func
-
-from ...idempotency import DeduplicationKey, Duplicate, Reason, Refused, Rejected, Rejection, TransientFailure
-from ...idempotency.errors import Contended
+from ...idempotency import (
+    DeduplicationKey,
+    Duplicate,
+    NotPerformed,
+    Reason,
+    Refused,
+    Rejected,
+    Rejection,
+    TransientFailure,
+)
+from ...idempotency.errors import Contended, rejection_of
 from ...idempotency.once import Run
 from ...transports import http_answers
 from ...transports.http_answers import Problem
 from ...transports.parking import ParkedEvent
-from . import messages, results
-from .callers import UNFINISHED
+from . import messages
+from .callers import UNFINISHED, guarding_inner_calls, inescapable
 from .declaration import OnceDeclaration
+from .frameworks import error_status, is_request
+from .outputs import Outputs
 from .runner import RUNNER, Runner
 from .wrapping import wrap
 
 ATTRIBUTE = "_idempotent_once"
 """The wrapper's attribute that holds its `Protected`. `functools.wraps` copies it to outer wrappers."""
-_BROKER_TRIGGERS = ("queueTrigger", "serviceBusTrigger", "eventHubTrigger")
+DEFAULT_WAIT = 240.0
+HTTP_WAIT = 200.0
+"""Azure ends an HTTP request after 230 seconds."""
 _logger = logging.getLogger("idempotency.once")
+
+type _Skipped = Duplicate | Rejected | TransientFailure
+"""Why the function does not run."""
 
 
 class ServerError(Exception):
@@ -41,6 +56,15 @@ class Protected:
         """The parameter that `identity` receives."""
         self.bindings: Mapping[str, Mapping[str, Any]] = {}
         """The function's bindings, by parameter. They are known once the app is indexed, and empty for a helper."""
+        self.own_queues: set[str] = set()
+        """The output bindings that write to the trigger's own queue, with `return` for `$return`."""
+        self.default_wait = DEFAULT_WAIT
+        self.may_be_dropped = False
+        """Whether a trigger could lose the message if the invocation keeps failing."""
+        self.may_run_unprotected = False
+        """Whether a call whose wait has run out runs without its key, because the trigger would skip the message."""
+        self.is_store_down = False
+        """Whether the last call ran unprotected because of the store. The next one then does not wait for it."""
         self._runner = runner
         self.wrapper = wrap(declaration.function, self._call, self._await)
         setattr(self.wrapper, ATTRIBUTE, self)
@@ -51,10 +75,11 @@ class Protected:
             if ended := runner.block(call.begin()):
                 return call.answer(ended)
             try:
-                result = self.declaration.function(*args, **kwargs)
+                with guarding_inner_calls():
+                    result = self.declaration.function(*args, **kwargs)
                 _refuse_unfinished(self.declaration.name, result)
-            except Exception as error:
-                runner.block(call.run.free(error))
+            except (Exception, asyncio.CancelledError) as error:
+                runner.block(call.fail(error))
                 raise
             runner.block(call.end(result))
             return result
@@ -65,9 +90,10 @@ class Protected:
             if ended := await runner.run(call.begin()):
                 return call.answer(ended)
             try:
-                result = await self.declaration.function(*args, **kwargs)
-            except Exception as error:
-                await asyncio.shield(runner.run(call.run.free(error)))
+                with guarding_inner_calls():
+                    result = await self.declaration.function(*args, **kwargs)
+            except (Exception, asyncio.CancelledError) as error:
+                await asyncio.shield(runner.run(call.fail(error)))
                 raise
             await asyncio.shield(runner.run(call.end(result)))
             return result
@@ -82,113 +108,120 @@ class _Call:
         self._protected, self._declaration, self._runtime = protected, protected.declaration, runner.runtime
         self._others = dict(bound.arguments)
         self._message = self._others.pop(protected.parameter)
-        self._is_http = isinstance(self._message, func.HttpRequest)
-        outputs = {name for name, binding in protected.bindings.items() if str(binding["direction"]).upper() == "OUT"}
-        self._outputs = {name: each for name, each in self._others.items() if name in outputs or _is_output(each)}
+        self._is_http = is_request(self._message)
+        self._trigger = protected.bindings.get(protected.parameter, {}).get("type")
+        self._outputs = Outputs(
+            self._declaration,
+            bindings=protected.bindings,
+            trigger=self._trigger,
+            own_queues=protected.own_queues,
+            message=self._message,
+            arguments=self._others,
+        )
         self._key: DeduplicationKey | None = None
-        self._event: ParkedEvent | None = None
-        once = self._runtime.once(self._declaration, self._declaration.wait.total_seconds())
-        self.run = Run(once, messages.delivery_of(self._message), self._park)
+        self._parked: partial[ParkedEvent] | None = None
+        once = self._runtime.once(self._declaration, self._wait())
+        delivery = messages.delivery_of(self._message)
+        self._run = Run(once, delivery, self._park, copy=self._outputs, is_store_down=protected.is_store_down)
 
     def __enter__(self) -> "_Call":
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.run.abandon()
+        self._run.abandon()
 
-    def begin(self) -> Coroutine[Any, Any, Duplicate | Rejected | TransientFailure | None]:
+    def begin(self) -> Coroutine[Any, Any, _Skipped | None]:
         """Return the store's part of the work before the function. Its result is None if the function may run."""
-        if unfinished := UNFINISHED.get():  # The invocation will fail, so its other items need not wait as well.
-            raise unfinished[0]
+        unfinished = UNFINISHED.get()
+        if unfinished and not self._protected.may_run_unprotected:
+            raise unfinished[0]  # The invocation will fail, so its other items need not wait as well.
         try:
             self._key = messages.key_of(self._declaration, self._message)
             fingerprint = messages.fingerprint_of(self._declaration, self._message)
         except Rejection as rejection:
-            return _or_failure(self.run.reject(rejection, rejection.__cause__))
-        return _or_failure(self.run.begin(self._key, fingerprint))
+            fault = messages.fault_behind(rejection)
+            if fault is None or self._protected.may_be_dropped:
+                return self._waiting_for(self._run.reject(rejection, rejection.__cause__))
+        else:
+            if self._declaration.in_doubt == "stop_on_error":  # The function could change its arguments, and then fail.
+                self._parked = self._to_park()
+            return self._waiting_for(self._run.begin(self._key, fingerprint))
+        self._run.report_failure(fault)
+        raise inescapable(fault)
 
     def end(self, result: object) -> Coroutine[Any, Any, None]:
         """Return the store's part of the work after the function has returned."""
-        values = {name: each.get() for name, each in self._outputs.items()}
-        for response in (result, *values.values()) if self._is_http else ():
-            if isinstance(response, func.HttpResponse) and response.status_code >= HTTPStatus.BAD_REQUEST:
-                kind = ServerError if response.status_code >= HTTPStatus.INTERNAL_SERVER_ERROR else Refused
-                return self.run.free(kind(f"The function responded with status {response.status_code}."))
-        if self._declaration.outputs == "skip":
-            values = {name: value for name, value in values.items() if isinstance(value, func.HttpResponse)}
-            if "$return" in self._protected.bindings and not self._is_http:
-                result = None
-        text, problems = results.record(self._declaration.function, result, values)
+        values = self._outputs.values()
+        for value in (result, *values.values()):
+            status = error_status(value, self._message)
+            if status is None:
+                continue
+            description = f"The function responded with status {status}."
+            if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+                return self.fail(ServerError(description))
+            return self._run.free(Refused(description))
+        text, problems = self._outputs.record(result, values)
         for problem in problems:
-            self._warn(f"has finished, but a copy will not get {problem}")
-        return self.run.finish(text)
+            self._log(logging.WARNING, f"has finished, but a copy will not get {problem}")
+        return self._run.finish(text)
 
-    def answer(self, ended: Duplicate | Rejected | TransientFailure) -> Any:
+    async def fail(self, error: BaseException) -> None:
+        in_doubt = self._declaration.in_doubt
+        if isinstance(error, asyncio.CancelledError) and in_doubt != "repeat":
+            return  # The claim expires, as it does after a crash.
+        if in_doubt == "stop_on_error" and not isinstance(error, NotPerformed):
+            await self._run.stop(error)
+        else:
+            await self._run.free(error)
+
+    def answer(self, skipped: _Skipped) -> Any:
         """Return what the caller gets in place of the function's result."""
-        match ended:
+        match skipped:
             case Duplicate():
-                return self._replay(ended.result)
+                return self._outputs.replay(skipped.result)
             case Rejected() if self._is_http:
-                detail = "The request has no usable id." if ended.reason is Reason.NO_STABLE_KEY else ""
-                return self._respond(http_answers.rejected(ended.reason, detail))
+                detail = "The request has no usable id." if skipped.reason is Reason.NO_STABLE_KEY else ""
+                return self._outputs.respond(http_answers.rejected(skipped.reason, detail))
+            case Rejected() if self._trigger == "activityTrigger":  # Its orchestrator must not continue.
+                raise inescapable(rejection_of(skipped.reason, skipped.description))
             case Rejected():
                 return None
         if self._is_http:
-            problem = Problem.BUSY if isinstance(ended, Contended) else Problem.UNAVAILABLE
-            return self._respond(http_answers.refused(problem))
-        if (unfinished := UNFINISHED.get()) is not None:
-            unfinished.append(ended)
-        raise ended
+            refusal = Problem.BUSY if isinstance(skipped, Contended) else Problem.UNAVAILABLE
+            return self._outputs.respond(http_answers.refused(refusal))
+        raise inescapable(skipped)
 
-    def _replay(self, text: object) -> Any:
+    def _wait(self) -> float:
+        if self._declaration.wait is not None:
+            return self._declaration.wait.total_seconds()
+        return min(self._protected.default_wait, HTTP_WAIT if self._is_http else DEFAULT_WAIT)
+
+    async def _waiting_for(self, step: Coroutine[Any, Any, Duplicate | Rejected | None]) -> _Skipped | None:
         try:
-            result, values = results.recorded(self._declaration.function, text)
-        except (ValueError, LookupError, TypeError, NameError) as error:
-            self._warn(
-                f"has a recorded result that this code cannot read ({type(error).__name__}), so a copy gets None"
-            )
-            result, values = None, {}
-        for name, value in values.items():
-            if name in self._outputs and (
-                self._declaration.outputs == "repeat" or isinstance(value, func.HttpResponse)
-            ):
-                self._outputs[name].set(value)
-        bindings = self._protected.bindings
-        if "$return" not in bindings and bindings.get(self._protected.parameter, {}).get("type") in _BROKER_TRIGGERS:
-            return None  # The record is older than the removal of the binding, and the worker would refuse the value.
-        return result
-
-    def _respond(self, response: func.HttpResponse) -> func.HttpResponse | None:
-        for name, output in self._outputs.items():
-            if self._protected.bindings.get(name, {}).get("type") == "http":
-                output.set(response)
-                return None
-        return response
+            outcome = await step
+        except TransientFailure as failure:
+            if not self._protected.may_run_unprotected:
+                return failure
+            self._protected.is_store_down = failure.is_outage
+            self._log(logging.ERROR, "runs unprotected after its wait, so a duplicate is possible")
+            return None
+        self._protected.is_store_down = False
+        return outcome
 
     async def _park(self, rejected: Rejected) -> None:
-        """An HTTP client gets an error and keeps its request. Only a stopped key needs an operator then."""
-        if self._is_http and rejected.reason is not Reason.UNCERTAIN:
+        """An HTTP client gets an error and keeps its request. Only work that may have been done needs an operator."""
+        if self._is_http and rejected.reason not in (Reason.UNCERTAIN, Reason.UNACCOUNTED):
             return
-        if self._event is None:
-            others = {} if self._protected.bindings or self._is_http else self._others
-            self._event = messages.parked_event(self._declaration.name, self._key, self._message, others, rejected)
-        await self._runtime.park(self._event)
+        self._parked = self._parked or self._to_park()
+        await self._runtime.park(self._parked(reason=rejected.reason, description=rejected.description))
 
-    def _warn(self, problem: str) -> None:
+    def _to_park(self) -> partial[ParkedEvent]:
+        others = {} if self._protected.bindings or self._is_http else self._others
+        return messages.to_park(self._declaration.name, self._key, self._message, others)
+
+    def _log(self, level: int, problem: str) -> None:
         key = self._key.digest if self._key else None
-        _logger.warning("%s (key %s) %s.", self._declaration.name, key, problem)
-
-
-async def _or_failure[R](call: Coroutine[Any, Any, R]) -> R | TransientFailure:
-    try:
-        return await call
-    except TransientFailure as failure:
-        return failure
-
-
-def _is_output(value: object) -> bool:
-    """The worker's class for output bindings does not derive from `func.Out`."""
-    return isinstance(value, func.Out) or (type(value).__name__ == "Out" and hasattr(value, "set"))
+        _logger.log(level, "%s (key %s) %s.", self._declaration.name, key, problem)
 
 
 def _refuse_unfinished(name: str, result: object) -> None:

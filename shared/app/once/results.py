@@ -19,6 +19,9 @@ from pydantic import TypeAdapter
 
 MAX_BYTES = 200_000
 """The size limit of a record. Escaping at most doubles it, so it fits into a row of Table storage."""
+RETURN = "return"
+"""The name of the result among the output values. No parameter can have this name."""
+_MISSING = "not recorded"
 _TYPE = "$type"
 _PLAIN = (str, int, float, bool, type(None))
 
@@ -64,32 +67,38 @@ _BUILDERS = {kind.__name__: build for kind, (_, build) in _FORMS.items()}
 def record(function: Callable[..., Any], result: object, outputs: Mapping[str, object]) -> tuple[str | None, list[str]]:
     """Return the record, and a description of each value that had to be left out. They never quote a value."""
     parts: dict[str, object] = {}
-    problems = []
-    for name, value in {**outputs, "return": result}.items():  # No parameter can be named `return`.
+    problems = {}
+    for name, value in {**outputs, RETURN: result}.items():
         if value is None:
             continue
         try:
-            encoded = _encode_result(function, value) if name == "return" else {name: _encode(value)}
+            encoded = _encode_result(function, value) if name == RETURN else {name: _encode(value)}
             if len(_text(parts | encoded).encode()) > MAX_BYTES:
                 raise TypeError(f"the record would exceed {MAX_BYTES:,} bytes")
             parts |= encoded
         except (TypeError, ValueError, RecursionError) as error:
             cause = error if type(error) is TypeError else f"it cannot be written as JSON ({type(error).__name__})"
-            problems.append(f"{'its result' if name == 'return' else f'its output {name!r}'}: {cause}")
-    return _text(parts) if parts else None, problems
+            problems[name] = f"its result: {cause}" if name == RETURN else f"its output {name!r}: {cause}"
+    if problems:
+        parts[_MISSING] = list(problems)
+    return _text(parts) if parts else None, list(problems.values())
 
 
-def recorded(function: Callable[..., Any], text: object) -> tuple[Any, dict[str, Any]]:
-    """Return the result and the output values. Raises `ValueError` if the result no longer fits its annotation."""
+def recorded(function: Callable[..., Any], text: object) -> tuple[dict[str, Any], set[str]]:
+    """Return the values by name, and the names of those that were left out.
+
+    Raises `ValueError` if the result no longer fits its annotation.
+    """
     values = json.loads(text, object_hook=_decode) if isinstance(text, str) else {}
     if "return as annotated" in values:
-        return _adapter(function).validate_json(values.pop("return as annotated")), values
-    return values.pop("return", None), values
+        values[RETURN] = _adapter(function).validate_json(values.pop("return as annotated"))
+    missing = set(values.pop(_MISSING, ()))
+    return values, missing
 
 
 def _encode_result(function: Callable[..., Any], value: object) -> dict[str, object]:
     try:
-        return {"return": _encode(value)}
+        return {RETURN: _encode(value)}
     except TypeError as error:
         with suppress(Exception):  # The annotation may be missing, and a model's own code may raise anything.
             text = _adapter(function).dump_json(value, by_alias=True, round_trip=True, warnings="error")
@@ -104,7 +113,7 @@ def _adapter(function: Callable[..., Any]) -> TypeAdapter[Any]:
 
 
 def _encode(value: Any) -> object:
-    kind = type(value)
+    kind: type = next((base for base in (func.HttpResponse, func.QueueMessage) if isinstance(value, base)), type(value))
     if kind in _PLAIN:
         return value
     if kind is list:

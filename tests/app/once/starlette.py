@@ -1,6 +1,8 @@
 """Starlette's request and response, or doubles for them if that package is not installed."""
 
+import sys
 from collections import UserDict
+from types import SimpleNamespace
 
 try:
     from starlette.requests import Request
@@ -20,6 +22,8 @@ except ImportError:
         def __init__(self, content=None, status_code=200, headers=None, media_type=None):
             self.body, self.status_code, self.media_type = content, status_code, media_type
             self.headers = {name.lower(): value for name, value in (headers or {}).items()}
+
+    sys.modules["starlette.responses"] = SimpleNamespace(Response=Response)
 
 
 def request(headers):

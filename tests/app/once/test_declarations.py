@@ -8,6 +8,7 @@ import azure.functions as func
 import pytest
 
 from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint
+from shared.app.discovery import connect_once
 from shared.idempotency import UnitOfWork
 
 UNLIMITED = {"strategy": "fixed_delay", "max_retry_count": "-1", "delay_interval": "00:00:05"}
@@ -68,9 +69,10 @@ def trigger(app, kind):
 
 @pytest.mark.parametrize("kind", ["hub", "feed"])
 @pytest.mark.parametrize("retries", [None, "5", "-1"])
-def test_a_trigger_that_skips_failures_needs_an_unlimited_retry_policy(kind, retries):
-    app = IdempotentApp()
-    service = types.SimpleNamespace(save=app.once("work", identity=str)(plain))
+@pytest.mark.parametrize("in_doubt", ["repeat", "stop", "stop_on_error"])
+def test_a_trigger_that_skips_failures_needs_unlimited_retries_only_if_doubt_stops(kind, retries, in_doubt):
+    app = IdempotentApp(strict=True)
+    service = types.SimpleNamespace(save=app.once("work", identity=str, in_doubt=in_doubt)(plain))
 
     def process(items):
         return [service.save(each) for each in items]
@@ -81,7 +83,7 @@ def test_a_trigger_that_skips_failures_needs_an_unlimited_retry_policy(kind, ret
     built = trigger(app, kind)(read)
     if retries:
         app.retry(**UNLIMITED | {"max_retry_count": retries})(built)
-    if retries == "-1":
+    if retries == "-1" or in_doubt == "repeat":
         assert [each.get_function_name() for each in app.get_functions()] == ["read", "purge_tables"]
     else:
         with pytest.raises(DeclarationError, match=r'unlimited retry policy to read: @app.retry\(.*"-1"'):
@@ -100,6 +102,16 @@ def test_a_function_that_does_not_use_once_needs_no_retry_policy():
     def other(events): ...
 
     assert len(app.get_functions()) == 3
+
+
+@pytest.mark.parametrize(("auto_complete", "warnings"), [(False, 1), (True, 0), (None, 0)])
+def test_manual_settlement_is_one_warning_also_in_a_strict_app(auto_complete, warnings, caplog):
+    app = IdempotentApp(strict=True)
+    trigger = app.service_bus_queue_trigger("item", "Bus", "orders", auto_complete_messages=auto_complete)
+    trigger(app.once(f"settles-{auto_complete}", identity=str)(plain))
+    for _ in range(2):
+        connect_once(app)
+    assert caplog.text.count("auto_complete_messages=False") == warnings
 
 
 def unknown_caller(app):

@@ -5,16 +5,18 @@ import functools
 import inspect
 import json
 import typing
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import azure.functions as func
 import pytest
 from azure.eventhub import EventData
 from azure.functions.blob import InputStream
+from azure.functions.queue import QueueMessage
 from azure.functions.servicebus import ServiceBusMessage
 from azure.servicebus import ServiceBusMessage as SentMessage
 from azure.storage.blob import BlobClient
@@ -22,10 +24,11 @@ from azure_functions_runtime.bindings.out import Out
 from pydantic import BaseModel, SecretStr
 
 from shared.app import IdempotentApp, IdempotentBlueprint, SettingsError
-from shared.idempotency import Reason, UnitOfWork
+from shared.idempotency import NotPerformed, Reason, TransientFailure, Unaccounted, UnitOfWork
 from shared.testing import Harness, Message, verify
 
 from . import starlette
+from .triggers import TRIGGERS, Storage
 
 
 def queued(**body):
@@ -103,11 +106,27 @@ async def test_an_exception_reaches_the_caller_unchanged_and_frees_the_key():
     assert await harness.call(Mailer().send, "a") == "a"
 
 
-@pytest.mark.parametrize(("in_doubt", "runs"), [("repeat", 2), ("stop", 1)])
-async def test_a_cancelled_function_is_in_doubt(in_doubt, runs):
+@pytest.mark.parametrize("kind", [staticmethod, classmethod])
+async def test_the_decorator_can_stand_above_that_of_a_static_or_class_method(kind):
+    app, runs = IdempotentApp(), []
+    method = (lambda id: runs.append(id)) if kind is staticmethod else (lambda cls, id: runs.append(id))
+
+    class Mailer:
+        send = app.once("work", identity=str)(kind(method))
+
+    harness = Harness(app)
+    for owner in (Mailer(), Mailer):
+        await harness.call(owner.send, "a")
+    assert runs == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("in_doubt", "runs", "parked"), [("repeat", 2, []), ("stop", 1, ["Uncertain"]), ("stop_on_error", 1, ["Uncertain"])]
+)
+async def test_a_cancellation_frees_the_key_unless_doubt_stops(in_doubt, runs, parked):
     app, started = IdempotentApp(), []
 
-    @app.once("work", identity=str, in_doubt=in_doubt)
+    @app.once("work", identity=str, in_doubt=in_doubt, wait=timedelta(seconds=0 if in_doubt == "repeat" else 240))
     async def work(id):
         started.append(id)
         await asyncio.sleep(60 if len(started) == 1 else 0)
@@ -116,7 +135,45 @@ async def test_a_cancelled_function_is_in_doubt(in_doubt, runs):
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(harness.call(work, "a"), 0.01)
     await harness.call(work, "a")
-    assert (len(started), [each.reason for each in harness.rejected()]) == (runs, [Reason.UNCERTAIN] * (2 - runs))
+    assert (len(started), [each.reason for each in harness.rejected()]) == (runs, parked)
+
+
+@pytest.mark.parametrize(("error", "is_stopped"), [(TimeoutError("secret"), True), (NotPerformed("429"), False)])
+async def test_stop_on_error_parks_the_failing_call_and_does_not_repeat_it(error, is_stopped):
+    app, charges = IdempotentApp(), []
+
+    @app.once("charge", identity=lambda payment: payment["id"], in_doubt="stop_on_error")
+    def charge(payment):
+        charges.append(payment.pop("cents"))
+        if len(charges) == 1:
+            raise error
+
+    harness = Harness(app)
+    with pytest.raises(type(error)) as raised:
+        await harness.call(charge, {"id": "a", "cents": 5})
+    assert raised.value is error
+    parked = [(each.reason, json.loads(each.body), "secret" in each.description) for each in harness.rejected()]
+    assert parked == [(Reason.UNCERTAIN, {"id": "a", "cents": 5}, False)] * is_stopped
+    await harness.call(charge, {"id": "a", "cents": 5})
+    assert len(charges) == (1 if is_stopped else 2)
+
+
+async def test_stop_on_error_raises_the_functions_own_exception_if_nothing_can_be_saved():
+    app, charges = IdempotentApp(), []
+
+    @app.once("charge", identity=str, in_doubt="stop_on_error")
+    def charge(id):
+        charges.append(id)
+        storage.is_down = True
+        raise TimeoutError
+
+    harness = Harness(app)
+    storage = Storage(harness)
+    with pytest.raises(TimeoutError):
+        await harness.call(charge, "a")
+    storage.is_down = False
+    await harness.call(charge, "a")
+    assert (charges, [each.reason for each in harness.rejected()]) == (["a"], [Reason.UNCERTAIN])
 
 
 class Receipt(BaseModel):
@@ -199,6 +256,196 @@ async def test_a_copy_sets_the_output_bindings_again(outputs, again):
     harness, first, second = Harness(app), Out(), Out()
     assert (await harness.call(work, queued(id="a"), first), first.get()) == ("done", b"blob")
     assert (await harness.call(work, queued(id="a"), second), second.get()) == again
+
+
+@pytest.mark.parametrize("binding", ["pdf", "$return"])
+@pytest.mark.parametrize(
+    ("outputs", "count", "parked"),
+    [("repeat", 2, ["Unaccounted"]), ("repeat", None, ["Unaccounted"]), ("repeat", 1, []), ("skip", 2, [])],
+)
+async def test_a_redelivery_that_cannot_repeat_an_output_is_parked(binding, outputs, count, parked):
+    app, runs = IdempotentApp(strict=True), []
+
+    @app.queue_trigger("message", "reports", "Storage")
+    @app.blob_output(binding, "files/a", "Storage")
+    @app.once("work", identity=invoice_id, outputs=outputs)
+    def work(message, pdf=None):
+        runs.append(message)
+        return pdf.set(bytes(300_000)) if pdf else bytes(300_000)
+
+    harness = Harness(app)
+    for each in (1, count):
+        await harness.call(
+            work, QueueMessage(body='{"id": "a"}', dequeue_count=each), Out() if binding == "pdf" else None
+        )
+    assert (len(runs), [each.reason for each in harness.rejected()]) == (1, parked)
+
+
+async def test_an_activity_whose_result_was_not_recorded_fails_its_copy():
+    app = IdempotentApp()
+    work = app.generic_trigger("id", type="activityTrigger")(app.once("work", identity=str)(lambda id: Point(1)))
+    harness = Harness(app)
+    await harness.call(work, "a")
+    with pytest.raises(Unaccounted):
+        await harness.call(work, "a")
+
+
+def polling(resend, *, queue="jobs", connection="Storage", **options):
+    """Return a function that sends `resend(message)` to a queue at its first two runs, and the list of its runs."""
+    app, runs = IdempotentApp(strict=True), []
+
+    @app.queue_trigger("message", "jobs", "AzureWebJobsStorage")
+    @app.queue_output("later", queue, connection)
+    @app.once("poll", identity=invoice_id, **options)
+    def poll(message, later):
+        runs.append(message.get_json())
+        if len(runs) < 3:
+            later.set(resend(message))
+
+    harness = Harness(app)
+
+    async def deliver(body):
+        later = Out()
+        await harness.call(poll, QueueMessage(body=body, dequeue_count=1), later)
+        return later.get()
+
+    return deliver, runs, harness
+
+
+@pytest.mark.parametrize("options", [{}, {"queue": "%Jobs%"}, {"in_doubt": "stop"}], ids=str)
+@pytest.mark.parametrize(
+    "resend",
+    [
+        lambda message: message.get_body(),
+        lambda message: json.dumps(message.get_json(), indent=2),
+        lambda message: ['{"id": "b"}', message.get_body().decode()],
+        lambda message: message,
+    ],
+    ids=["bytes", "reformatted", "list", "message"],
+)
+async def test_a_message_that_the_function_sends_to_its_own_queue_is_the_next_step(resend, options, monkeypatch):
+    monkeypatch.setenv("Jobs", "Jobs")
+    deliver, runs, _ = polling(resend, **options)
+    resent = [bool(await deliver('{"id": "a"}')) for _ in range(4)]
+    assert (resent, len(runs)) == ([True, True, False, False], 3)
+
+
+async def test_the_next_step_may_have_other_content_and_a_copy_of_the_step_before_does_not_run():
+    deliver, runs, _ = polling(lambda message: json.dumps({"id": "a", "page": message.get_json()["page"] + 1}))
+    first = '{"id": "a", "page": 1}'
+    second = await deliver(first)
+    assert await deliver(first) == second
+    await deliver(second)
+    assert [each["page"] for each in runs] == [1, 2]
+
+    deliver, runs, harness = polling(lambda _: second, fingerprint=lambda message: message.get_body())
+    await deliver(await deliver(first))
+    assert (len(runs), harness.rejected()) == (2, [])
+
+
+@pytest.mark.parametrize("options", [{"queue": "done"}, {"connection": "OtherAccount"}, {"outputs": "skip"}], ids=str)
+async def test_a_message_that_was_sent_elsewhere_or_not_recorded_is_no_next_step(options):
+    deliver, runs, _ = polling(lambda message: message.get_body(), **options)
+    await deliver(await deliver('{"id": "a"}'))
+    assert len(runs) == 1
+
+
+async def test_a_next_step_that_was_too_large_to_record_is_parked():
+    deliver, _, harness = polling(lambda message: message.get_body())
+    await deliver(await deliver(json.dumps({"id": "a", "text": "x" * 200_000})))
+    assert [each.reason for each in harness.rejected()] == [Reason.UNACCOUNTED]
+
+
+@pytest.mark.parametrize(
+    ("error", "reaches_host"),
+    [(TimeoutError(), True), (ConnectionResetError(), True), (AttributeError(obj={}), False), (OSError(), False)],
+    ids=lambda each: type(each).__name__,
+)
+@pytest.mark.parametrize("option", ["identity", "fingerprint"])
+async def test_an_outage_in_identity_or_fingerprint_fails_the_invocation(option, error, reaches_host):
+    app = IdempotentApp()
+    work = app.once("work", **{"identity": str, option: Mock(side_effect=error)})(lambda id: None)
+
+    @app.queue_trigger("message", "invoices", "Storage")
+    def caller(message):
+        with suppress(Exception):
+            work(message)
+
+    harness = Harness(app)
+    with pytest.raises(type(error)) if reaches_host else nullcontext():
+        await harness.call(caller, "a")
+    assert len(harness.rejected()) == (0 if reaches_host else 1)
+
+
+async def test_a_function_whose_helper_has_given_up_does_not_finish_its_key():
+    app, saved, outages = IdempotentApp(), [], [True, False]
+    save = app.once("save", identity=str, wait=timedelta())(lambda item: saved.append(item))
+
+    @app.queue_trigger("message", "invoices", "Storage")
+    @app.once("work", identity=str)
+    def work(message):
+        storage.is_down = outages.pop(0)
+        with suppress(Exception):
+            save(message)
+        storage.is_down = False
+
+    harness = Harness(app)
+    storage = Storage(harness)
+    with pytest.raises(TransientFailure):
+        await harness.call(work, "a")
+    await harness.call(work, "a")
+    assert saved == ["a"]
+
+
+async def test_after_a_store_failure_unprotected_calls_try_once_until_it_answers(caplog):
+    app, runs = IdempotentApp(strict=True), []
+    work = app.once("work", identity=str)(lambda event: runs.append(event))
+    app.event_hub_message_trigger("event", "Hubs", "hub")(work)
+    harness = Harness(app)
+    storage = Storage(harness)
+
+    async def failures_during(event):
+        storage.failures = 0
+        await harness.call(work, event)
+        return storage.failures
+
+    for _ in range(2):
+        storage.is_down = True
+        assert await failures_during("a") > 10
+        assert await failures_during("a") == 1
+        storage.is_down = False
+        await harness.call(work, "b")
+    assert runs == ["a", "a", "b", "a", "a"]
+    assert [each.levelname for each in caplog.records if "runs unprotected" in each.message] == ["ERROR"] * 4
+
+
+@pytest.mark.parametrize(
+    ("trigger", "timeout", "wait", "seconds"),
+    [
+        ("Storage queue", "00:30:00", None, 240),
+        ("Storage queue", "-1", None, 240),
+        ("Storage queue", "00:02:00", None, 55),
+        ("Storage queue", "00:02:00", timedelta(seconds=100), 100),
+        ("HTTP", "00:30:00", None, 200),
+        ("HTTP", "00:02:00", None, 55),
+        ("helper of HTTP", "00:30:00", None, 200),
+        ("FastAPI route", "00:30:00", None, 200),
+    ],
+)
+async def test_the_default_wait_fits_the_platform(trigger, timeout, wait, seconds, tmp_path, monkeypatch):
+    (tmp_path / "host.json").write_text(json.dumps({"functionTimeout": timeout}))
+    monkeypatch.setenv("FUNCTIONS_APPLICATION_DIRECTORY", str(tmp_path))
+    app = IdempotentApp()
+    work = app.once("work", identity=lambda _: "k", **({"wait": wait} if wait else {}))(lambda message: None)
+    if trigger == "helper of HTTP":
+        app.route("work")(lambda req: work(req.params))
+    elif trigger in TRIGGERS:
+        TRIGGERS[trigger].declare(app)(work)
+    harness = Harness(app)
+    runtime = harness._sandbox.once.runtime
+    runtime.once = Mock(wraps=runtime.once)
+    await harness.call(work, starlette.request({}) if trigger == "FastAPI route" else "a")
+    assert runtime.once.call_args.args[1] == seconds
 
 
 async def test_messages_without_a_usable_id_or_with_a_reused_one_are_parked():
@@ -308,6 +555,58 @@ async def test_an_http_client_gets_the_first_successful_response_or_an_error():
     assert harness.rejected() == []
 
 
+@pytest.mark.parametrize("trigger", ["HTTP", "HTTP streams"])
+@pytest.mark.parametrize(
+    ("in_doubt", "status", "retry", "parked"),
+    [("repeat", 503, 200, 0), ("stop", 500, 200, 0), ("stop_on_error", 404, 200, 0), ("stop_on_error", 502, 500, 1)],
+)
+async def test_an_error_response_does_not_finish_the_key(trigger, in_doubt, status, retry, parked):
+    app, statuses, http = IdempotentApp(strict=True), [200, status], TRIGGERS[trigger]
+    protect = app.once("work", identity=lambda _: "k", in_doubt=in_doubt)
+    work = http.declare(app)(protect(lambda message: http.response(status_code=statuses.pop())))
+    harness = Harness(app)
+    assert (await harness.call(work, http.message("a"))).status_code == status
+    assert [each.body for each in harness.rejected()] == [b""] * parked
+    second = await harness.call(work, http.message("a"))
+    assert (type(second), second.status_code) == (http.response, retry)
+
+
+async def test_an_error_response_of_starlette_frees_the_key_whatever_the_first_argument_is():
+    app, statuses = IdempotentApp(), [200, 503]
+    work = app.once("work", identity=str)(lambda id: starlette.Response(status_code=statuses.pop()))
+    harness = Harness(app)
+    assert [(await harness.call(work, "a")).status_code for _ in range(2)] == [503, 200]
+
+
+class TextResponse(func.HttpResponse):
+    def __init__(self):
+        super().__init__("Booked.", status_code=201)
+
+
+@pytest.mark.parametrize(
+    ("trigger", "binding", "response", "status", "text"),
+    [
+        ("HTTP", "$return", TextResponse(), 201, b"Booked."),
+        ("HTTP", "$return", func.HttpResponse(bytes(160_000)), 409, b"already carried out"),
+        ("HTTP", "out", func.HttpResponse(bytes(160_000)), 409, b"already carried out"),
+        ("HTTP streams", "$return", starlette.Response(b"Booked."), 409, b"already carried out"),
+        ("HTTP streams", None, starlette.Response(b"Booked."), 409, b"already carried out"),
+    ],
+    ids=["subclass", "too large", "output parameter", "streams", "FastAPI route"],
+)
+async def test_the_retry_of_a_finished_request_gets_a_response(trigger, binding, response, status, text):
+    app, http = IdempotentApp(strict=True), TRIGGERS[trigger]
+    work = app.once("work", identity=lambda _: "k")(lambda req, out=None: out.set(response) if out else response)
+    if binding:
+        app.route("work", binding_arg_name=binding)(work)
+    harness = Harness(app)
+    for _ in range(2):
+        out = Out() if binding == "out" else None
+        copy = await harness.call(work, http.message("a"), out) or out.get()
+    assert (type(copy), copy.status_code, harness.rejected()) == (http.response, status, [])
+    assert text in (copy.get_body() if trigger == "HTTP" else copy.body)
+
+
 @pytest.mark.parametrize(("status", "error"), [(404, "Refused"), (500, "ServerError")])
 async def test_telemetry_tells_a_server_error_from_a_refusal(status, error):
     app, events = IdempotentApp(), []
@@ -374,5 +673,5 @@ async def test_sending_to_a_once_function_points_to_call():
 def test_a_call_without_a_storage_setting_fails_at_once_and_names_the_harness(monkeypatch):
     monkeypatch.delenv("AzureWebJobsStorage", raising=False)
     work = IdempotentApp().once("work", identity=str)(lambda id: id)
-    with pytest.raises(SettingsError, match=r"AzureWebJobsStorage.*Harness"):
+    with pytest.raises(SettingsError, match=r"AzureWebJobsStorage.*with Harness\(app\):"):
         work("a")

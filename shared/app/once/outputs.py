@@ -1,0 +1,122 @@
+"""Records what a call returned and gave to its output bindings, and gives the same to a copy."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import azure.functions as func
+
+from ...idempotency import Fingerprint, Unaccounted
+from ...idempotency.diagnostics.mistakes import warn_once
+from ...transports import http_answers
+from . import content, messages, results
+from .declaration import OnceDeclaration
+from .frameworks import is_request, response_to
+from .results import RETURN
+
+_BROKER_TRIGGERS = ("queueTrigger", "serviceBusTrigger", "eventHubTrigger")
+
+
+class Outputs:
+    """The result and the output bindings of one call. Implements `Copy`."""
+
+    def __init__(
+        self,
+        declaration: OnceDeclaration,
+        *,
+        bindings: Mapping[str, Mapping[str, Any]],
+        trigger: str | None,
+        own_queues: set[str],
+        message: object,
+        arguments: Mapping[str, Any],
+    ) -> None:
+        """`trigger` is the type of the trigger, which a helper lacks. `arguments` are those besides the message."""
+        self._declaration, self._message = declaration, message
+        self._trigger, self._own_queues = trigger, own_queues
+        self._bindings = {
+            name.removeprefix("$"): each for name, each in bindings.items() if str(each["direction"]).upper() == "OUT"
+        }
+        self._outs = {name: each for name, each in arguments.items() if name in self._bindings or _is_out(each)}
+        self._response = next((name for name, each in self._bindings.items() if each["type"] == "http"), RETURN)
+
+    def values(self) -> dict[str, object]:
+        return {name: each.get() for name, each in self._outs.items()}
+
+    def record(self, result: object, values: Mapping[str, object]) -> tuple[str | None, list[str]]:
+        """Return the record, and a description of each value that had to be left out."""
+        if self._declaration.outputs == "skip":
+            values = {name: value for name, value in values.items() if self._is_response(name, value)}
+            if RETURN in self._bindings and not is_request(self._message):
+                result = None
+        return results.record(self._declaration.function, result, values)
+
+    def is_next_step(self, result: object) -> bool:
+        if not self._own_queues:
+            return False
+        values, _ = self._read(result)
+        sent = [each for name in self._own_queues & values.keys() for each in _as_list(values[name])]
+        return _content(self._message) in map(_content, sent)
+
+    def check(self, result: object) -> None:
+        """A redelivery can mean that the host failed to write an output. A first delivery cannot."""
+        needed = {*self._bindings, *self._outs} if self._declaration.outputs == "repeat" else set()
+        if self._trigger == "activityTrigger":
+            needed.add(RETURN)
+        if is_request(self._message):
+            needed.discard(self._response)
+        if messages.delivery_count(self._message) == 1:
+            needed &= self._own_queues  # It could be the next step.
+        if not needed:
+            return
+        _, missing = self._read(result)
+        lost = ", ".join(sorted(needed & missing))
+        if lost:
+            raise Unaccounted(f"The function has finished, but this copy cannot repeat its unrecorded output: {lost}.")
+
+    def replay(self, result: object) -> Any:
+        """Set the output bindings to their recorded values, and return the recorded result."""
+        values, missing = self._read(result)
+        # An earlier release did not record which values it had left out, but a bound response is never optional.
+        expected = missing | self._bindings.keys()
+        if is_request(self._message) and self._response in expected and self._response not in values:
+            refusal = http_answers.refused(http_answers.Problem.ALREADY_PROCESSED)
+            values[self._response] = response_to(self._message, refusal)
+        for name, value in values.items():
+            if name in self._outs and (self._declaration.outputs == "repeat" or self._is_response(name, value)):
+                self._outs[name].set(value)
+        if RETURN not in self._bindings and self._trigger in _BROKER_TRIGGERS:
+            return None  # The record is older than the removal of the binding, and the worker would refuse the value.
+        return values.get(RETURN)
+
+    def respond(self, response: func.HttpResponse) -> object:
+        """Give the response to its output binding, or return it."""
+        converted = response_to(self._message, response)
+        if self._response not in self._outs:
+            return converted
+        self._outs[self._response].set(converted)
+        return None
+
+    def _is_response(self, name: str, value: object) -> bool:
+        return name == self._response or isinstance(value, func.HttpResponse)
+
+    def _read(self, result: object) -> tuple[dict[str, Any], set[str]]:
+        """Return the recorded values, and the names of the missing ones."""
+        try:
+            return results.recorded(self._declaration.function, result)
+        except (ValueError, LookupError, TypeError, NameError) as error:
+            warning = "%s has a recorded result that this code cannot read (%s), so a copy does not get it."
+            warn_once(warning, self._declaration.name, type(error).__name__)
+            return {}, {RETURN, *self._outs}
+
+
+def _as_list(value: object) -> list[object]:
+    return list(value) if isinstance(value, list | tuple) else [value]
+
+
+def _content(message: object) -> Fingerprint:
+    """JSON is compared by its values, because the host may reformat it."""
+    return Fingerprint.of(content.of_message(message))
+
+
+def _is_out(value: object) -> bool:
+    """The worker's class for output bindings does not derive from `func.Out`."""
+    return isinstance(value, func.Out) or (type(value).__name__ == "Out" and hasattr(value, "set"))
