@@ -1,0 +1,68 @@
+"""Runs the identities and the batch example of docs/existing-app.md against the triggers' real arguments."""
+
+import hashlib
+import json
+import logging
+import re
+from datetime import UTC, datetime
+from unittest.mock import Mock
+from uuid import uuid4
+
+import azure.functions as func
+import pytest
+
+from shared.app import IdempotentApp
+from shared.app.once.bindings import bindings_of
+from shared.testing import Harness
+from tests.app.once.triggers import TRIGGERS, blob
+
+from .pages import load, path_of
+
+GUIDE = path_of("existing-app.md").read_text()
+ROWS = re.findall(r"^\| (.+) \| `(lambda .+)` \|$", re.sub(r"\[([\w ]+)\]\(#\w+\)", r"\1", GUIDE), re.MULTILINE)
+IDENTITIES = {trigger: source for triggers, source in ROWS for trigger in triggers.split(", ")}
+
+
+async def runs_for(source, messages, clock=datetime):
+    names = {"json": json, "hashlib": hashlib, "datetime": clock, "UTC": UTC, "uuid4": uuid4}
+    app, runs = IdempotentApp(), []
+    work = app.once("work", identity=eval(source, names))(lambda message: runs.append(message))  # noqa: S307
+    harness = Harness(app)
+    for message in messages:
+        await harness.call(work, message)
+    assert harness.rejected() == []
+    return runs
+
+
+@pytest.mark.parametrize("trigger", sorted(IDENTITIES.keys() | TRIGGERS.keys()))
+async def test_each_identity_skips_a_copy_and_runs_the_next_message(trigger):
+    first, copy, following = map(TRIGGERS[trigger].message, "aab")
+    clock = Mock(now=Mock(side_effect=[datetime(2026, 1, 1, 7), datetime(2026, 1, 1, 9), datetime(2026, 1, 2, 7)]))
+    runs = await runs_for(IDENTITIES[trigger], [first, copy, following], clock)
+    assert list(map(id, runs)) == [id(first), id(following)]
+
+
+async def test_a_blob_runs_for_each_upload_also_within_one_second_or_with_restored_content():
+    uploads = [blob("07:00:00", b"first"), blob("07:00:00", b"second"), blob("07:00:01", b"first")]
+    runs = await runs_for(IDENTITIES["Blob"], uploads)
+    assert [each.read() for each in runs] == [b"first", b"second", b"first"]
+
+
+async def test_the_fallback_runs_every_message_without_an_id():
+    [fallback] = re.findall(r"`(\.get\(.+?uuid4\(\))`", GUIDE)
+    source = IDENTITIES["Service Bus"].replace('["invoiceId"]', fallback)
+    assert len(await runs_for(source, map(TRIGGERS["Service Bus"].message, [None, None, "a", "a"]))) == 3
+
+
+async def test_the_batch_example_continues_after_a_parked_event(caplog):
+    caplog.set_level(logging.INFO)
+    page = load("existing-app.md")
+    bodies = [b"{}", b'{"readingId": 1, "sensor": "s"}']
+    await Harness(page.app).call(page.read_batch, [func.EventHubEvent(body=each) for each in bodies])
+    assert re.findall(r"Sensor (\w+) has", caplog.text) == ["s"]
+
+
+@pytest.mark.parametrize(("page", "hub"), [("existing-app.md", "readings"), ("producers.md", "insights-logs")])
+def test_an_example_names_its_hub_and_its_connection(page, hub):
+    bindings = [each for function in load(page).app.get_functions() for each in bindings_of(function).values()]
+    assert (hub, "EventHubConnection") in {(each.get("eventHubName"), each.get("connection")) for each in bindings}
