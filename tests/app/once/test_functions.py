@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import azure.functions as func
 import pytest
@@ -28,7 +28,7 @@ from shared.idempotency import NotPerformed, Reason, TransientFailure, Unaccount
 from shared.testing import Harness, Message, verify
 
 from . import starlette
-from .triggers import TRIGGERS, Storage
+from .triggers import TRIGGERS, Storage, swallowing
 
 
 def queued(**body):
@@ -382,6 +382,7 @@ async def test_a_function_whose_helper_has_given_up_does_not_finish_its_key():
     save = app.once("save", identity=str, wait=timedelta())(lambda item: saved.append(item))
 
     @app.queue_trigger("message", "invoices", "Storage")
+    @functools.partial(swallowing, is_async=False)
     @app.once("work", identity=str)
     def work(message):
         storage.is_down = outages.pop(0)
@@ -605,6 +606,15 @@ async def test_the_retry_of_a_finished_request_gets_a_response(trigger, binding,
         copy = await harness.call(work, http.message("a"), out) or out.get()
     assert (type(copy), copy.status_code, harness.rejected()) == (http.response, status, [])
     assert text in (copy.get_body() if trigger == "HTTP" else copy.body)
+
+
+async def test_a_request_gets_a_response_if_an_operator_or_an_earlier_release_recorded_nothing():
+    app = IdempotentApp()
+    work = app.route("work")(app.once("work", identity=lambda _: "k")(lambda req: func.HttpResponse()))
+    harness, request = Harness(app), TRIGGERS["HTTP"].message("a")
+    with patch("shared.app.once.results.record", return_value=(None, [])):
+        await harness.call(work, request)
+    assert (await harness.call(work, request)).status_code == 409
 
 
 @pytest.mark.parametrize(("status", "error"), [(404, "Refused"), (500, "ServerError")])

@@ -1,7 +1,6 @@
 """What becomes of a message under each trigger and fault, beside the same function without `once`."""
 
 import asyncio
-import functools
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -10,7 +9,7 @@ import pytest
 from shared.app import IdempotentApp
 from shared.testing import Harness
 
-from .triggers import TRIGGERS, Storage
+from .triggers import TRIGGERS, Storage, swallowing
 
 DONE, PARKED, LOST = "done", "parked", "lost"
 KEPT = "kept"
@@ -141,18 +140,6 @@ def looping(work, is_async):
             await work(item)
 
     return read_async if is_async else read
-
-
-def swallowing(function, is_async):
-    def logged(message):
-        with suppress(Exception):
-            return function(message)
-
-    async def logged_async(message):
-        with suppress(Exception):
-            return await function(message)
-
-    return functools.wraps(function)(logged_async if is_async else logged)
 
 
 CASES = [

@@ -1,7 +1,9 @@
 """Each trigger's decorator and real argument, and a storage account that can be down."""
 
+import functools
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from types import SimpleNamespace
 
@@ -95,6 +97,20 @@ TRIGGERS = {
         lambda app: app.generic_trigger("message", type="activityTrigger"), lambda id: {"invoiceId": id}
     ),
 }
+
+
+def swallowing(function, is_async):
+    """Add a decorator of the kind that only logs exceptions."""
+
+    def logged(message):
+        with suppress(Exception):
+            return function(message)
+
+    async def logged_async(message):
+        with suppress(Exception):
+            return await function(message)
+
+    return functools.wraps(function)(logged_async if is_async else logged)
 
 
 class Storage:
