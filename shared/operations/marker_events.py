@@ -102,7 +102,7 @@ def _once_state(marker: Marker, actions: Sequence[Action]) -> tuple[str, str, bo
         case None:
             return "processed", "", False
         case claim if claim.refusal:
-            return "stopped", "Its worker crashed, so the work may or may not be done.", True
+            return "stopped", "Its call failed or crashed, so the work may or may not be done.", True
         case claim if claim.is_live(datetime.now(UTC)):
             return "running", "", False
     return "crashed", f"Its worker was last seen at {moment(marker.processed_at)[:19]}.", True

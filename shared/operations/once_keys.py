@@ -108,4 +108,4 @@ async def resolve(
 
 def _keys(services: Services, function: str) -> Once:
     declaration = services.runtime.declarations.once[function].declaration
-    return services.runtime.once(declaration, 0)  # Reading and resolving a key never wait.
+    return services.runtime.once(declaration)
