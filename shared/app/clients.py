@@ -224,7 +224,7 @@ def _storage_credential(settings: StorageSettings, name: str) -> AsyncTokenCrede
         if settings.credential == "workloadidentity":
             token_file = settings.token_file_path
             return WorkloadIdentityCredential(tenant_id=tenant_id, client_id=client_id, token_file_path=token_file)
-        if settings.managed_identity_resource_id:
+        if settings.managed_identity_resource_id and not client_id:
             # The async SDK sends this name unchanged, so it must be App Service's own.
             return ManagedIdentityCredential(identity_config={"mi_res_id": settings.managed_identity_resource_id})
         if not client_id:

@@ -125,10 +125,7 @@ def _storage_string(secret: SecretStr) -> SecretStr:
 
 
 def _service_uri(text: str) -> str:
-    # The SDKs send a token only over HTTPS.
-    _expect(
-        is_url(text) and urlsplit(text).scheme == "https", "a URL like https://<account>.<service>.core.windows.net"
-    )
+    _expect(is_url(text), "a URL like https://<account>.<service>.core.windows.net")
     return text
 
 
@@ -226,13 +223,10 @@ class ConnectionSettings(BaseModel):
             faults.append(f"{name}: Expected a connection string, or {cls.address} in {places}.")
         if "" in given and keyless:
             faults.append(f"{name}, {name}{keyless[0][0]}: Expected one of them, not both.")
-        return faults + cls._identity_faults(name, given)
-
-    @classmethod
-    def _identity_faults(cls, name: str, given: Mapping[str, str]) -> list[str]:
-        if "__clientId" in given and "__credential" not in given:
-            return [f"{name}__credential: Expected managedidentity beside {name}__clientId."]
-        return []
+        is_incomplete = "__clientId" in given and "__credential" not in given
+        if is_incomplete and cls.service is not Service.STORAGE:  # The host takes that for its storage account.
+            faults.append(f"{name}__credential: Expected managedidentity beside {name}__clientId.")
+        return faults
 
 
 class CosmosSettings(ConnectionSettings):
@@ -272,16 +266,12 @@ class StorageSettings(ConnectionSettings):
     def _in_effect(cls, given: dict[str, str]) -> dict[str, str]:
         if "" in given:
             return {"": given[""]}
+        if "__credential" in given:
+            given.pop("__clientSecret", None)
         table_uri = _table_uri_beside(given.get("__blobServiceUri", ""))
         if table_uri and "__accountName" not in given:
             return {"__tableServiceUri": table_uri, **given}
         return given
-
-    @classmethod
-    def _identity_faults(cls, name: str, given: Mapping[str, str]) -> list[str]:
-        if "__clientId" in given and "__managedIdentityResourceId" in given:
-            return [f"{name}__clientId, {name}__managedIdentityResourceId: Expected one of them, not both."]
-        return []
 
 
 class NamespaceSettings(ConnectionSettings):

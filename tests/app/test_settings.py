@@ -152,13 +152,12 @@ def test_storage_accepts_an_account_name_with_a_managed_identity() -> None:
         ({}, "AzureWebJobsStorage: Expected a connection string, or an account's name in"),
         (named(blobServiceUri="https://hunter2.example/a.blob.b"), "AzureWebJobsStorage__tableServiceUri"),
         (named(blobServiceUri=f"{BLOB}?sig=hunter2"), "AzureWebJobsStorage__blobServiceUri: Expected a URL"),
-        (named(blobServiceUri="http://hunter2.blob.example"), "AzureWebJobsStorage__blobServiceUri: Expected a URL"),
+        (named(blobServiceUri="hunter2.blob.example"), "AzureWebJobsStorage__blobServiceUri: Expected a URL"),
         ({"AzureWebJobsStorage": "BlobEndpoint=https://a.example;SharedAccessSignature=sig=hunter2"}, "TableEndpoint"),
         ({"AzureWebJobsStorage": "hunter2"}, "AzureWebJobsStorage: Expected AccountName=<name>"),
         ({"AzureWebJobsStorage": "AccountName=shop;AccountKey=hunter2!"}, "AccountKey=<key in base64>"),
         ({"AzureWebJobsStorage__accountName": "hunter2.blob.core.windows.net"}, "AzureWebJobsStorage__accountName: "),
         (named(accountName="shop", credential="hunter2"), "AzureWebJobsStorage__credential: "),
-        (named(accountName="shop", clientId="hunter2", managedIdentityResourceId="/id"), "one of them, not both"),
     ],
 )
 def test_a_storage_error_names_the_setting_and_expected_format_but_not_the_value(
@@ -356,6 +355,11 @@ async def test_storage_endpoints_are_those_of_the_host(environment: dict[str, st
         (named(clientId="c"), "DefaultAzure", [("managed_identity_client_id", "c")]),
         (named(managedIdentityResourceId="/r"), "ManagedIdentity", [("identity_config", {"mi_res_id": "/r"})]),
         (named(tenantId="t", clientId="c", clientSecret="s"), "ClientSecret", ["t", "c", "s"]),
+        (
+            named(credential="managedidentity", clientId="c", managedIdentityResourceId="/r", clientSecret="akvs://x"),
+            "ManagedIdentity",
+            [("client_id", "c")],
+        ),
         (
             named(credential="WorkloadIdentity", tenantId="t", clientId="c", tokenFilePath="/f"),
             "WorkloadIdentity",

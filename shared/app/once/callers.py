@@ -43,22 +43,28 @@ def inescapable(error: Exception) -> Exception:
     return error
 
 
-def guarding_inner_calls() -> AbstractContextManager[None]:
-    """Fail a `once` function whose helper has given up. If its key were finished, the redelivery would skip both."""
-    return nullcontext() if UNFINISHED.get() is None else _raising_unfinished()
+def unfinished_inner_calls() -> AbstractContextManager[list[Exception]]:
+    """Collect the failures of `once` calls in the block. A guarded caller still raises them at its end."""
+    return nullcontext([]) if UNFINISHED.get() is None else _collecting_unfinished()
 
 
 @contextmanager
-def _raising_unfinished() -> Iterator[None]:
+def _collecting_unfinished() -> Iterator[list[Exception]]:
     failures: list[Exception] = []
     outer = UNFINISHED.get()
     UNFINISHED.set(failures)
     try:
-        yield
+        yield failures
     finally:
         UNFINISHED.set(outer)
         if outer is not None:
             outer += failures
+
+
+@contextmanager
+def _raising_unfinished() -> Iterator[None]:
+    with _collecting_unfinished() as failures:
+        yield
     if failures:
         raise failures[0]
 

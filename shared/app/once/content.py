@@ -1,10 +1,14 @@
 """Converts the arguments of a `once` function to the bytes that are parked, without the credentials of any client."""
 
 import json
+import sys
 from collections import UserList
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from typing import Any
+
+from pydantic import BaseModel
 
 from ...idempotency.storage.serialization import to_json
 from .frameworks import is_from, is_request
@@ -15,19 +19,28 @@ _NAMES = ("account_name", "container_name", "blob_name", "queue_name", "table_na
 
 def of_message(message: object) -> bytes:
     """Return the body of a message, or describe any other first argument. An HTTP request is not saved."""
-    return b"" if is_request(message) else _as_bytes(message, _public_attributes)
+    return b"" if is_request(message) else _as_bytes(message, with_attributes=not _is_client(message))
 
 
 def of_other_argument(value: object) -> bytes:
-    return _as_bytes(value, _name)
+    return _as_bytes(value, with_attributes=False)
 
 
-def _as_bytes(value: object, describe_unknown: Callable[[object], object]) -> bytes:
-    value = _unwrapped(value)
+def _as_bytes(value: object, *, with_attributes: bool) -> bytes:
+    with suppress(Exception):  # The app's own class may have a `get_body` of another kind.
+        value = _unwrapped(value)
     if isinstance(value, bytes | bytearray):
         return bytes(value)
-    text = value if isinstance(value, str) else json.dumps(_as_json(value, describe_unknown), ensure_ascii=False)
-    return text.encode(errors="surrogatepass")
+    if not isinstance(value, str):
+        value = json.dumps(_as_json(value, (), with_attributes=with_attributes), ensure_ascii=False)
+    return value.encode(errors="surrogatepass")
+
+
+def _is_client(value: object) -> bool:
+    """A library's object that can be closed holds a connection, and often its credential."""
+    files = [getattr(sys.modules.get(each.__module__), "__file__", None) or "" for each in type(value).__mro__]
+    is_from_library = is_from(value, "azure") or any("site-packages" in each for each in files)
+    return is_from_library and hasattr(type(value), "close")
 
 
 def _unwrapped(value: Any) -> Any:
@@ -49,24 +62,45 @@ def _name(value: object) -> str:
     return f"<{type(value).__name__} {path}>" if path else f"<{type(value).__name__}>"
 
 
-def _as_json(value: Any, describe_unknown: Callable[[object], object] = _name) -> object:
-    """`describe_unknown` applies only to the value itself. An unknown object inside it is reduced to its name."""
+def _as_json(value: Any, parents: tuple[int, ...], *, with_attributes: bool = False) -> object:
+    """Never raise, because the message must be saved. `parents` has the ids of the objects that contain the value."""
+    if id(value) not in parents:
+        with suppress(Exception):
+            return _converted(value, (*parents, id(value)), with_attributes)
+    return f"<{type(value).__name__}>"
+
+
+def _converted(value: Any, parents: tuple[int, ...], with_attributes: bool) -> object:
     if is_request(value):  # Starlette's request is a mapping, which includes the headers.
         return _name(value)
-    value = _unwrapped(value)
+    with suppress(Exception):
+        value = _unwrapped(value)
     match value:
         case bytes() | bytearray():
             return value.decode(errors="backslashreplace")
         case Mapping():
-            return {name: _as_json(each) for name, each in value.items()}
+            return {_as_key(name): _as_json(each, parents) for name, each in value.items()}
         case list() | tuple() | set() | frozenset() | UserList():
-            return [_as_json(each) for each in value]
+            return [_as_json(each, parents) for each in value]
+        case BaseModel():
+            with suppress(ValueError):  # A field may hold binary data or a client.
+                return to_json(value)
+            return _as_json(dict(value), parents)
     if is_dataclass(value) and not isinstance(value, type):
-        return {field.name: _as_json(getattr(value, field.name)) for field in fields(value)}
+        return {field.name: _as_json(getattr(value, field.name), parents) for field in fields(value)}
     if type(value).__module__.startswith("azure.functions"):
-        return _as_json(_properties(value))
+        return _as_json(_properties(value), parents)
     converted = to_json(value)
-    return converted if isinstance(converted, str | int | float | list | dict | None) else describe_unknown(value)
+    if isinstance(converted, str | int | float | list | dict | None):
+        return converted
+    if not with_attributes:
+        return _name(value)
+    attributes = {name: each for name, each in getattr(value, "__dict__", {}).items() if name[0] != "_"}
+    return _as_json(attributes, parents) or repr(value)
+
+
+def _as_key(name: object) -> object:
+    return name if isinstance(name, str | int | float | None) else str(_as_json(name, ()))
 
 
 def _properties(value: Any) -> dict[str, object]:
@@ -76,11 +110,3 @@ def _properties(value: Any) -> dict[str, object]:
     if properties.get("uri"):  # Its query can be a shared access signature.
         properties["uri"] = properties["uri"].partition("?")[0]
     return properties | ({"data": value.get_json()} if hasattr(value, "get_json") else {})
-
-
-def _public_attributes(value: object) -> object:
-    is_client = callable(getattr(value, "close", None))
-    if is_client:
-        return _name(value)
-    attributes = {name: each for name, each in getattr(value, "__dict__", {}).items() if name[0] != "_"}
-    return _as_json(attributes) or repr(value)

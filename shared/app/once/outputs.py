@@ -77,7 +77,9 @@ class Outputs:
         values, missing = self._read(result)
         # An earlier release did not record which values it had left out, but a bound response is never optional.
         expected = missing | self._bindings.keys()
-        if is_request(self._message) and self._response in expected and self._response not in values:
+        is_helper = self._trigger is None and isinstance(self._message, func.HttpRequest)
+        owes_response = is_request(self._message) and not is_helper
+        if owes_response and self._response in expected and self._response not in values:
             refusal = http_answers.refused(http_answers.Problem.ALREADY_PROCESSED)
             values[self._response] = response_to(self._message, refusal)
         for name, value in values.items():

@@ -8,6 +8,8 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
+import azure.functions as func
+
 from ...idempotency import (
     DeduplicationKey,
     Duplicate,
@@ -24,7 +26,7 @@ from ...transports import http_answers
 from ...transports.http_answers import Problem
 from ...transports.parking import ParkedEvent
 from . import messages
-from .callers import UNFINISHED, guarding_inner_calls, inescapable
+from .callers import UNFINISHED, inescapable, unfinished_inner_calls
 from .declaration import OnceDeclaration
 from .frameworks import error_status, is_request
 from .outputs import Outputs
@@ -75,13 +77,13 @@ class Protected:
             if ended := runner.block(call.begin()):
                 return call.answer(ended)
             try:
-                with guarding_inner_calls():
+                with unfinished_inner_calls() as unfinished:
                     result = self.declaration.function(*args, **kwargs)
                 _refuse_unfinished(self.declaration.name, result)
             except (Exception, asyncio.CancelledError) as error:
                 runner.block(call.fail(error))
                 raise
-            runner.block(call.end(result))
+            runner.block(call.end(result, unfinished))
             return result
 
     async def _await(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
@@ -90,12 +92,12 @@ class Protected:
             if ended := await runner.run(call.begin()):
                 return call.answer(ended)
             try:
-                with guarding_inner_calls():
+                with unfinished_inner_calls() as unfinished:
                     result = await self.declaration.function(*args, **kwargs)
             except (Exception, asyncio.CancelledError) as error:
                 await asyncio.shield(runner.run(call.fail(error)))
                 raise
-            await asyncio.shield(runner.run(call.end(result)))
+            await asyncio.shield(runner.run(call.end(result, unfinished)))
             return result
 
 
@@ -110,6 +112,8 @@ class _Call:
         self._message = self._others.pop(protected.parameter)
         self._is_http = is_request(self._message)
         self._trigger = protected.bindings.get(protected.parameter, {}).get("type")
+        # With Starlette's request, a FastAPI route cannot be told from a helper whose caller ignores the response.
+        self._has_client = self._trigger == "httpTrigger" or isinstance(self._message, func.HttpRequest)
         self._outputs = Outputs(
             self._declaration,
             bindings=protected.bindings,
@@ -149,8 +153,14 @@ class _Call:
         self._run.report_failure(fault)
         raise inescapable(fault)
 
-    def end(self, result: object) -> Coroutine[Any, Any, None]:
-        """Return the store's part of the work after the function has returned."""
+    def end(self, result: object, unfinished: Sequence[Exception]) -> Coroutine[Any, Any, None]:
+        """Return the store's part of the work after the function has returned.
+
+        `unfinished` has the failures of its `once` helpers. If the key were finished, a redelivery would skip those.
+        """
+        if unfinished:
+            may_repeat = self._declaration.in_doubt == "repeat"
+            return self._run.free(unfinished[0]) if may_repeat else self._run.stop(unfinished[0])
         values = self._outputs.values()
         for value in (result, *values.values()):
             status = error_status(value, self._message)
@@ -179,6 +189,8 @@ class _Call:
         match skipped:
             case Duplicate():
                 return self._outputs.replay(skipped.result)
+            case Rejected(reason=Reason.UNACCOUNTED) if self._is_http:
+                return self._outputs.respond(http_answers.refused(Problem.ALREADY_PROCESSED))
             case Rejected() if self._is_http:
                 detail = "The request has no usable id." if skipped.reason is Reason.NO_STABLE_KEY else ""
                 return self._outputs.respond(http_answers.rejected(skipped.reason, detail))
@@ -186,7 +198,7 @@ class _Call:
                 raise inescapable(rejection_of(skipped.reason, skipped.description))
             case Rejected():
                 return None
-        if self._is_http:
+        if self._has_client:
             refusal = Problem.BUSY if isinstance(skipped, Contended) else Problem.UNAVAILABLE
             return self._outputs.respond(http_answers.refused(refusal))
         raise inescapable(skipped)
@@ -194,7 +206,7 @@ class _Call:
     def _wait(self) -> float:
         if self._declaration.wait is not None:
             return self._declaration.wait.total_seconds()
-        return min(self._protected.default_wait, HTTP_WAIT if self._is_http else DEFAULT_WAIT)
+        return min(self._protected.default_wait, HTTP_WAIT) if self._is_http else self._protected.default_wait
 
     async def _waiting_for(self, step: Coroutine[Any, Any, Duplicate | Rejected | None]) -> _Skipped | None:
         try:
@@ -210,7 +222,7 @@ class _Call:
 
     async def _park(self, rejected: Rejected) -> None:
         """An HTTP client gets an error and keeps its request. Only work that may have been done needs an operator."""
-        if self._is_http and rejected.reason not in (Reason.UNCERTAIN, Reason.UNACCOUNTED):
+        if self._has_client and rejected.reason not in (Reason.UNCERTAIN, Reason.UNACCOUNTED):
             return
         self._parked = self._parked or self._to_park()
         await self._runtime.park(self._parked(reason=rejected.reason, description=rejected.description))

@@ -14,6 +14,7 @@ from unittest.mock import AsyncMock, Mock, patch
 
 import azure.functions as func
 import pytest
+import requests
 from azure.eventhub import EventData
 from azure.functions.blob import InputStream
 from azure.functions.queue import QueueMessage
@@ -377,13 +378,14 @@ async def test_an_outage_in_identity_or_fingerprint_fails_the_invocation(option,
     assert len(harness.rejected()) == (0 if reaches_host else 1)
 
 
-async def test_a_function_whose_helper_has_given_up_does_not_finish_its_key():
+@pytest.mark.parametrize(("in_doubt", "repeated", "parked"), [("repeat", ["a"], set()), ("stop", [], {"Uncertain"})])
+async def test_a_function_whose_helper_has_given_up_does_not_finish_its_key(in_doubt, repeated, parked):
     app, saved, outages = IdempotentApp(), [], [True, False]
     save = app.once("save", identity=str, wait=timedelta())(lambda item: saved.append(item))
 
     @app.queue_trigger("message", "invoices", "Storage")
     @functools.partial(swallowing, is_async=False)
-    @app.once("work", identity=str)
+    @app.once("work", identity=str, in_doubt=in_doubt)
     def work(message):
         storage.is_down = outages.pop(0)
         with suppress(Exception):
@@ -395,7 +397,26 @@ async def test_a_function_whose_helper_has_given_up_does_not_finish_its_key():
     with pytest.raises(TransientFailure):
         await harness.call(work, "a")
     await harness.call(work, "a")
-    assert saved == ["a"]
+    assert saved == repeated
+    assert {each.reason for each in harness.rejected()} == parked
+
+
+async def test_a_helper_that_takes_a_starlette_request_loses_no_work_unnoticed():
+    app = IdempotentApp()
+    save = app.once("save", identity=lambda request: request.headers.get("id"))(lambda request: None)
+    harness = Harness(app)
+    await harness.call(save, starlette.request({}))
+    assert [each.reason for each in harness.rejected()] == [Reason.NO_STABLE_KEY]
+    Storage(harness).is_down = True
+    with pytest.raises(TransientFailure):
+        await harness.call(save, starlette.request({"id": "1"}))
+
+
+async def test_the_unrecorded_result_of_a_helper_that_takes_a_request_is_none():
+    app = IdempotentApp()
+    save = app.once("save", identity=lambda _: "a")(lambda request: object())
+    harness, request = Harness(app), func.HttpRequest("POST", "/", body=b"")
+    assert [await harness.call(save, request) is None for _ in range(2)] == [False, True]
 
 
 async def test_after_a_store_failure_unprotected_calls_try_once_until_it_answers(caplog):
@@ -469,6 +490,26 @@ async def test_messages_without_a_usable_id_or_with_a_reused_one_are_parked():
     assert not any("secret" in each.description for each in rejected)
 
 
+class Attachment(BaseModel):
+    name: str
+    data: bytes
+
+
+class Ticket:
+    def __init__(self):
+        self.customer = "c1"
+
+    def close(self): ...
+
+    def get_body(self, format): ...
+
+
+def containing_itself():
+    item = {"id": 7}
+    item["parent"] = item
+    return item
+
+
 @pytest.mark.parametrize(
     ("item", "body"),
     [
@@ -482,6 +523,10 @@ async def test_messages_without_a_usable_id_or_with_a_reused_one_are_parked():
         (EventData(b"\x1f\x8b\xff"), b"\x1f\x8b\xff"),
         (SentMessage(b"\x1f\x8b\xff"), b"\x1f\x8b\xff"),
         ([EventData(b"first")], b'["first"]'),
+        ({datetime(2026, 1, 1, tzinfo=UTC).date(): 1.5}, b'{"2026-01-01": 1.5}'),
+        (containing_itself(), b'{"id": 7, "parent": "<dict>"}'),
+        (Attachment(name="a.gz", data=b"\xff"), b'"name": "a.gz"'),
+        (Ticket(), b'{"customer": "c1"}'),
         (
             func.EventGridEvent(
                 id="e", data={"a": 1}, topic="t", subject="s", event_type="", event_time=None, data_version=""
@@ -503,6 +548,12 @@ SECRET = "c2VjcmV0"
 BLOB = BlobClient("http://127.0.0.1/shop", "files", "a.csv", credential={"account_name": "shop", "account_key": SECRET})
 
 
+def client_with_public_key():
+    client = requests.Session()
+    client.api_key = SECRET
+    return client
+
+
 @dataclass
 class Job:
     source: object
@@ -517,7 +568,7 @@ class Job:
         ({"id": 7, "blob": BLOB}, "files/a.csv"),
         (Job(BLOB), "files/a.csv"),
         (SimpleNamespace(id=7, api=SimpleNamespace(headers={"Authorization": SECRET})), '"id": 7'),
-        (SimpleNamespace(api_key=SECRET, close=print), "<SimpleNamespace>"),
+        (client_with_public_key(), "<Session>"),
         (Job(starlette.request({"Authorization": SECRET})), "<Request>"),
     ],
     ids=["key", "signature", "stream", "in JSON", "in a dataclass", "in an object", "other client", "request"],
