@@ -1,6 +1,6 @@
 """The checks before a deployment that go beyond topology.json: app settings, the library, pins and templates."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ..app import Declarations, SettingsError, declarations_of
@@ -44,19 +44,32 @@ def deployment_warnings(app: object, folder: Path, settings: Mapping[str, str] |
             f"These app settings must exist in Azure, and were not checked: {', '.join(required)}. "
             "To check them, pass the function app's settings with --settings FILE."
         )
+    if settings is not None and (absent := _absent_connections(declarations_of(app), settings)):
+        yield f"These connections must exist in Azure, and are not in the settings file: {', '.join(absent)}."
     yield from pin_warnings(folder, refresh, has_hooks=has_templates(folder))
     yield from template_warnings(folder, refresh)
 
 
 def _connection_errors(declarations: Declarations, settings: Mapping[str, str]) -> Iterator[str]:
     clients = AzureClients(declarations, settings, check_all=False)
-    hidden = {name.casefold().partition("__")[0] for name, value in settings.items() if value.startswith(_REFERENCE)}
+    references = [name for name, value in settings.items() if value.startswith(_REFERENCE)]
+    readable = _connections_in(settings) - _connections_in(references)
     for kind in CONNECTIONS:
-        if kind.service in declarations.services and declarations.connections[kind.service].casefold() not in hidden:
+        if kind.service in declarations.services and declarations.connections[kind.service].casefold() in readable:
             try:
                 clients.settings(kind)
             except TransientFailure as error:
                 yield f"{error} Correct this in Azure before you deploy."
+
+
+def _absent_connections(declarations: Declarations, settings: Mapping[str, str]) -> list[str]:
+    """A file may hold only some of the deployed settings, so these are no errors."""
+    needed = [declarations.connections[kind.service] for kind in CONNECTIONS if kind.service in declarations.services]
+    return [name for name in needed if name.casefold() not in _connections_in(settings)]
+
+
+def _connections_in(setting_names: Iterable[str]) -> set[str]:
+    return {name.casefold().partition("__")[0] for name in setting_names}
 
 
 def _required(app: object) -> list[str]:

@@ -138,5 +138,8 @@ def test_the_connections_that_the_app_would_refuse_are_errors(cli):
     append("function_app.py", "app.once('work', identity=str)(lambda message: None)\n")
     cli("topology")
     assert refused(cli, CONNECTIONS) == []
-    assert refused(cli, {}) == ["CosmosConnection", "AzureWebJobsStorage", "ServiceBusConnection"]
+    assert refused(cli, {}) == []
+    warnings = cli("topology", "--predeploy", "--settings", "azure.json")[1]["warnings"]
+    assert "settings file: CosmosConnection, AzureWebJobsStorage, ServiceBusConnection." in warnings[0]
+    assert refused(cli, {"AzureWebJobsStorage__queueServiceUri": "https://shop.invalid"}) == ["AzureWebJobsStorage"]
     assert refused(cli, CONNECTIONS | {"AzureWebJobsStorage": "UseDevelopmentStorage=TRUE"}) == ["AzureWebJobsStorage"]
