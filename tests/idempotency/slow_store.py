@@ -35,6 +35,29 @@ class SlowStore:
         return request
 
 
+class MortalProcess:
+    """A worker's connection to a store. When the worker dies, its invocations end and no further request is sent."""
+
+    def __init__(self, store):
+        self.is_dead, self.invocations, self._store = False, [], store
+        self.partition_property = store.partition_property
+
+    def __getattr__(self, name):
+        method = getattr(self._store, name)
+
+        async def request(*args, **kwargs):
+            if self.is_dead:
+                await asyncio.Event().wait()
+            return await method(*args, **kwargs)
+
+        return request
+
+    def die(self):
+        self.is_dead = True
+        for invocation in self.invocations:
+            invocation.cancel()
+
+
 def slow_bench(**options):
     """Return a `Bench` in virtual time. `bench.faults` injects faults, and `bench.store` counts requests."""
     bench = Bench(clock=VirtualClock(asyncio.get_running_loop(), datetime(2026, 1, 1, tzinfo=UTC)), **options)

@@ -16,7 +16,7 @@ from shared.idempotency.threads.handler_threads import HandlerThreads
 from shared.stores.memory import MemoryStore
 from shared.transports import event_hubs, service_bus
 from tests.effect_bench import START, LoopClock, run_virtually
-from tests.idempotency.slow_store import SlowStore
+from tests.idempotency.slow_store import MortalProcess, SlowStore
 
 from .broker import consumer_of, limits, now
 
@@ -65,30 +65,6 @@ def harm_of(incident: Incident, *, in_thread: bool) -> Harm:
         return await _Host(incident, in_thread).run()
 
     return run_virtually(run())
-
-
-class _Worker:
-    """A process. When it dies, its invocations end and no further request of it reaches the store."""
-
-    partition_property = "key"
-
-    def __init__(self, store):
-        self.is_dead, self.invocations, self._store = False, [], store
-
-    def __getattr__(self, name):
-        method = getattr(self._store, name)
-
-        async def request(*args, **kwargs):
-            if self.is_dead:
-                await asyncio.Event().wait()
-            return await method(*args, **kwargs)
-
-        return request
-
-    def die(self):
-        self.is_dead = True
-        for invocation in self.invocations:
-            invocation.cancel()
 
 
 class _Host:
@@ -183,7 +159,7 @@ class _Host:
         return self.cause == "bad deployment" and 0 <= now() - _FIRST_ARRIVAL + 0.001 < OUTAGE_SECONDS
 
     def start_worker(self):
-        self.worker, self.is_broken = _Worker(self.store), self.is_deployment_bad()
+        self.worker, self.is_broken = MortalProcess(self.store), self.is_deployment_bad()
         threads = HandlerThreads(16) if self.in_thread else None
         if threads:
             threads.run_in_turn(lambda event: event in self.hanging or event.wait())

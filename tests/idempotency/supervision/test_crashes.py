@@ -22,31 +22,13 @@ from shared.idempotency import (
 )
 from tests.counter import add, delivery, kinds, parse
 from tests.effect_bench import virtual_time
-from tests.idempotency.slow_store import slow_bench
+from tests.idempotency.slow_store import MortalProcess, slow_bench
 
 
-class Worker:
-    """A consumer in a process that can die. Its invocations then end, and no further request reaches the store."""
-
+class Worker(MortalProcess):
     def __init__(self, bench, **options):
-        self.is_dead, self.tasks, self._bench = False, set(), bench
-        self.partition_property = bench.store.partition_property
+        super().__init__(bench.store)
         self.consumer = bench.consumer(store=self, handler=self.handle, counts_crashes=True, **options)
-
-    def __getattr__(self, name):
-        method = getattr(self._bench.store, name)
-
-        async def request(*args, **kwargs):
-            if self.is_dead:
-                await asyncio.Event().wait()
-            return await method(*args, **kwargs)
-
-        return request
-
-    def die(self):
-        self.is_dead = True
-        for task in self.tasks:
-            task.cancel()
 
     async def handle(self, message, work):
         if self.consumer.effects:
@@ -60,7 +42,7 @@ class Worker:
     async def invoke(self, call):
         """Return the result of an invocation, or None if it failed or the worker died."""
         task = asyncio.ensure_future(call)
-        self.tasks.add(task)
+        self.invocations.append(task)
         await asyncio.wait({task})
         return None if task.cancelled() or task.exception() else task.result()
 
