@@ -14,6 +14,7 @@ _HEADERS = {
         "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
     ),
     "Cache-Control": "no-store",
+    "Connection": "close",  # an idle connection would delay a reload under `dev`
     "Referrer-Policy": "same-origin",  # with no-referrer, browsers send `Origin: null` with forms
     "X-Content-Type-Options": "nosniff",
     "Cross-Origin-Resource-Policy": "same-origin",

@@ -1,7 +1,8 @@
 """Serves the console on a free port, or on the socket that the `dev` command holds."""
 
+import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from aiohttp import web
@@ -19,6 +20,7 @@ from .rendering import CommandLine, Renderer
 _LOOPBACK = "127.0.0.1"
 _LARGEST_FORM = 7 * MAX_BODY
 """The maximum request size in bytes. It allows for form encoding, which turns a one-byte line break into six bytes."""
+_DRAIN_SECONDS = 5.0
 
 
 def site(
@@ -53,6 +55,21 @@ async def serving_dev(services: Services, command_line: CommandLine, session: De
     async with _running(site(services, session.auth, command_line, SavedPreviews(session.previews))) as runner:
         await web.SockSite(runner, session.listener).start()
         yield
+        await _drain(runner, session)
+
+
+async def _drain(runner: web.AppRunner, session: DevSession) -> None:
+    """Leave new connections to the next console, and wait for the accepted ones to end.
+
+    aiohttp's own shutdown closes a connection whose request has not arrived yet, without a response.
+    """
+    asyncio.get_running_loop().remove_reader(session.listener)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_DRAIN_SECONDS):
+            while True:
+                await asyncio.sleep(0.05)  # A connection is listed shortly after it has been accepted.
+                if not (runner.server and runner.server.connections):
+                    return
 
 
 @asynccontextmanager
