@@ -7,12 +7,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from ..host_rules.host_json import read_host_settings
+from ..host_rules.routes import InvalidRoute, route_parameters
+from ..host_rules.schedules import InvalidSchedule, parse_schedule
 from .declarations import Declarations, Trigger
 from .discovery import GENERATED, declarations_of
-from .host_settings import read_host_settings
-from .route_templates import InvalidRoute, route_parameters
 from .routing import routing_problems
-from .schedules import InvalidSchedule, parse_schedule
 
 _RESERVED = ("admin", "runtime")
 _APP_SETTING = re.compile(r"%([^%]+)%")

@@ -77,6 +77,9 @@ ALIASES = {
     # These replace the entries above with the same name.
     "idempotency.marker": ["idempotency.markers.marker", "compat.verdicts"],
     "idempotency.proof.marker": ["idempotency.markers.marker", "compat.verdicts"],
+    "app.host_settings": ["host_rules.host_json"],
+    "app.route_templates": ["host_rules.routes"],
+    "app.schedules": ["host_rules.schedules"],
     "broker_settings": ["app.settings"],
     "connection_strings": ["app.connection_strings"],
     "desk": ["compat.desk"],

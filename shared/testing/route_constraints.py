@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 from uuid import UUID
 
-from ..app.route_templates import Constraint, route_parameters
+from ..host_rules.routes import Constraint, route_parameters
 
 _LONG = 2**63
 _DECIMAL = r"\s*[-+]?(?:[0-9][0-9,]*\.?[0-9]*|\.[0-9]+)"

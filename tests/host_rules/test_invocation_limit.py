@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from shared.app.host_settings import invocation_limit
+from shared.host_rules.host_json import invocation_limit
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ import pytest
 from local.host.errors import HostError
 from local.host.listeners.http_routes import RouteTemplate
 from local.host.timers import schedule as local
-from shared.app.route_templates import InvalidRoute, route_parameters
-from shared.app.schedules import InvalidSchedule, parse_schedule
+from shared.host_rules.routes import InvalidRoute, route_parameters
+from shared.host_rules.schedules import InvalidSchedule, parse_schedule
 from shared.testing.route_constraints import satisfies
 
 DOTNET = json.loads(Path(__file__).with_name("dotnet_grammars.json").read_text(encoding="utf-8"))
