@@ -5,9 +5,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from ..host_rules.host_json import read_host_settings
 from ..idempotency.retries.policy import QueueLimits
 from .declarations import ConsumerDeclaration, Trigger
-from .host_settings import read_host_settings
 from .topology import Queue, Subscription, Topology
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
+from ..host_rules.host_json import invocation_limit
 from ..idempotency import (
     Clock,
     Destination,
@@ -39,7 +40,6 @@ from .declarations import ConsumerDeclaration, ResourceDeclaration
 from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
 from .handles import Container, Dependency, Table
-from .host_settings import invocation_limit
 from .names import resolve, resolved_topology
 from .once.declaration import OnceDeclaration
 from .owners import owner_of

@@ -3,8 +3,8 @@
 import os
 from collections.abc import Mapping
 
+from ..host_rules.host_json import read_host_settings
 from .declarations import Trigger
-from .host_settings import read_host_settings
 
 _UNLIMITED = 100
 """The number of threads where the host sets no fixed limit. Further messages wait for a thread."""

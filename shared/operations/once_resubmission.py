@@ -15,10 +15,10 @@ from azure.storage.queue.aio import QueueClient
 
 from ..app import Connections, Declarations, Service
 from ..app.clients import AzureClients
-from ..app.host_settings import read_host_settings
 from ..app.names import resolve
 from ..app.once.messages import KEY_PROPERTY
 from ..app.once.protected import Protected
+from ..host_rules.host_json import read_host_settings
 from ..idempotency import Delivery, Destination, DestinationKind, Outgoing, Reason
 from ..relay.sender import Sender
 from . import once_keys

@@ -5,7 +5,7 @@ from functools import partial
 from pathlib import Path
 
 from ...app import Service
-from ...app.host_settings import read_host_settings
+from ...host_rules.host_json import read_host_settings
 from ..app_health import State, ask_app
 from ..services import Services
 from .checks import Check, CheckFailed, NotChecked, Role

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from ...app.host_settings import read_host_settings
+from ...host_rules.host_json import read_host_settings
 from ...idempotency.outbox.stored_messages import field_of
 from ...idempotency.storage.partition_key import field_at
 from ...idempotency.supervision import attempt_records
