@@ -11,7 +11,7 @@ from pathlib import Path
 from . import interactive
 from .errors import HostError
 from .host import FunctionsHost
-from .host_json import log_level
+from .host_json import LOG_LEVELS
 
 # What Core Tools listens on.
 DEFAULT_PORT = 7071
@@ -50,10 +50,12 @@ async def _run(arguments: argparse.Namespace) -> int:
         debug_port=arguments.debug_port,
     )
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(message)s", stream=sys.stderr)
-    level = "Information" if arguments.log_level == "info" else arguments.log_level
-    logging.getLogger(__package__).setLevel(log_level(level) if level else host.log_level)
+    level = "information" if arguments.log_level == "info" else arguments.log_level
+    if level and level.lower() not in LOG_LEVELS:
+        raise HostError(f"--log-level is {level!r}. Use one of {', '.join(LOG_LEVELS)}.")
+    logging.getLogger(__package__).setLevel(LOG_LEVELS[level.lower()] if level else host.log_level)
     if arguments.interactive:
-        interactive.configure_logging(log_level(level) if level else logging.INFO)
+        interactive.configure_logging(LOG_LEVELS[level.lower()] if level else logging.INFO)
     starting = asyncio.create_task(host.start(arguments.port))
     stop_asked = asyncio.create_task(stopping.wait())
     try:

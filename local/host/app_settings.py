@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..host_rules import app_settings
 from ..settings_file import SettingsFileError, read_values
 from .errors import HostError
 
@@ -28,6 +29,9 @@ class AppSettings:
         """
         return AppSettings({**_local_values(app_dir / "local.settings.json"), **environment, **overrides})
 
+    def find(self, name: str) -> str | None:
+        return app_settings.find_setting(self.values, name)
+
     def resolve(self, text: str) -> str:
         """Replaces every `%NAME%` by that setting ("Binding expressions - app settings").
 
@@ -36,12 +40,10 @@ class AppSettings:
 
         def value(reference: re.Match[str]) -> str:
             name = reference.group(1)
-            # .NET's configuration ignores case, and reads `A:B` from a setting named `A__B`.
-            wanted = name.lower().replace(":", "__")
-            for each in (name, *self.values):
-                if each in self.values and each.lower().replace(":", "__") == wanted:
-                    return self.values[each]
-            raise HostError(f"'%{name}%' does not resolve to a value: set the app setting {name}")
+            found = self.find(name)
+            if found is None:
+                raise HostError(f"'%{name}%' does not resolve to a value: set the app setting {name}")
+            return found
 
         return _REFERENCE.sub(value, text)
 
@@ -50,7 +52,7 @@ class AppSettings:
 
         `suffix` names one property of an identity-based connection, such as `__fullyQualifiedNamespace`.
         """
-        return self.values.get(name + suffix) or self.values.get(_WEBJOBS_PREFIX + name + suffix) or None
+        return self.find(name + suffix) or self.find(_WEBJOBS_PREFIX + name + suffix) or None
 
     def is_off(self, function: str) -> bool:
         """Whether a function's trigger is to be ignored ("How to disable functions in Azure Functions")."""

@@ -1,13 +1,10 @@
 """`extensions.eventHubs` of host.json (source: `EventHubOptions.cs` of the Event Hubs extension 6.x, and the docs)."""
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 from .errors import HostError
-from .sections import boolean, number
-from .timespan import timespan
+from .sections import Section
 
 # Longest `maxWaitTime` that the extension accepts.
 LONGEST_WAIT = timedelta(minutes=10)
@@ -38,22 +35,20 @@ class EventHubsOptions:
     ownership_expiration: timedelta = timedelta(minutes=2)
 
     @staticmethod
-    def read(section: Mapping[str, Any]) -> "EventHubsOptions":
+    def read(section: Section) -> "EventHubsOptions":
         """Reads the section. Raises HostError for values that the extension refuses, or that this host ignores."""
         default = EventHubsOptions()
-        if not boolean(section, "enableCheckpointing", True):
+        if not section.boolean("enableCheckpointing", True):
             raise HostError("the local host always checkpoints: take enableCheckpointing out of extensions.eventHubs")
         options = EventHubsOptions(
-            max_event_batch_size=number(section, "maxEventBatchSize", default.max_event_batch_size),
-            min_event_batch_size=number(section, "minEventBatchSize", default.min_event_batch_size),
-            max_wait=_duration(section, "maxWaitTime", default.max_wait),
-            batch_checkpoint_frequency=number(section, "batchCheckpointFrequency", default.batch_checkpoint_frequency),
-            prefetch_count=number(section, "prefetchCount", default.prefetch_count),
-            initial_position=_initial_position(section.get("initialOffsetOptions", {})),
-            load_balancing_interval=_duration(section, "loadBalancingUpdateInterval", default.load_balancing_interval),
-            ownership_expiration=_duration(
-                section, "partitionOwnershipExpirationInterval", default.ownership_expiration
-            ),
+            max_event_batch_size=section.number("maxEventBatchSize", default.max_event_batch_size),
+            min_event_batch_size=section.number("minEventBatchSize", default.min_event_batch_size),
+            max_wait=section.duration("maxWaitTime", default.max_wait),
+            batch_checkpoint_frequency=section.number("batchCheckpointFrequency", default.batch_checkpoint_frequency),
+            prefetch_count=section.number("prefetchCount", default.prefetch_count),
+            initial_position=_initial_position(section.section("initialOffsetOptions")),
+            load_balancing_interval=section.duration("loadBalancingUpdateInterval", default.load_balancing_interval),
+            ownership_expiration=section.duration("partitionOwnershipExpirationInterval", default.ownership_expiration),
         )
         options._refuse_nonsense()
         return options
@@ -70,25 +65,21 @@ class EventHubsOptions:
             raise HostError("extensions.eventHubs: the local host needs a prefetchCount of at least 1")
 
 
-def _duration(section: Mapping[str, Any], name: str, default: timedelta) -> timedelta:
-    return timespan(section[name]) if name in section else default
-
-
-def _initial_position(section: Mapping[str, Any]) -> str | datetime:
-    match str(section.get("type", "fromStart")).lower():
+def _initial_position(section: Section) -> str | datetime:
+    match section.text("type", "fromStart").lower():
         case "fromstart":
             return _START
         case "fromend":
             return _END
         case "fromenqueuedtime":
-            return _moment(section.get("enqueuedTimeUtc"))
+            return _moment(section.text("enqueuedTimeUtc"))
         case other:
             raise HostError(f"initialOffsetOptions: {other!r} is none of fromStart, fromEnd, fromEnqueuedTime")
 
 
-def _moment(text: object) -> datetime:
+def _moment(text: str) -> datetime:
     try:
-        moment = datetime.fromisoformat(str(text))
+        moment = datetime.fromisoformat(text)
     except ValueError as error:
         raise HostError(f"initialOffsetOptions: enqueuedTimeUtc is no ISO 8601 moment: {text!r}") from error
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)

@@ -13,9 +13,9 @@ LONGEST = 32
 
 def host_id(settings: AppSettings, app_dir: Path) -> str:
     """The setting when there is one, else machine and folder, as the real host does outside Azure."""
-    for name, value in settings.values.items():
-        if name.lower() == SETTING and value:
-            return value
+    configured = settings.find(SETTING)
+    if configured:
+        return configured
     machine = "".join(letter for letter in socket.gethostname() if letter.isalnum())
     return f"{machine}-{abs(_stable_hash(str(app_dir)))}"[:LONGEST].lower().rstrip("-")
 

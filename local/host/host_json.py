@@ -1,23 +1,21 @@
 """The parts of host.json that this host honours, with production's defaults (Functions docs, "host.json reference")."""
 
 import logging
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any
 
+from ..host_rules import host_json, schedules
 from ..settings_file import SettingsFileError, read_object
 from .errors import HostError
 from .event_hubs_options import EventHubsOptions
 from .queues_options import QueuesOptions
-from .sections import Section, boolean, number, subsection
-from .timespan import timespan
+from .sections import Section
 
 # .NET's LogLevel names and the Python levels they filter on; None switches everything off.
-_LEVELS = {
+LOG_LEVELS = {
     "trace": logging.DEBUG,
     "debug": logging.DEBUG,
     "information": logging.INFO,
@@ -28,9 +26,6 @@ _LEVELS = {
 }
 _DEFAULT_TIMEOUT = timedelta(minutes=30)
 _A_CENTURY = timedelta(days=36_500)
-_SHORTEST_TIMEOUT = timedelta(seconds=1)
-# The real host compares the parsed value with minus one day, so both spellings turn the timeout off.
-_UNLIMITED = ("-1", "-1.00:00:00")
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,20 +72,22 @@ class HostJson:
         if not file.exists():
             raise HostError(f"no host.json in {app_dir}: this is not a Functions app folder")
         try:
-            content = Section(read_object(file))
+            content = read_object(file)
         except SettingsFileError as error:
             raise HostError(str(error)) from error
-        content.override(settings)
-        if content.get("version") != "2.0":
+        # Of two spellings of a name, the later one wins, as the environment does over local.settings.json.
+        environment = {name.lower(): value for name, value in settings.items()}
+        root = Section(host_json.effective_settings(content, environment))
+        if root.text("version") != "2.0":
             raise HostError('host.json must say "version": "2.0"')
-        extensions = subsection(content, "extensions")
+        extensions = root.section("extensions")
         return HostJson(
-            service_bus=_service_bus(subsection(extensions, "serviceBus")),
-            event_hubs=EventHubsOptions.read(subsection(extensions, "eventHubs")),
-            route_prefix=str(subsection(extensions, "http").get("routePrefix", "api")).strip("/"),
-            log_level=log_level(str(subsection(content, "logging", "logLevel").get("default", "Information"))),
-            function_timeout=_function_timeout(content.get("functionTimeout")),
-            queues=QueuesOptions.read(subsection(extensions, "queues")),
+            service_bus=_service_bus(extensions.section("serviceBus")),
+            event_hubs=EventHubsOptions.read(extensions.section("eventHubs")),
+            route_prefix=extensions.section("http").text("routePrefix", "api").strip("/"),
+            log_level=_log_level(root.section("logging").section("logLevel")),
+            function_timeout=_function_timeout(root),
+            queues=QueuesOptions.read(extensions.section("queues")),
         )
 
     def for_debugging(self) -> "HostJson":
@@ -99,51 +96,39 @@ class HostJson:
         return replace(self, service_bus=service_bus, function_timeout=None)
 
 
-def log_level(name: str) -> int:
-    """The Python level for one of .NET's level names, in any case.
-
-    Raises HostError for a name .NET does not know.
-    """
-    try:
-        return _LEVELS[name.lower()]
-    except KeyError as error:
-        raise HostError(f"{name!r} is no log level: use one of {', '.join(_LEVELS)}") from error
+def _log_level(section: Section) -> int:
+    name = section.text("default", "Information").lower()
+    if name not in LOG_LEVELS:
+        raise section.invalid("default", f"one of {', '.join(LOG_LEVELS)}")
+    return LOG_LEVELS[name]
 
 
-def _function_timeout(value: object) -> timedelta | None:
+def _function_timeout(root: Section) -> timedelta | None:
     """Parse the value as the real host does (`ScriptJobHostOptionsSetup`), where a whole number counts days."""
-    text = "" if value is None else str(value).strip()
+    text = root.text("functionTimeout").strip()
     if not text:
         return _DEFAULT_TIMEOUT
-    if text in _UNLIMITED:
+    if text in host_json.NO_TIMEOUT:
         return None
-    refusal = HostError(
-        f"functionTimeout is {text!r} in host.json or in the app setting AzureFunctionsJobHost__functionTimeout. "
-        'Use a time span of at least one second, such as "00:30:00" or "1.00:00:00", or "-1" for no limit.'
-    )
-    try:
-        timeout = timespan(f"{text}.00:00:00" if re.fullmatch(r"\d+", text) else text)
-    except HostError as error:
-        raise refusal from error
-    if timeout < _SHORTEST_TIMEOUT:
-        raise refusal
-    return timeout
+    timeout = schedules.parse_time_span(text)
+    if timeout is None or timeout.seconds < 1 or (timeout.misreadings and not text.isdecimal()):
+        expected = 'a time span of at least one second, such as "00:30:00" or "1.00:00:00", or "-1" for no limit'
+        raise root.invalid("functionTimeout", expected)
+    return timedelta(seconds=timeout.seconds)
 
 
-def _service_bus(section: Mapping[str, Any]) -> ServiceBusOptions:
+def _service_bus(section: Section) -> ServiceBusOptions:
     default = ServiceBusOptions()
-    renewal = section.get("maxAutoLockRenewalDuration")
-    idle = section.get("sessionIdleTimeout")
     options = ServiceBusOptions(
-        max_concurrent_calls=number(section, "maxConcurrentCalls", default.max_concurrent_calls),
-        max_concurrent_sessions=number(section, "maxConcurrentSessions", default.max_concurrent_sessions),
-        max_concurrent_calls_per_session=number(
-            section, "maxConcurrentCallsPerSession", default.max_concurrent_calls_per_session
+        max_concurrent_calls=section.number("maxConcurrentCalls", default.max_concurrent_calls),
+        max_concurrent_sessions=section.number("maxConcurrentSessions", default.max_concurrent_sessions),
+        max_concurrent_calls_per_session=section.number(
+            "maxConcurrentCallsPerSession", default.max_concurrent_calls_per_session
         ),
-        session_idle_timeout=default.session_idle_timeout if idle is None else timespan(str(idle)),
-        prefetch_count=number(section, "prefetchCount", default.prefetch_count),
-        auto_complete_messages=boolean(section, "autoCompleteMessages", default.auto_complete_messages),
-        max_auto_lock_renewal=default.max_auto_lock_renewal if renewal is None else timespan(str(renewal)),
+        session_idle_timeout=section.duration("sessionIdleTimeout", default.session_idle_timeout),
+        prefetch_count=section.number("prefetchCount", default.prefetch_count),
+        auto_complete_messages=section.boolean("autoCompleteMessages", default.auto_complete_messages),
+        max_auto_lock_renewal=section.duration("maxAutoLockRenewalDuration", default.max_auto_lock_renewal),
     )
     sessions, calls_per_session = options.max_concurrent_sessions, options.max_concurrent_calls_per_session
     if min(options.max_concurrent_calls, sessions, calls_per_session) < 1:

@@ -1,13 +1,10 @@
 """`extensions.queues` of host.json (source: `QueuesOptions.cs` of the Storage queues extension 5.x)."""
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any
 
 from .errors import HostError
-from .sections import number
-from .timespan import timespan
+from .sections import Section
 
 SHORTEST_POLL = timedelta(milliseconds=100)
 _LARGEST_BATCH = 32
@@ -29,17 +26,17 @@ class QueuesOptions:
     base64: bool = True
 
     @staticmethod
-    def read(section: Mapping[str, Any]) -> "QueuesOptions":
+    def read(section: Section) -> "QueuesOptions":
         """Raises HostError for a value that the extension or the service refuses."""
         default = QueuesOptions()
-        batch_size = number(section, "batchSize", default.batch_size)
-        encoding = str(section.get("messageEncoding", "base64")).lower()
+        batch_size = section.number("batchSize", default.batch_size)
+        encoding = section.text("messageEncoding", "base64").lower()
         options = QueuesOptions(
             batch_size=batch_size,
-            new_batch_threshold=number(section, "newBatchThreshold", batch_size // 2),
-            max_dequeue_count=number(section, "maxDequeueCount", default.max_dequeue_count),
-            visibility_timeout=timespan(str(section.get("visibilityTimeout", default.visibility_timeout))),
-            max_polling_interval=timespan(str(section.get("maxPollingInterval", default.max_polling_interval))),
+            new_batch_threshold=section.number("newBatchThreshold", batch_size // 2),
+            max_dequeue_count=section.number("maxDequeueCount", default.max_dequeue_count),
+            visibility_timeout=section.duration("visibilityTimeout", default.visibility_timeout),
+            max_polling_interval=section.duration("maxPollingInterval", default.max_polling_interval),
             base64=encoding == "base64",
         )
         rules = {

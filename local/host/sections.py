@@ -1,84 +1,59 @@
-"""host.json as the real host's configuration has it: names in any case, single values overridden by app settings.
+"""Reads typed values from host.json and the app settings that override it. A null counts as absent."""
 
-Source: Functions docs, "host.json reference – Override host.json values", and .NET's environment variables provider,
-whose names have `__` between their parts and no case.
-"""
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import timedelta
 
-from collections.abc import Iterator, Mapping
-from typing import Any
-
+from ..host_rules import schedules
 from .errors import HostError
 
-_PREFIX = "azurefunctionsjobhost__"
-_SEPARATOR = "__"
 
+@dataclass(frozen=True, slots=True)
+class Section:
+    """One object of host.json. Its methods raise HostError for a value of the wrong kind."""
 
-class Section(Mapping[str, Any]):
-    """One object of host.json, with the objects in it as sections; its names are found in any case."""
+    settings: Mapping[str, object]
+    """All of the host's settings, as `effective_settings` returns them."""
+    path: tuple[str, ...] = ()
 
-    def __init__(self, content: Mapping[str, Any]) -> None:
-        self._values = {
-            name.lower(): Section(value) if isinstance(value, Mapping) else value
-            for name, value in content.items()
-            if value is not None
-        }
+    def section(self, name: str) -> "Section":
+        if self.settings.get(self._key(name)) not in (None, {}):
+            raise self.invalid(name, "an object")
+        return replace(self, path=(*self.path, name))
 
-    def __getitem__(self, name: str) -> Any:
-        return self._values[name.lower()]
+    def text(self, name: str, default: str = "") -> str:
+        key = self._key(name)
+        if any(each.startswith(f"{key}:") for each in self.settings):
+            raise self.invalid(name, "a single value, with no setting below it")
+        value = self.settings.get(key)
+        return default if value is None else str(value)
 
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._values)
+    def boolean(self, name: str, default: bool) -> bool:
+        text = self.text(name, str(default)).lower()
+        if text not in ("true", "false"):
+            raise self.invalid(name, "true or false")
+        return text == "true"
 
-    def __len__(self) -> int:
-        return len(self._values)
+    def number(self, name: str, default: int) -> int:
+        try:
+            return int(self.text(name, str(default)))
+        except ValueError:
+            raise self.invalid(name, "a whole number") from None
 
-    def override(self, settings: Mapping[str, str]) -> None:
-        """Sets what settings named `AzureFunctionsJobHost__path__to__value` say; other settings are passed over.
+    def duration(self, name: str, default: timedelta) -> timedelta:
+        """Also refuses what .NET unexpectedly reads as days, such as `24:00:00`."""
+        span = schedules.parse_time_span(self.text(name, str(default)))
+        if span is None or span.misreadings or span.seconds < 0:
+            raise self.invalid(name, 'a time span such as "00:05:00", with days before a point, as in "1.00:00:00"')
+        return timedelta(seconds=span.seconds)
 
-        Raises HostError when a path goes through a single value or ends at an object, where production would take
-        neither for what was meant.
-        """
-        for name, value in settings.items():
-            if name.lower().startswith(_PREFIX):
-                self._set(name, name[len(_PREFIX) :].lower().split(_SEPARATOR), value)
+    def invalid(self, name: str, expected: str) -> HostError:
+        path = (*self.path, name)
+        value = self.settings.get(self._key(name), "{...}")
+        return HostError(
+            f"{'.'.join(path)} is {value!r} in host.json or in the app setting "
+            f"AzureFunctionsJobHost__{'__'.join(path)}. Use {expected}."
+        )
 
-    def _set(self, setting: str, path: list[str], value: str) -> None:
-        *objects, last = path
-        section = self
-        for name in objects:
-            section = section._values.setdefault(name, Section({}))
-            if not isinstance(section, Section):
-                raise HostError(f"the app setting {setting} goes through {name}, which is no object in host.json")
-        if isinstance(section.get(last), Section):
-            raise HostError(f"the app setting {setting} ends at {last}, which is an object in host.json")
-        section._values[last] = value
-
-
-def subsection(section: Mapping[str, Any], *path: str) -> Mapping[str, Any]:
-    """The object at this path, or an empty one if it is absent or null. Raises HostError for any other value."""
-    for name in path:
-        inner = section.get(name)
-        if inner is not None and not isinstance(inner, Mapping):
-            raise HostError(f"{name} in host.json must be an object, not {inner!r}")
-        section = inner or {}
-    return section
-
-
-def boolean(section: Mapping[str, Any], name: str, default: bool) -> bool:
-    """A truth value, which an app setting spells as text, in any case. Raises HostError for anything else."""
-    match section.get(name, default):
-        case bool(value):
-            return value
-        case str(text) if text.lower() in ("true", "false"):
-            return text.lower() == "true"
-        case other:
-            raise HostError(f"{name} in host.json is true or false, not {other!r}")
-
-
-def number(section: Mapping[str, Any], name: str, default: int) -> int:
-    """A whole number, which an app setting spells as text. Raises HostError for anything else."""
-    value = section.get(name, default)
-    try:
-        return int(value)
-    except (TypeError, ValueError, OverflowError) as error:
-        raise HostError(f"{name} in host.json is a whole number, not {value!r}") from error
+    def _key(self, name: str) -> str:
+        return ":".join((*self.path, name)).lower()

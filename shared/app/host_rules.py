@@ -7,14 +7,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from ..host_rules.app_settings import find_setting
 from ..host_rules.host_json import read_host_settings
-from ..host_rules.routes import InvalidRoute, route_parameters
+from ..host_rules.routes import InvalidRoute, Route, parse_template
 from ..host_rules.schedules import InvalidSchedule, parse_schedule
 from .declarations import Declarations, Trigger
 from .discovery import GENERATED, declarations_of
 from .routing import routing_problems
 
-_RESERVED = ("admin", "runtime")
 _APP_SETTING = re.compile(r"%([^%]+)%")
 type _Binding = Mapping[str, Any]
 
@@ -44,17 +44,16 @@ def host_problems(app: object, environment: Mapping[str, str], folder: Path | No
         each.function_name for each in declarations.consumers.values() if not {"every", "due"} & each.options.keys()
     }
     problems: list[HostProblem] = []
-    routes: dict[str, _Binding] = {}
+    routes: dict[str, Route] = {}
     for name, trigger in _bindings(app, declarations):
         if trigger["type"] == "timerTrigger":
             problems += _schedule_problems(name, str(trigger.get("schedule", "")), environment, name in need_monitor)
         elif trigger["type"] == "httpTrigger":
-            route = str(trigger.get("route") or "")
-            trigger = {**trigger, "route": route if route.strip() else name}
-            if problem := _route_problem(trigger, prefix, routes):
-                problems.append(HostProblem(name, f"The route {trigger['route']!r} {problem}"))
+            route = Route.of(name, trigger)
+            if problem := _route_problem(route, trigger["name"], prefix, routes):
+                problems.append(HostProblem(name, f"The route {route.text!r} {problem}"))
             else:
-                routes[name] = trigger
+                routes[name] = route
     problems += [HostProblem(*each, is_error=False) for each in routing_problems(declarations, environment)]
     return [replace(each, is_error=True) for each in problems] if declarations.strict else problems
 
@@ -79,36 +78,28 @@ def _bindings(app: object, declarations: Declarations) -> Iterator[tuple[str, _B
         yield name, {**http, "route": endpoint.route, "methods": ["GET"]}
 
 
-def _route_problem(trigger: _Binding, prefix: str, loaded: Mapping[str, _Binding]) -> str | None:
-    route = trigger["route"]
-    if reserved := next((word for word in _RESERVED if route.strip("/").lower().startswith(word)), None):
+def _route_problem(route: Route, trigger_name: str, prefix: str, loaded: Mapping[str, Route]) -> str | None:
+    reserved = route.reserved_word
+    if reserved:
         return f"is not loaded by the host, which reserves every route that starts with {reserved!r}. Choose another."
     for name, other in loaded.items():
-        if route.strip("/").lower() == other["route"].strip("/").lower() and _share_method(trigger, other):
+        if route.conflicts_with(other):
             return f"conflicts with that of {name}, so the host loads only one. Change a route or its methods."
     try:
-        parameters = route_parameters(route)
+        parameters = parse_template(route.text).parameters
     except InvalidRoute as error:
         return f"is invalid, which stops the whole app from starting. {error}"
-    if prefix and route.startswith("/"):
+    if prefix and route.text.startswith("/"):
         return 'stops the whole app from starting. Remove the leading slash, or set routePrefix to "" in host.json.'
-    if any(each.name.lower() == trigger["name"].lower() for each in parameters):
-        return f"fails every request, because the trigger is also named {trigger['name']!r}. Rename the parameter."
+    if any(each.name.lower() == trigger_name.lower() for each in parameters):
+        return f"fails every request, because the trigger is also named {trigger_name!r}. Rename the parameter."
     return None
-
-
-def _share_method(*triggers: _Binding) -> bool:
-    """A trigger without methods accepts all of them."""
-    first, second = (set(each.get("methods") or ()) for each in triggers)
-    return not first or not second or bool(first & second)
 
 
 def _schedule_problems(
     name: str, declared: str, environment: Mapping[str, str], needs_monitor: bool
 ) -> Sequence[HostProblem]:
-    # The host ignores the case of a setting's name, and reads `A:B` from a setting named `A__B`.
-    settings = {key.lower().replace("__", ":"): value for key, value in environment.items() if value}
-    text = _APP_SETTING.sub(lambda found: settings.get(found[1].lower().replace("__", ":"), found[0]), declared)
+    text = _APP_SETTING.sub(lambda found: find_setting(environment, found[1]) or found[0], declared)
     if _APP_SETTING.search(text) or "@Microsoft." in text:  # Only Azure can resolve a Key Vault reference.
         return []
     subject = f"The schedule {declared!r}"

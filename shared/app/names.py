@@ -11,6 +11,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from ..host_rules.app_settings import find_setting
 from .declarations import SETTING_REFERENCE, Declarations, Trigger
 from .errors import SettingsError
 from .settings import read_all
@@ -47,7 +48,7 @@ def binding_settings(app: object) -> list[str]:
 
 
 def missing_names(declarations: Declarations, environment: Mapping[str, str]) -> list[str]:
-    return [setting for setting in name_settings(declarations) if not _find(setting, environment)]
+    return [setting for setting in name_settings(declarations) if not find_setting(environment, setting)]
 
 
 def resolved_topology(declarations: Declarations, environment: Mapping[str, str]) -> Topology:
@@ -96,16 +97,8 @@ def _renamed(entries: Mapping[str, Any], environment: Mapping[str, str]) -> dict
 
 
 def _value(setting: str, environment: Mapping[str, str]) -> str:
-    if not (value := _find(setting, environment)):
+    if not (value := find_setting(environment, setting)):
         raise SettingsError(f"{setting}: Expected the text for %{setting}%, but the setting is missing or empty.")
     if SETTING_REFERENCE.search(value):
         raise SettingsError(f"{setting}: Expected the text for %{setting}%, not a reference to another setting.")
     return value
-
-
-def _find(setting: str, environment: Mapping[str, str]) -> str:
-    """Like the host, ignore the case of a setting's name, and treat `:` and `__` alike."""
-    if setting in environment:
-        return environment[setting]
-    wanted = setting.replace(":", "__").casefold()
-    return next((value for name, value in environment.items() if name.replace(":", "__").casefold() == wanted), "")

@@ -11,6 +11,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Fie
 from pydantic.alias_generators import to_camel
 from pydantic_core import PydanticCustomError
 
+from ..host_rules.app_settings import connection_settings
 from .connection_strings import is_base64, is_clean, is_url, parts_of
 from .errors import SettingsError
 
@@ -185,9 +186,9 @@ class ConnectionSettings(BaseModel):
         """
         default = Connections()[cls.service]
         name = connection or default
-        present = {key.casefold(): value for key, value in environment.items() if value.strip()}
+        present = connection_settings({key: value for key, value in environment.items() if value.strip()}, name)
         suffixes = [str(field.alias).removeprefix(default) for field in cls.model_fields.values()]
-        given = {suffix: value for suffix in suffixes if (value := present.get((name + suffix).casefold()))}
+        given = {suffix: value for suffix in suffixes if (value := present.get(suffix.casefold()))}
         given = cls._in_effect(given)
         for suffix, value in given.items():
             refuse_reference(name + suffix, value)

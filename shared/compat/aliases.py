@@ -85,6 +85,7 @@ ALIASES = {
     "desk": ["compat.desk"],
     "payments": [],
     "payments.http": ["retail.payment_client"],
+    "testing.route_constraints": ["host_rules.routes"],
     "topology": ["app.topology"],
     "topology_limits": ["app.topology_limits"],
 }

@@ -10,12 +10,15 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from .app_settings import configuration_path
+from .schedules import parse_time_span
+
+NO_TIMEOUT = ("-1", "-1.00:00:00")
+"""The values that turn `functionTimeout` off. The host compares the parsed value with minus one day."""
 _MAX_BYTES = 256 * 1024
 _DEFAULT_TIMEOUT = 1800.0
 _CLASSIC_CONSUMPTION_TIMEOUT = 300.0
 _MAX_MARGIN = 10.0
-_TIME_SPAN = re.compile(r"(?:([0-9]{1,5})[.:])??([0-9]{1,2}):([0-9]{1,2})(?::([0-9]{1,2}(?:\.[0-9]{1,7})?))?")
-"""A .NET `TimeSpan`: optional days, hours, minutes and optional seconds. A number alone counts days."""
 _OVERRIDE = "azurefunctionsjobhost:"
 # Both patterns capture strings in order to keep them. A string or comment may lack its end, so that no text is scanned
 # twice.
@@ -32,9 +35,17 @@ def read_host_settings(environment: Mapping[str, str], folder: Path | None = Non
     """
     app_folder = environment.get("FUNCTIONS_APPLICATION_DIRECTORY") or environment.get("AzureWebJobsScriptRoot")
     try:
-        return _read_file(Path(folder or app_folder or ".", "host.json")) | _overrides(environment)
+        content = _read_file(Path(folder or app_folder or ".", "host.json"))
+        return {path: str(value) for path, value in effective_settings(content, environment).items()}
     except (OSError, ValueError, RecursionError):
         return None
+
+
+def effective_settings(content: Mapping[str, object], environment: Mapping[str, str]) -> dict[str, object]:
+    """Return each value in the content of host.json by its path, after applying the app settings that override it."""
+    settings = dict(_leaves(content))
+    settings.update(_overrides(environment))
+    return settings
 
 
 def invocation_limit(environment: Mapping[str, str]) -> float:
@@ -43,16 +54,16 @@ def invocation_limit(environment: Mapping[str, str]) -> float:
     The remaining time is for a commit, or for reporting the failure.
     """
     text = (read_host_settings(environment) or {}).get("functiontimeout", "").strip()
-    if text in ("-1", "-1.00:00:00"):
+    if text in NO_TIMEOUT:
         return math.inf
     seconds = _CLASSIC_CONSUMPTION_TIMEOUT if environment.get("WEBSITE_SKU") == "Dynamic" else _DEFAULT_TIMEOUT
-    if parts := _TIME_SPAN.fullmatch(f"{text}.0:0" if text.isdecimal() else text):
-        days, hours, minutes, rest = (float(part or 0) for part in parts.groups())
-        seconds = ((days * 24 + hours) * 60 + minutes) * 60 + rest or seconds
+    timeout = parse_time_span(text)
+    if timeout and timeout.seconds > 0:
+        seconds = timeout.seconds
     return seconds - min(seconds / 10, _MAX_MARGIN)
 
 
-def _read_file(path: Path) -> dict[str, str]:
+def _read_file(path: Path) -> dict[str, object]:
     if not path.is_file() or path.stat().st_size > _MAX_BYTES:
         raise ValueError(f"{path} is missing or too large.")
     raw = path.read_bytes()
@@ -61,21 +72,22 @@ def _read_file(path: Path) -> dict[str, str]:
         text = pattern.sub(lambda found: found[1] or " ", text)
     if not isinstance(content := json.loads(text), dict):
         raise ValueError(f"{path} does not contain a JSON object.")
-    return dict(_leaves(content))
+    return content
 
 
-def _leaves(value: object, *path: str) -> Iterator[tuple[str, str]]:
+def _leaves(value: object, *path: str) -> Iterator[tuple[str, object]]:
     if isinstance(value, dict) and (value or not path):
         for name, inner in value.items():
             yield from _leaves(inner, *path, name)
     else:
-        yield ":".join(path).lower(), str(value)
+        yield ":".join(path).lower(), value
 
 
 def _overrides(environment: Mapping[str, str]) -> dict[str, str]:
     overrides: dict[str, str] = {}
     for name, value in environment.items():
-        if (path := name.lower().replace("__", ":")).startswith(_OVERRIDE):
+        path = configuration_path(name)
+        if path.startswith(_OVERRIDE):
             # If two spellings of a name disagree, the host may use either, so the setting gets no usable value.
             path = path.removeprefix(_OVERRIDE)
             overrides[path] = value if overrides.get(path, value) == value else ""

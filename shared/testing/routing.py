@@ -1,7 +1,6 @@
 """Finds the functions that receive a test's message or request, as the brokers and the Functions host would."""
 
 import itertools
-import re
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -9,11 +8,11 @@ from urllib.parse import unquote, urlsplit
 
 from azure.functions.timer import TimerRequest
 
-from ..app.declarations import ROUTE_PARAMETER, SOURCE_KINDS, Declarations, Trigger, default_name
+from ..app.declarations import SOURCE_KINDS, Declarations, Trigger, default_name
+from ..host_rules.routes import InvalidRoute, parse_template
 from ..transports.timer import Every, due_in
 from .messages import Input, Message, Request, Tick, encode
 from .report import mention
-from .route_constraints import satisfies
 
 _USE_CALL = "For a function with @app.once, use Harness.call(function, ...)."
 
@@ -128,7 +127,7 @@ class Router:
         headers |= {name.lower(): value for name, value in request.headers.items()}
         routes = [each for each in self._targets if method in each.methods]
         routes.sort(key=lambda each: [("{*" in part, "{" in part, ":" not in part) for part in each.source.split("/")])
-        given = url.path.strip("/")
+        given = url.path.lstrip("/")
         for path in (given.removeprefix("api/"), given):
             matches = [(each, params) for each in routes if (params := _parameters(each.source, path)) is not None]
             if len(matches) > 1:
@@ -140,7 +139,7 @@ class Router:
                     raise LookupError(problem)
                 mention(problem)
             for target, params in matches:
-                full = url._replace(scheme="http", netloc="localhost", path=f"/api/{path}").geturl()
+                full = url._replace(scheme="http", netloc="localhost", path=f"/api/{path.rstrip('/')}").geturl()
                 return Envelope(target, Request(method, full, body, headers=headers), now, route_params=params)
         declared = [f"{method} {each.source}" for each in self._targets for method in each.methods]
         advice = f" {_USE_CALL}" if self._has_once else ""
@@ -167,22 +166,11 @@ def _envelopes(targets: Sequence[Target], message: Message, now: datetime, numbe
 
 
 def _parameters(route: str, path: str) -> dict[str, str] | None:
-    """Return the values of the route's parameters, or None if the path does not match it."""
-    match = re.fullmatch(_pattern(route), f"/{path}", re.IGNORECASE)
-    params = {name: unquote(value) for name, value in match.groupdict().items() if value} if match else {}
-    return params if match and satisfies(route, params) else None
-
-
-def _pattern(route: str) -> str:
-    """Convert a route template to a regular expression."""
-    pattern, end, route = "", 0, "/" + route.strip("/")
-    for parameter in ROUTE_PARAMETER.finditer(route):
-        pattern += re.escape(route[end : parameter.start()])
-        catch_all, end = parameter[0].startswith("{*"), parameter.end()
-        group = f"(?P<{parameter[1]}>{'.*' if catch_all else '[^/]+'})"
-        is_optional = (catch_all or parameter[0].endswith("?}")) and pattern.endswith("/")
-        pattern = f"{pattern[:-1]}(?:/{group})?" if is_optional else pattern + group
-    return pattern + re.escape(route[end:])
+    """Return the values of the route's parameters, or None if the path does not match it or the route is invalid."""
+    try:
+        return parse_template(route).match(f"/{path}", unquote)
+    except InvalidRoute:
+        return None
 
 
 def _targets(declarations: Declarations) -> Iterator[Target]:

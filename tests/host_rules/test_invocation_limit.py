@@ -19,6 +19,7 @@ from shared.host_rules.host_json import invocation_limit
         ("1.00:00:00", 86_390),
         ("1:00:00:00", 86_390),
         ("1", 86_390),
+        ("24:00:00", 24 * 86_400 - 10),
         ("-1", math.inf),
         ("-1.00:00:00", math.inf),
         ("soon", 1790),

@@ -11,13 +11,12 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
+from ...host_rules import routes
 from ..bindings import TriggeredFunction
 from ..errors import HostError, WorkerLost
 from ..wire import HttpData, TypedData
 from .base import Invoker
-from .http_routes import RouteTemplate
 
-_RESERVED = ("admin", "runtime")
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _HEADER_VALUE = re.compile(r"[\t -~]*")
 
@@ -29,29 +28,26 @@ class HttpRoute:
     """One HTTP function and the requests it answers."""
 
     function: TriggeredFunction
-    # Upper case; empty means every method.
-    methods: frozenset[str]
-    text: str
-    template: RouteTemplate
+    route: routes.Route
+    template: routes.Template
 
     @staticmethod
     def of(function: TriggeredFunction) -> "HttpRoute":
         """Reads the trigger's route and methods. Raises HostError for a template that stops the real host."""
         name = function.function.name
-        text = function.text("route") if function.text("route").strip() else name
-        methods = frozenset(method.upper() for method in function.trigger.get("methods") or ())
+        methods = [method.upper() for method in function.trigger.get("methods") or ()]
+        route = routes.Route.of(name, {**function.trigger, "methods": methods})
         try:
-            return HttpRoute(function, methods, text, RouteTemplate.parse(text))
-        except HostError as error:
-            raise HostError(f"function {name}: the route {text!r} is invalid: {error}") from error
+            return HttpRoute(function, route, routes.parse_template(route.text))
+        except routes.InvalidRoute as error:
+            raise HostError(f"function {name}: the route {route.text!r} is invalid. {error}") from error
 
     def conflicts_with(self, other: "HttpRoute") -> bool:
-        shares_method = not self.methods or not other.methods or bool(self.methods & other.methods)
-        return shares_method and self.text.strip("/").lower() == other.text.strip("/").lower()
+        return self.route.conflicts_with(other.route)
 
     def parameters(self, method: str, path: str) -> dict[str, str] | None:
         """The route parameters when this route answers the request, else None."""
-        return None if self.methods and method not in self.methods else self.template.match(path)
+        return None if self.route.methods and method not in self.route.methods else self.template.match(path)
 
     async def answer(self, request: web.Request, parameters: dict[str, str], invoker: Invoker) -> web.Response:
         """Runs the function. Its exception becomes an empty 500, the death of its worker an empty 502."""
@@ -75,19 +71,19 @@ class HttpRoute:
         return web.Response(status=500) if result.error is not None else _response(result.returned)
 
 
-def loaded_routes(routes: Iterable[HttpRoute], prefix: str) -> list[HttpRoute]:
+def loaded_routes(declared: Iterable[HttpRoute], prefix: str) -> list[HttpRoute]:
     """Leave out the routes that the real host does not load. Raises HostError for one that stops it."""
     loaded: list[HttpRoute] = []
-    for route in routes:
-        name = route.function.function.name
-        if route.text.strip("/").lower().startswith(_RESERVED):
+    for each in declared:
+        name = each.function.function.name
+        if each.route.reserved_word:
             _log.error("%s is not loaded: routes that start with admin or runtime are reserved", name)
-        elif other := next(filter(route.conflicts_with, loaded), None):
+        elif other := next(filter(each.conflicts_with, loaded), None):
             _log.error("%s is not loaded: its route conflicts with that of %s", name, other.function.function.name)
-        elif prefix and route.text.startswith("/"):
+        elif prefix and each.route.text.startswith("/"):
             raise HostError(f"function {name}: a route below the prefix {prefix!r} cannot start with a slash")
         else:
-            loaded.append(route)
+            loaded.append(each)
     return loaded
 
 

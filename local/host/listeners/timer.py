@@ -12,10 +12,10 @@ from datetime import datetime, timedelta
 
 from azure.core.exceptions import AzureError
 
+from ...host_rules import schedules
 from ..bindings import TriggeredFunction
 from ..errors import HostError, WorkerLost
 from ..storage import hosts_container
-from ..timers.schedule import Schedule, parse_schedule
 from ..timers.status import NEVER, ScheduleStatus, beginning, timer_info
 from ..timers.storage import ScheduleMonitor, SingletonLock
 from ..wire import NO_RETRIES, Result, RetryContext, TypedData
@@ -105,14 +105,18 @@ class TimerListener:
         seconds = bisect_left(range(_LOOK_BACK_SECONDS), True, key=is_due_within)
         return min(self._schedule.after(moment - seconds * _SECOND), moment)
 
-    def _read_schedule(self, function: TriggeredFunction, surroundings: Surroundings) -> Schedule:
+    def _read_schedule(self, function: TriggeredFunction, surroundings: Surroundings) -> schedules.Schedule:
         zone = surroundings.settings.values.get(TIME_ZONE)
         if zone and zone.upper() not in ("UTC", "ETC/UTC"):
             raise HostError(f"function {self.name}: the local host keeps UTC; take the setting {TIME_ZONE} out")
+        text = surroundings.settings.resolve(function.text("schedule"))
         try:
-            return parse_schedule(surroundings.settings.resolve(function.text("schedule")))
-        except HostError as error:
-            raise HostError(f"function {self.name}: {error}") from error
+            schedule = schedules.parse_schedule(text)
+        except schedules.InvalidSchedule as error:
+            raise HostError(f"function {self.name}: the schedule {text!r} is invalid. {error}") from error
+        if isinstance(schedule, schedules.TimeSpan) and timedelta(seconds=schedule.seconds) <= timedelta():
+            raise HostError(f"function {self.name}: a timer every {text} would never stop firing")
+        return schedule
 
     async def _listen(self) -> None:
         while not self._closing.is_set():

@@ -1,1 +1,1 @@
-"""When a timer is due, what is remembered of its runs, and the lock that lets one host run it."""
+"""What is remembered of a timer's runs, and the lock that lets one host run it."""

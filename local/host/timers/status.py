@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from .schedule import Schedule
+from ...host_rules import schedules
 
 NEVER = datetime.min.replace(tzinfo=UTC)
 """What .NET has in place of a moment that has not been."""
@@ -52,7 +52,7 @@ class Beginning:
     is_past_due: bool
 
 
-def beginning(stored: ScheduleStatus | None, schedule: Schedule, now: datetime) -> Beginning:
+def beginning(stored: ScheduleStatus | None, schedule: schedules.Schedule, now: datetime) -> Beginning:
     """What a starting host makes of the stored status (`CheckPastDueAsync` and `StartAsync` of the listener)."""
     if stored is None:
         due = schedule.after(now)
@@ -69,10 +69,10 @@ def beginning(stored: ScheduleStatus | None, schedule: Schedule, now: datetime) 
     return Beginning(changed, changed, is_past_due=False)
 
 
-def timer_info(schedule: Schedule, status: ScheduleStatus | None, *, is_past_due: bool) -> str:
+def timer_info(schedule: schedules.Schedule, status: ScheduleStatus | None, *, is_past_due: bool) -> str:
     """The trigger's value: `TimerInfo` as the host serialises it."""
     content: dict[str, Any] = {
-        "Schedule": {"AdjustForDST": schedule.adjusts_for_dst},
+        "Schedule": {"AdjustForDST": isinstance(schedule, schedules.Cron)},
         "ScheduleStatus": status.as_json() if status else None,
         "IsPastDue": is_past_due,
     }

@@ -81,7 +81,8 @@ def test_app_settings_override_host_json(tmp_path: Path) -> None:
     "content",
     [
         {},
-        {"version": "2.0", "logging": {"logLevel": {"default": "Loud"}}},
+        {"version": "2.0", "extensions": {"serviceBus": {"maxAutoLockRenewalDuration": "24:00:00"}}},
+        {"version": "2.0", "extensions": {"serviceBus": {"maxAutoLockRenewalDuration": "-00:05:00"}}},
         {"version": "2.0", "extensions": {"serviceBus": {"maxAutoLockRenewalDuration": "five minutes"}}},
         {"version": "2.0", "extensions": {"serviceBus": {"maxConcurrentCalls": 0}}},
         {"version": "2.0", "extensions": {"serviceBus": {"maxConcurrentSessions": 0}}},
@@ -100,6 +101,16 @@ def test_a_host_json_that_makes_no_sense_is_refused(tmp_path: Path, content: obj
     """A value that cannot be meant stops the host instead of becoming a default."""
     with pytest.raises(HostError):
         HostJson.read(write(tmp_path, "host.json", content))
+
+
+def test_a_mistyped_log_level_is_refused_with_its_place(tmp_path: Path) -> None:
+    content = {"version": "2.0", "logging": {"logLevel": {"default": "Warning."}}}
+    with pytest.raises(HostError) as refusal:
+        HostJson.read(write(tmp_path, "host.json", content))
+    assert str(refusal.value).startswith(
+        "logging.logLevel.default is 'Warning.' in host.json or in the app setting "
+        "AzureFunctionsJobHost__logging__logLevel__default. Use one of trace,"
+    )
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -178,6 +189,6 @@ def test_references_are_resolved_from_the_settings() -> None:
 def test_a_connection_is_found_under_both_of_its_names() -> None:
     """The host knows a connection by its own name and with the AzureWebJobs prefix, identity suffix included."""
     settings = AppSettings({"AzureWebJobsBus": "plain", "Other__fullyQualifiedNamespace": "ns"})
-    assert settings.connection("Bus") == "plain"
+    assert settings.connection("Bus") == settings.connection("BUS") == "plain"
     assert settings.connection("Other") is None
     assert settings.connection("Other", "__fullyQualifiedNamespace") == "ns"

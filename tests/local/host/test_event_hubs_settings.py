@@ -16,7 +16,9 @@ from azure.eventhub.extensions.checkpointstoreblobaio import BlobCheckpointStore
 from local.host.errors import HostError
 from local.host.event_hubs_options import EventHubsOptions
 from local.host.listeners.retries import SPREAD, pauses
+from local.host.sections import Section
 from local.host.wire import RetryPolicy
+from shared.host_rules.host_json import effective_settings
 
 from .event_hubs_stage import EVENTS_APP, Hubs, event, staged_events
 from .waiting import eventually
@@ -29,9 +31,13 @@ def app_with(folder: Path, **settings: Any) -> Path:
     return folder
 
 
+def read(section: dict[str, Any]) -> EventHubsOptions:
+    return EventHubsOptions.read(Section(effective_settings(section, {})))
+
+
 def test_an_empty_section_means_productions_defaults() -> None:
     """What host.json does not say is what the extension does."""
-    assert EventHubsOptions.read({}) == EventHubsOptions(
+    assert read({}) == EventHubsOptions(
         max_event_batch_size=100,
         min_event_batch_size=1,
         max_wait=timedelta(minutes=1),
@@ -56,10 +62,10 @@ def test_the_section_is_read() -> None:
         "partitionOwnershipExpirationInterval": "00:00:10",
     }
     seconds = timedelta(seconds=1)
-    assert EventHubsOptions.read(section) == EventHubsOptions(
+    assert read(section) == EventHubsOptions(
         7, 3, 5 * seconds, 2, 9, datetime(2026, 1, 31, 12, tzinfo=UTC), seconds, 10 * seconds
     )
-    assert EventHubsOptions.read({"initialOffsetOptions": {"type": "FromEnd"}}).initial_position == "@latest"
+    assert read({"initialOffsetOptions": {"type": "FromEnd"}}).initial_position == "@latest"
 
 
 @pytest.mark.parametrize(
@@ -78,7 +84,7 @@ def test_the_section_is_read() -> None:
 def test_a_section_that_makes_no_sense_is_refused(section: dict[str, Any]) -> None:
     """A value that cannot be meant, or would be ignored, stops the host."""
     with pytest.raises(HostError):
-        EventHubsOptions.read(section)
+        read(section)
 
 
 def test_fixed_pauses_stay_the_same() -> None:

@@ -36,7 +36,7 @@ async def test_only_what_the_real_host_serves_is_served(make_app, caplog):
 @pytest.mark.parametrize(
     ("source", "error", "words"),
     [
-        ('add("files", "files/{p:path}")', HostError, "files.*no route constraint 'path'"),
+        ('add("files", "files/{p:path}")', HostError, "files.*no constraint 'path'"),
         ('add("slash", "/orders")', HostError, "slash.*cannot start with a slash"),
     ],
 )
@@ -47,7 +47,12 @@ async def test_what_stops_the_app_in_azure_stops_it_locally(make_app, source, er
 
 
 @pytest.mark.parametrize(
-    ("schedule", "cause"), [("0 0 6 * * 7", "day of week"), ("0 * * * * *", "AzureWebJobsStorage")]
+    ("schedule", "cause"),
+    [
+        ("0 0 6 * * 7", "'7' is not a valid weekday"),
+        ("00:00:00", "never stop firing"),
+        ("0 * * * * *", "AzureWebJobsStorage"),
+    ],
 )
 async def test_a_timer_that_cannot_start_disables_only_its_function(make_app, schedule, cause):
     timer = f'add("ok", "ok")\n@app.timer_trigger("t", "{schedule}")\ndef tick(t: func.TimerRequest) -> None: ...'

@@ -1,0 +1,35 @@
+"""Finds app settings and connections by name. Like the Functions host, it ignores the case of a name."""
+
+from collections.abc import Mapping
+
+
+def find_setting(settings: Mapping[str, str], name: str) -> str | None:
+    """Return a setting's value, preferring the exact spelling. The host reads `A:B` from a setting named `A__B`."""
+    if name in settings:
+        return settings[name]
+    wanted = configuration_path(name)
+    return next((value for each, value in settings.items() if configuration_path(each) == wanted), None)
+
+
+def configuration_path(name: str) -> str:
+    """Return the form in which all spellings of a setting's name are equal."""
+    return name.casefold().replace("__", ":")
+
+
+def connection_settings(settings: Mapping[str, str], connection: str) -> dict[str, str]:
+    """Return a connection's settings by their suffix in lower case, such as `__accountname`.
+
+    The suffix of a connection string is empty.
+    """
+    prefix = connection.casefold()
+    return {
+        name.casefold().removeprefix(prefix): value
+        for name, value in settings.items()
+        if f"{name.casefold()}__".startswith(f"{prefix}__")
+    }
+
+
+def connection_name(settings: Mapping[str, str], connection: str) -> str:
+    """Return the name under which the host finds a binding's connection. It prefers the prefix `AzureWebJobs`."""
+    prefixed = f"AzureWebJobs{connection}"
+    return prefixed if connection_settings(settings, prefixed) else connection

@@ -1,0 +1,22 @@
+"""Settings and connections are found however their names are spelled."""
+
+import pytest
+
+from shared.host_rules.app_settings import connection_name, connection_settings, find_setting
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("queue", "lower"), ("Queue", "exact"), ("QUEUE", "lower"), ("a:b", "nested"), ("a", None)]
+)
+def test_a_setting_is_found_in_any_spelling_and_the_exact_one_wins(name, value):
+    assert find_setting({"queue": "lower", "Queue": "exact", "A__B": "nested"}, name) == value
+
+
+def test_a_connection_has_only_the_settings_with_its_whole_name():
+    settings = {"BUS": "string", "bus__clientId": "id", "Bus2": "other", "Bus_x": "other", "MyBus": "other"}
+    assert connection_settings(settings, "Bus") == {"": "string", "__clientid": "id"}
+
+
+def test_the_prefixed_name_of_a_connection_wins():
+    assert connection_name({"Bus": "a", "AZUREWEBJOBSBUS__clientId": "b"}, "Bus") == "AzureWebJobsBus"
+    assert connection_name({"Bus": "a"}, "Bus") == "Bus"
