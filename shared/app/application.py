@@ -11,6 +11,7 @@ from typing import Any, cast
 import azure.functions as func
 from azure.functions.decorators.function_app import DecoratorApi, Function, FunctionBuilder
 
+from ..host_rules.app_settings import connection_settings
 from ..telemetry import quiet_sdks
 from .classic_worker import supply_settlement
 from .declarations import Declarations
@@ -90,7 +91,7 @@ class _Registry(ConsumerApi):
         with _STARTING:
             if not (self._runner and self._runner.is_running and name in self._runner.runtime.declarations.once):
                 connection = self.declarations.connections.storage
-                if not any(each.casefold().partition("__")[0] == connection.casefold() for each in os.environ):
+                if not connection_settings(os.environ, connection):
                     raise SettingsError(
                         f"@app.once needs the setting {connection}. In a test, call the function inside "
                         "`with Harness(app):`."

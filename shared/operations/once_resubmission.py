@@ -18,13 +18,13 @@ from ..app.clients import AzureClients
 from ..app.names import resolve
 from ..app.once.messages import KEY_PROPERTY
 from ..app.once.protected import Protected
+from ..host_rules.app_settings import connection_name, connection_settings
 from ..host_rules.host_json import read_host_settings
 from ..idempotency import Delivery, Destination, DestinationKind, Outgoing, Reason
 from ..relay.sender import Sender
 from . import once_keys
 from .errors import InvalidRequest
 from .failed_messages import FailedMessage, FailedMessages, OpenMessage, peek
-from .live.sources import setting_name
 from .pending import WHY, Step
 from .prediction import Advice, Prediction
 from .services import Services
@@ -98,7 +98,7 @@ async def _sender(services: Services, function: Protected) -> AsyncIterator[Send
     trigger, settings = _queue_trigger(function) or {}, services.target.settings
     service = Service.STORAGE if trigger["type"] == "queueTrigger" else Service.SERVICE_BUS
     queue, connection = trigger["queueName"], trigger.get("connection") or ""
-    connection = setting_name(connection or ("Storage" if service is Service.STORAGE else "ServiceBus"), settings)
+    connection = connection_name(settings, connection or ("Storage" if service is Service.STORAGE else "ServiceBus"))
     async with services.calling(service, queue, connection=connection), AsyncExitStack() as opened:
         if service is Service.STORAGE:
             client = await _queue_client(opened, settings, connection, resolve(queue, settings).lower())
@@ -119,12 +119,12 @@ def _uses_base64(function: Protected, settings: Mapping[str, str]) -> bool:
 
 
 async def _queue_client(opened: AsyncExitStack, settings: Mapping[str, str], name: str, queue: str) -> QueueClient:
-    values, prefix = {key.casefold(): value for key, value in settings.items()}, name.casefold()
+    values = connection_settings(settings, name)
     try:
-        if text := values.get(prefix):
+        if text := values.get(""):
             return QueueClient.from_connection_string(text, queue, retry_total=0)
-        url = values.get(f"{prefix}__queueserviceuri")
-        url = url or f"https://{values[f'{prefix}__accountname']}.queue.core.windows.net"
+        url = values.get("__queueserviceuri")
+        url = url or f"https://{values['__accountname']}.queue.core.windows.net"
         return QueueClient(url, queue, await opened.enter_async_context(DefaultAzureCredential()), retry_total=0)
     except (KeyError, ValueError):
         raise InvalidRequest(f"The setting {name}, which names the queue's account, is missing or invalid.") from None

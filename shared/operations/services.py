@@ -19,6 +19,7 @@ from azure.servicebus.exceptions import (
 
 from ..app import Adapters, Runtime, Service, SettingsError, declarations_of
 from ..app.discovery import connect_once
+from ..host_rules.app_settings import connection_settings
 from ..idempotency import TransientFailure
 from ..parking.reading import BUSY_RETRIES
 from ..parking.storage_account import Clients
@@ -78,7 +79,7 @@ class Services:
     def has_storage(self) -> bool:
         """Whether the environment's settings include a storage account connection."""
         connection = self.runtime.declarations.connections.storage
-        return any(value and name.partition("__")[0] == connection for name, value in self.target.settings.items())
+        return any(connection_settings(self.target.settings, connection).values())
 
     @cached_property
     def storage(self) -> Clients:

@@ -2,7 +2,10 @@
 
 import pytest
 
+from shared.app import IdempotentApp, Runtime
 from shared.host_rules.app_settings import connection_name, connection_settings, find_setting
+from shared.operations.services import Services
+from shared.operations.target import Target
 
 
 @pytest.mark.parametrize(
@@ -20,3 +23,12 @@ def test_a_connection_has_only_the_settings_with_its_whole_name():
 def test_the_prefixed_name_of_a_connection_wins():
     assert connection_name({"Bus": "a", "AZUREWEBJOBSBUS__clientId": "b"}, "Bus") == "AzureWebJobsBus"
     assert connection_name({"Bus": "a"}, "Bus") == "Bus"
+
+
+@pytest.mark.parametrize(
+    ("settings", "has_storage"),
+    [({"AZUREWEBJOBSSTORAGE__accountName": "shop"}, True), ({"AzureWebJobsStorage": ""}, False)],
+)
+def test_commands_find_the_storage_connection_in_any_case(settings, has_storage):
+    runtime = Runtime(IdempotentApp().declarations, settings)
+    assert Services(runtime, Target("test", settings)).has_storage is has_storage

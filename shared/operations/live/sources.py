@@ -11,6 +11,7 @@ from ...app.declarations import Declarations, Trigger, default_name
 from ...app.once.bindings import bindings_of
 from ...app.once.callers import refers_to
 from ...app.once.protected import ATTRIBUTE
+from ...host_rules.app_settings import connection_name
 from ...transports.event_hubs import StreamConsumer
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..services import Services
@@ -66,19 +67,13 @@ async def connected(services: Services, source: Source) -> AsyncIterator[Service
         yield services
         return
     name = {Kind.SERVICE_BUS: "service_bus", Kind.EVENT_HUB: "event_hubs"}.get(source.kind, "storage")
-    setting = setting_name(source.connection, services.target.settings)
+    setting = connection_name(services.target.settings, source.connection)
     connections = replace(services.runtime.declarations.connections, **{name: setting})
     broker = Services(Runtime(Declarations(connections=connections), services.runtime.environment), services.target)
     try:
         yield broker
     finally:
         await broker.close()
-
-
-def setting_name(connection: str, settings: Mapping[str, str]) -> str:
-    """Like the host, prefer the setting with the prefix `AzureWebJobs`."""
-    names = {name.partition("__")[0].casefold() for name in settings}
-    return f"AzureWebJobs{connection}" if f"azurewebjobs{connection}".casefold() in names else connection
 
 
 def _consumers(services: Services) -> Iterator[Source]:
