@@ -17,7 +17,7 @@ KUSTO_READY := tests/kusto/node_modules/.ready
 TESTS_COMPILED := .venv/.tests-compiled
 SEEDED_PYTHON := PYTHONHASHSEED=0 $(BIN)/python
 PYTEST := $(SEEDED_PYTHON) -m pytest --dist loadfile --no-loadscope-reorder
-UNIT_TESTS := $(addprefix tests/,idempotency app transports relay stores parking)
+UNIT_TESTS := $(addprefix tests/,idempotency host_rules app transports relay stores parking)
 # `make test-slow` runs the tests listed in SLOW_TESTS, and `make test` runs all other tests.
 SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/acceptance/test_*.py)) \
 	$(wildcard tests/simulation/test_*.py tests/retail/test_function_app.py tests/retail/deployment/test_package.py) \
