@@ -256,6 +256,25 @@ async def test_a_stall_and_its_failing_message_are_one_problem_and_each_exceptio
     ]
 
 
+async def test_a_failing_event_shows_how_many_wait_behind_it(world):
+    async def description():
+        return (await world.listed())["hub", "failing"].description
+
+    await world.send("hub")
+    await world.fail("hub")
+    assert await description() == "KeyError. Message m."
+    await world.hub_blob("ownership", ownerid="host")
+    for _ in range(21):
+        await world.send("hub")
+    assert await description() == "KeyError. Message m. Up to 21 events wait behind it."
+
+
+def test_a_partition_that_has_advanced_since_a_failure_is_not_held_up():
+    failed_at = datetime.now(UTC)
+    unread = [backlog.Unread(failed_at - LATER, 3), backlog.Unread(failed_at + LATER, 50)]
+    assert backlog.Backlog(unread=unread).held_up_by(failed_at) == 3
+
+
 async def test_crashes_hangs_poison_messages_and_the_relay_are_listed(world):
     for name in ("queue", "hub", "session", "invoices-poison"):
         await world.send(name)

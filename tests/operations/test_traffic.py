@@ -5,30 +5,33 @@ from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
-from azure.servicebus import ServiceBusMessageState
+from azure.servicebus import ServiceBusMessage, ServiceBusMessageState
 
 from shared.app import Runtime
 from shared.console.chart import Chart
 from shared.operations.errors import Gaps
 from shared.operations.services import Services
 from shared.operations.target import Target
-from shared.operations.traffic import traffic
-from tests import hotel
+from shared.operations.traffic import queued, traffic
+from tests.hotel import app as hotel_app
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 SETTINGS = {"EventHubConnection__fullyQualifiedNamespace": "ns.example"}
+PARTITIONS = {"0": (0, 9), "1": (100, 119), "2": (0, -1)}
+"""The first and the last retained event of each hub partition."""
 
 
 class FakeServices(Services):
     """`Services` with an in-memory database and in-memory brokers."""
 
     def __init__(self) -> None:
-        super().__init__(Runtime(hotel.app, SETTINGS), Target("none", SETTINGS))
+        super().__init__(Runtime(hotel_app, SETTINGS), Target("none", SETTINGS))
         self.queries.processed_since = self._processed
         self.service_bus = lambda: self
-        self.runtime.clients.brokers.event_hubs = lambda: SimpleNamespace(spans=self._spans)
+        self.runtime.clients.brokers.event_hubs = lambda: SimpleNamespace(client=lambda hub: nullcontext(self))
         self.runtime.clients.storage = self._storage
         self.done: dict[str, list[tuple[str, datetime]]] = {}
         self.messages: dict[str, list[Any]] = {}
@@ -37,14 +40,22 @@ class FakeServices(Services):
     async def _processed(self, container: str, since: datetime, limit: int) -> list[tuple[str, datetime]]:
         return self.done.get(container, [])[:limit]
 
-    async def _spans(self, hub: str) -> Mapping[str, tuple[int, int]]:
-        return {"0": (-1, 9), "1": (99, 119), "2": (-1, -1)}
+    async def get_partition_ids(self) -> list[str]:
+        return list(PARTITIONS)
+
+    async def get_partition_properties(self, id: str) -> Mapping[str, Any]:
+        first, last = PARTITIONS[id]
+        numbers = {"beginning_sequence_number": first, "last_enqueued_sequence_number": last}
+        return {"id": id, "is_empty": last < first, "last_enqueued_time_utc": NOON, **numbers}
 
     def get_queue_receiver(self, queue: str) -> Any:
-        async def peek(number: int, timeout: float) -> list[Any]:
+        async def peek(number: int, sequence_number: int, timeout: float) -> list[Any]:
             return self.messages.get(queue, [])
 
-        return nullcontext(SimpleNamespace(peek_messages=peek))
+        return SimpleNamespace(peek_messages=peek, close=AsyncMock())
+
+    def _create_session_browser(self, queue: str) -> Any:
+        return AsyncMock(**{"_mgmt_request_response_with_retry.return_value": []}, _amqp_transport=Mock())
 
     def get_subscription_receiver(self, topic: str, subscription: str) -> Any:
         return self.get_queue_receiver(subscription)
@@ -101,16 +112,24 @@ async def test_the_backlog_is_the_oldest_active_message_or_the_events_after_the_
     """
     app = FakeServices()
     later, waiting = ServiceBusMessageState.SCHEDULED, ServiceBusMessageState.ACTIVE
+    common = {"message_id": "m", "delivery_count": 0, "scheduled_enqueue_time_utc": None}
     app.messages["bookings"] = [
-        SimpleNamespace(state=later, enqueued_time_utc=NOON - timedelta(days=2)),
-        SimpleNamespace(state=waiting, enqueued_time_utc=NOON - timedelta(hours=3)),
+        SimpleNamespace(state=later, enqueued_time_utc=NOON - timedelta(days=2), **common),
+        SimpleNamespace(state=waiting, enqueued_time_utc=NOON - timedelta(hours=3), **common),
     ]
     app.checkpoints["ns.example/doors/$default/checkpoint/0"] = 4
     app.checkpoints["ns.example/doors/$default/checkpoint/1"] = 7  # this checkpoint is before the oldest retained event
     rates = await rates_and_backlogs(app)
     assert (rates["bookings"][1], rates["news/billing"][1]) == ("waiting for 3 h", "none")
     assert (rates["doors/$Default"][1], rates["rates/$Default"][1]) == ("25 events", "30 events")
-    assert "session" in rates["stays"][1]
+
+
+async def test_a_queue_with_sessions_shows_its_backlog(hotel: Any) -> None:
+    async with hotel.services.service_bus().get_queue_sender("stays") as sender:
+        await sender.send_messages([ServiceBusMessage("{}", message_id=id, session_id="s") for id in "ab"])
+    [stays] = [each for each in await traffic(hotel.services, datetime.now(UTC), Gaps()) if each.consumer == "stays"]
+    assert (stays.waiting.startswith("waiting for"), stays.can_peek) == (True, True)
+    assert [each.message_id for each in await queued(hotel.services, "stays", 10)] == ["a", "b"]
 
 
 async def test_the_backlog_ignores_the_checkpoints_of_another_namespace() -> None:

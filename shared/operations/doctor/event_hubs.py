@@ -4,18 +4,15 @@ Retention and consumer groups are not checked: they are visible only through the
 reader.
 """
 
-import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import Any
 
 from ...app import Service
 from ...parking.reading import ParkedRows
 from ...transports.event_hubs import StreamConsumer
-from ..checkpoints import Reading, readings
 from ..live.backlog import STALLED_AFTER
-from ..live.hubs import OWNERSHIP_EXPIRY
+from ..live.hubs import Partition, partitions_of
 from ..services import Services
 from ..text import age
 from .checks import Check, CheckFailed, Role
@@ -54,37 +51,35 @@ async def _check_progress(services: Services, hub: str, group: str) -> str:
 
     A partition without unread events needs no owner, because an idle app scales to zero.
     """
-    states = await readings(services, hub, group)
+    partitions = await partitions_of(services, hub, group)
     async with services.runtime.clients.brokers.event_hubs().client(hub) as client:
         properties = await client.get_eventhub_properties()
-        partitions = await asyncio.gather(*map(client.get_partition_properties, properties["partition_ids"]))
-    _check_checkpoints(states, partitions, properties["created_at"])
+    _check_checkpoints(partitions, properties["created_at"])
     now = datetime.now(UTC)
-    owned = [id for id, state in states.items() if state.owned_at and state.owned_at > now - OWNERSHIP_EXPIRY]
     faults = []
     for each in partitions:
-        id, last, state = each["id"], each["last_enqueued_time_utc"], states.get(each["id"], Reading())
-        read = each["beginning_sequence_number"] - 1 if state.read is None else state.read
-        waiting = 0 if each["is_empty"] else each["last_enqueued_sequence_number"] - read
-        if waiting > 0 and id not in owned:
-            faults.append(f"partition {id} has no owner, and {waiting:,} events wait: check that the app is running")
-        elif waiting > 0 and max(last, state.read_at or last) < now - STALLED_AFTER:
-            faults.append(f"partition {id} is stalled, and {waiting:,} events wait: check the app's log")
+        if not each.unread:
+            continue
+        waiting = f"{each.unread:,} events wait"
+        changed_at = max(each.last_at, each.state.read_at or each.last_at)
+        if not each.is_owned(now):
+            faults.append(f"partition {each.id} has no owner, and {waiting}: check that the app is running")
+        elif changed_at < now - STALLED_AFTER:
+            faults.append(f"partition {each.id} is stalled, and {waiting}: check the app's log")
     if faults:
         raise CheckFailed("; ".join(faults))
-    latest = max((state.read_at for state in states.values() if state.read_at), default=None)
+    owned = sum(each.is_owned(now) for each in partitions)
+    latest = max((each.state.read_at for each in partitions if each.state.read_at), default=None)
     checkpoint = f"the last checkpoint is {age(latest, now)} old" if latest else "there is no checkpoint yet"
-    return f"{len(owned)} of {len(partitions)} partitions have an owner now, and {checkpoint}"
+    return f"{owned} of {len(partitions)} partitions have an owner now, and {checkpoint}"
 
 
-def _check_checkpoints(
-    states: Mapping[str, Reading], partitions: Sequence[Mapping[str, Any]], created_at: datetime
-) -> None:
+def _check_checkpoints(partitions: Sequence[Partition], created_at: datetime) -> None:
     """Fail if a checkpoint is left from an earlier hub, also when the new hub has already grown past it."""
     stale = []
     for each in partitions:
-        state = states.get(each["id"], Reading())
-        if state.is_beyond(each["last_enqueued_sequence_number"]):
+        state = each.state
+        if each.is_checkpoint_beyond_end:
             stale.append(f"{state.blob} (at event {state.read:,}, beyond the end of the partition)")
         elif state.read_at and state.read_at < created_at - _CLOCK_TOLERANCE:
             stale.append(f"{state.blob} (older than the hub)")

@@ -25,6 +25,14 @@ class Waiting:
 
 
 @dataclass(frozen=True, slots=True)
+class Unread:
+    """The events after the checkpoint of one hub partition."""
+
+    checkpoint_at: datetime
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
 class Backlog:
     cleared_until: datetime = NEVER
     """Every message that failed before this time has left the source."""
@@ -34,6 +42,14 @@ class Backlog:
     """The messages in the poison queue of a Storage queue."""
     doubt: str = ""
     """Why it is unknown whether the source is stalled."""
+    unread: Sequence[Unread] = ()
+
+    def held_up_by(self, failed_at: datetime) -> int:
+        """Count the unread events of the hub partitions that have written no checkpoint since a failure.
+
+        This is an upper bound: logs do not name the failing partition, and other events of the batch may be done.
+        """
+        return sum(each.count for each in self.unread if each.checkpoint_at <= failed_at)
 
 
 async def has_committed(services: Services, source: Source, since: datetime) -> bool:

@@ -171,7 +171,11 @@ class Inspection:
             problems[0] = replace(first, since=min(first.since, stall.since), description=text)
         elif stall:
             problems.append(self._stalled(source, stall))
-        elif backlog.doubt and not problems:
+        elif problems:
+            failed_at = max((each.latest.last for each in failing), default=self.now)
+            behind = backlog.held_up_by(failed_at) - sum(each.count for each in problems)
+            problems[0] = _with_events_behind(problems[0], behind)
+        elif backlog.doubt:
             self._unknown[backlog.doubt].append(owner)
         return found + problems
 
@@ -234,6 +238,13 @@ def _by_cause(source: Source, failing: Sequence[Failure]) -> Iterator[Problem]:
         which = f"{'The oldest is message' if others else 'Message'} {id}." if id else ""
         text = f"{_CRASH if reason == CRASHING else _sentence(cause)} {which}".rstrip()
         yield Problem(source.owner, reason, len(others) + 1, first.began, text, _step(reason, id), id)
+
+
+def _with_events_behind(problem: Problem, count: int) -> Problem:
+    if count <= 0:
+        return problem
+    events = "1 event waits" if count == 1 else f"{count:,} events wait"
+    return replace(problem, description=f"{problem.description} Up to {events} behind it.")
 
 
 def _step(reason: str, id: str) -> Step:

@@ -79,6 +79,13 @@ async def head_of(services: Services, source: Source) -> Head:
         return await _head(broker, source)
 
 
+async def first_active(services: Services, source: Source, limit: int) -> list[ServiceBusReceivedMessage]:
+    """Peek at the first `limit` messages of a Service Bus entity, and leave out the scheduled and deferred ones."""
+    async with services.calling(Service.SERVICE_BUS, source.path), _peeking(services, source) as peek:
+        page = await services.throttle.call(partial(peek, 1, limit))
+    return [each for each in page if each.state is ServiceBusMessageState.ACTIVE]
+
+
 async def _head(broker: Services, source: Source) -> Head:
     if source.kind is Kind.STORAGE_QUEUE:
         messages, count = await _storage_queue(broker, source.entity)

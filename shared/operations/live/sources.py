@@ -49,7 +49,7 @@ class Source:
 
 
 def sources_of(services: Services) -> list[Source]:
-    read = [*_consumers(services), *once_sources(services)]
+    read = [*consumer_sources(services), *once_sources(services)]
     taken = {each.path.lower() for each in read if each.kind is Kind.SERVICE_BUS}
     unread = {each.path.lower(): each for each in _service_bus_entities(services)}
     owners = {each.owner for each in read}
@@ -76,7 +76,7 @@ async def connected(services: Services, source: Source) -> AsyncIterator[Service
         await broker.close()
 
 
-def _consumers(services: Services) -> Iterator[Source]:
+def consumer_sources(services: Services) -> Iterator[Source]:
     for name, declared in services.consumers.items():
         declaration = services.runtime.declarations.consumers[name]
         source = Source(name, Kind.HTTP, function=declaration.function_name, container=declaration.container.name)
