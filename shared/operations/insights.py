@@ -12,6 +12,7 @@ from azure.core.exceptions import AzureError, ClientAuthenticationError
 
 from ..idempotency import TransientFailure
 from .services import Services
+from .target import Target, is_local
 
 _QUERIES = Path(__file__).with_name("queries")
 _PUBLIC_CLOUD = "https://api.applicationinsights.io"
@@ -22,13 +23,18 @@ This project defines that key, because Microsoft's connection strings have no en
 _TIMEOUT = 8.0
 """The timeout in seconds for one query, including the one to three seconds needed to get the user's token."""
 _ACCESS_DENIED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+_EXPORT = "PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY"
+_OWN_EXPORT = "PYTHON_ENABLE_OPENTELEMETRY"
+"""The setting of an app that configures the exporter in its own code."""
+_TRUE = ("1", "true", "t", "yes", "y")
+"""The values that turn on a setting of the Python worker."""
 
 type Row = Mapping[str, Any]
 """One row of a query result, keyed by column name."""
 
 
 class NoTelemetry(Exception):
-    """Application Insights cannot be queried. The error message briefly states why; see docs/console.md."""
+    """Application Insights cannot be queried. The error message briefly states why; see docs/reference/limits.md."""
 
 
 async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
@@ -40,24 +46,35 @@ async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
     if not (id := members.get("ApplicationId")):
         raise NoTelemetry("not configured")
     endpoint = members.get("QueryEndpoint", _PUBLIC_CLOUD).rstrip("/")
+    is_stand_in = is_local(endpoint)
+    if not (is_stand_in or services.target.is_deployed):
+        raise NoTelemetry("not queried for local services")
     text = given + (_QUERIES / f"{query}.kql").read_text("utf-8")
     try:
         async with asyncio.timeout(_TIMEOUT):
-            return await _rows(endpoint, id, services.credential if services.has_storage else None, text)
+            rows = await _rows(endpoint, id, None if is_stand_in else services.sign_in, text)
     except ClientAuthenticationError as error:
         raise NoTelemetry("access denied") from error
     except ClientResponseError as refusal:
         raise NoTelemetry("access denied" if refusal.status in _ACCESS_DENIED else "no response") from refusal
     except (AzureError, ClientError, TimeoutError, TransientFailure) as error:
         raise NoTelemetry("no response") from error
+    if not rows and _lacks_export(services.target):
+        raise NoTelemetry(f"the settings lack {_EXPORT}=true")
+    return rows
+
+
+def _lacks_export(target: Target) -> bool:
+    """Whether the settings show that the worker exports no telemetry. The host drops the fields that queries need."""
+    values = [target.settings[name] for name in (_EXPORT, _OWN_EXPORT) if name in target.settings]
+    if any(value.strip().lower() in _TRUE for value in values):
+        return False
+    # Environment variables and azd's file hold only a few of the app's settings. The templates turn the export on.
+    lists_app_settings = target.path is not None and target.is_deployed and not target.is_in_azd_folder
+    return lists_app_settings or _EXPORT in target.settings
 
 
 async def _rows(endpoint: str, id: str, credential: AsyncTokenCredential | None, query: str) -> Sequence[Row]:
-    """Send the query and return its rows.
-
-    `credential` is the same credential that is used for the storage account. It is None if the storage account is
-    accessed with an account key, and the query is then sent without a token.
-    """
     headers = {}
     if credential:
         token = await credential.get_token(f"{endpoint}/.default")

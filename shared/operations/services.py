@@ -10,6 +10,7 @@ from typing import Any
 from azure.core.credentials_async import AsyncTokenCredential
 from azure.core.exceptions import AzureError, ClientAuthenticationError, ResourceExistsError, ResourceNotFoundError
 from azure.data.tables.aio import TableClient
+from azure.identity.aio import DefaultAzureCredential
 from azure.servicebus.aio import ServiceBusClient
 from azure.servicebus.exceptions import (
     MessagingEntityNotFoundError,
@@ -92,6 +93,15 @@ class Services:
     def credential(self) -> AsyncTokenCredential | None:
         """The operator's credential, or None if the storage connection uses an account key."""
         return self.storage.identity
+
+    @cached_property
+    def sign_in(self) -> AsyncTokenCredential:
+        """The operator's credential for a service that takes no account key."""
+        if self.has_storage and self.credential:
+            return self.credential
+        identity = DefaultAzureCredential()
+        self.runtime.on_close(identity.close)
+        return identity
 
     async def write_row(self, table: str, row: Mapping[str, Any]) -> None:
         """Insert or merge a row in the app's storage account. Creates the table if it does not exist."""

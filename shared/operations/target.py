@@ -54,11 +54,16 @@ class Target:
         return self.path is not None and _is_from_hook(self.path)
 
     @property
+    def is_in_azd_folder(self) -> bool:
+        """Whether the settings are those of an azd environment, or an operator's copy beside them."""
+        return self.path is not None and self.path.resolve().parent.parent.name == ".azure"
+
+    @property
     def is_deployed(self) -> bool:
         """Whether this is an azd environment, or any connection leads to another machine."""
         if self.is_dev:
             return False
-        if self.path and self.path.resolve().parent.parent.name == ".azure":
+        if self.is_in_azd_folder:
             return True
         settings = self.settings
         storage = {name for name, value in settings.items() if _is_storage(name, value)}
@@ -125,6 +130,11 @@ def find_target(
         if (path := folder / "local.settings.json").exists():
             return _from_file(path.name, path)
     return Target(_VARIABLES, environment, references=_references(environment))
+
+
+def is_local(url: str) -> bool:
+    """Whether a URL leads to this machine."""
+    return bool(_LOCAL.match(_SCHEME_OR_DEFAULT_PORT.sub("", url.lower())))
 
 
 def _from_file(name: str, path: Path) -> Target:

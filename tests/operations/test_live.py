@@ -365,6 +365,14 @@ async def test_what_cannot_be_checked_is_unknown_and_keeps_the_exit_code(world):
     assert (ran.code, [each["reason"] for each in ran.json["groups"]], len(ran.json["unknown"])) == (1, ["failing"], 3)
 
 
+async def test_status_names_the_setting_without_which_it_sees_no_failures(world):
+    world.write_settings(PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY="false")
+    ran = await run("--app", APP, "--settings", world.folder / "settings.json", "status", "--json")
+    assert ran.json["unknown"] == [
+        "failing messages: Application Insights: the settings lack PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY=true."
+    ]
+
+
 async def test_doctor_and_status_ask_the_app(world):
     [check] = doctor_app.checks(world.services, world.folder)
     for world.answer, line in {
