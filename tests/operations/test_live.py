@@ -21,7 +21,7 @@ from azure.storage.queue.aio import QueueServiceClient
 
 from local.event_hubs import EventHubs
 from local.monitor import INSTRUMENTATION_KEY, Monitor
-from shared.app import IdempotentApp, Topology, declarations_of
+from shared.app import IdempotentApp, Setting, Topology, declarations_of
 from shared.idempotency import (
     Create,
     Delivery,
@@ -35,6 +35,7 @@ from shared.idempotency import (
     UnitOfWork,
 )
 from shared.idempotency.supervision.attempt_records import AttemptRecords
+from shared.operations import app_health
 from shared.operations.doctor import app as doctor_app
 from shared.operations.doctor.checks import run_check
 from shared.operations.errors import Gaps
@@ -44,6 +45,7 @@ from shared.operations.live.message_state import attempts_of
 from shared.operations.services import Services
 from shared.operations.status import report
 from shared.operations.target import find_target
+from shared.operations.text import plain
 from shared.telemetry import logs
 from tests.terminal import run
 
@@ -183,6 +185,8 @@ async def world(hotel, azurite, tmp_path, monkeypatch, caplog):
             await action()
 
     async def health(_):
+        if world.answer is None:
+            await asyncio.Event().wait()
         return web.Response(status=world.answer[0], text=world.answer[1])
 
     monkeypatch.setattr(backlog, "pause", pause)
@@ -387,4 +391,34 @@ async def test_doctor_and_status_ask_the_app(world):
         assert str(await run_check(world.services, check)).startswith(line), world.answer
     assert "setting is missing" in (await world.listed())["the app", "unhealthy"].description
     world.services.runtime.declarations = replace(world.services.runtime.declarations, endpoints={})
-    assert "not checked. It has no health route. Add `app.health()`" in str(await run_check(world.services, check))
+    assert "not checked. The app has no health route. Add `app.health()`" in str(await run_check(world.services, check))
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({}, "MaxRefund: Expected a valid value, but the setting is missing or empty."),
+        ({"MaxRefund": "5"}, "The app's log names it. http"),
+        ({"Archive__accountName": "in-azure"}, "does not provide: MaxRefund."),
+    ],
+)
+async def test_doctor_names_the_setting_that_makes_the_app_unhealthy(world, settings, text):
+    world.answer = (503, '{"status": "unavailable", "reason": "SettingsError"}')
+    declarations = replace(declarations_of(app), settings={"MaxRefund": Setting("MaxRefund")})
+    services = Services.of(declarations, world.write_settings(**settings))
+    [check] = doctor_app.checks(services, world.folder)
+    finding = await run_check(services, check)
+    await services.close()
+    assert str(finding).startswith("BAD  health: An app setting is missing")
+    assert text in finding.detail
+    assert plain(finding) == {"check": "the app is healthy", "verdict": "failed", "detail": finding.detail}
+
+
+async def test_only_a_stopped_app_is_explained_by_the_output_of_dev(world, monkeypatch):
+    world.services.target, world.answer = replace(world.services.target, name="local dev"), None
+    with monkeypatch.context() as patch:
+        patch.setattr(app_health, "TIMEOUT", 0.05)
+        state, text = await app_health.ask_app(world.services, {})
+    assert (state, "may be blocked" in text, "`dev`" in text) == (app_health.State.FAILED, True, False)
+    await world.server.close()
+    assert "The output of `dev` says why" in (await app_health.ask_app(world.services, {}))[1]

@@ -12,12 +12,12 @@ from .checks import Check, CheckFailed, NotChecked, Role
 
 
 def checks(services: Services, folder: Path | None) -> Iterator[Check]:
-    yield Check("the app is healthy", Role(Service.COSMOS, ""), partial(_check, services, folder))
+    yield Check("the app is healthy", Role(Service.COSMOS, ""), partial(_check, services, folder), label="health")
 
 
 async def _check(services: Services, folder: Path | None) -> str:
     if "health" not in services.runtime.declarations.endpoints:
-        raise NotChecked("It has no health route. Add `app.health()` to function_app.py, and deploy it.")
+        raise NotChecked("The app has no health route. Add `app.health()` to function_app.py, and deploy it.")
     state, text = await ask_app(services, read_host_settings(services.target.settings, folder) or {})
     if state is State.OK:
         return text

@@ -1,7 +1,7 @@
 """Defines the types for a `doctor` check and its result, and runs a single check."""
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from azure.core.exceptions import HttpResponseError
@@ -58,6 +58,8 @@ class Check:
 
     Raises `CheckFailed`, `CheckWarning`, `NotChecked`, `PermissionError` or an SDK error.
     """
+    label: str = ""
+    """Replaces `what` in the text output. JSON keeps `what`, which programs compare."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,23 +67,29 @@ class Finding:
     check: str
     verdict: Verdict
     detail: str | None
+    label: str = field(default="", repr=False)
 
     def __str__(self) -> str:
-        return f"{_MARKS[self.verdict]:<5}{self.check}" + (f": {self.detail}" if self.detail else "")
+        return f"{_MARKS[self.verdict]:<5}{self.label or self.check}" + (f": {self.detail}" if self.detail else "")
 
 
 async def run_check(services: Services, check: Check) -> Finding:
+    verdict, detail = await _outcome(services, check)
+    return Finding(check.what, verdict, detail, check.label)
+
+
+async def _outcome(services: Services, check: Check) -> tuple[Verdict, str | None]:
     try:
         async with services.calling(check.role.service, timeout=_TIMEOUT):
-            return Finding(check.what, Verdict.OK, await check.run())
+            return Verdict.OK, await check.run()
     except CheckWarning as warning:
-        return Finding(check.what, Verdict.WARNING, str(warning))
+        return Verdict.WARNING, str(warning)
     except NotChecked as why:
-        return Finding(check.what, Verdict.UNKNOWN, f"not checked. {why}")
+        return Verdict.UNKNOWN, f"not checked. {why}"
     except (CheckFailed, InvalidRequest, ServiceUnavailable) as error:
         if any(map(_is_forbidden, causes(error))):
-            return Finding(check.what, Verdict.UNKNOWN, f"not checked, needs the role {check.role.name}")
-        return Finding(check.what, Verdict.FAILED, str(error))
+            return Verdict.UNKNOWN, f"not checked, needs the role {check.role.name}"
+        return Verdict.FAILED, str(error)
 
 
 def _is_forbidden(error: BaseException) -> bool:
