@@ -6,6 +6,7 @@ Service Bus).
 
 from collections.abc import Callable, Iterator, Sequence
 
+from ..amqp import AmqpError, Condition
 from ..broker import Clock, milliseconds
 from .agenda import Agenda
 from .duplicates import DuplicateHistory
@@ -13,6 +14,11 @@ from .faults import MessageNotFound
 from .statistics import Counts
 from .stored import MessageState, StoredMessage, Submission
 from .topology import EntranceSettings
+
+_MIXED_BATCH = (  # as quoted in Azure/azure-sdk-for-python#21955
+    "Batching brokered messages with distinct SessionId, PartitionKey, or MessageId is not supported for an entity with"
+    " partitioning and duplicate detection enabled."
+)
 
 
 class Entrance:
@@ -43,6 +49,10 @@ class Entrance:
 
     def send(self, submissions: Sequence[Submission]) -> list[int]:
         """Take messages in, all of them. Returns their sequence numbers; a duplicate gets one, and is dropped."""
+        if self._settings.partitioned and self._settings.detection_window is not None:
+            keys = {each.partition_key or each.message_id for each in submissions}
+            if len(keys) > 1:
+                raise AmqpError(Condition.NOT_ALLOWED, _MIXED_BATCH)
         return [self._admit(submission) for submission in submissions]
 
     def cancel(self, sequence_numbers: Sequence[int]) -> None:

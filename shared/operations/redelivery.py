@@ -10,12 +10,12 @@ from typing import Any, Protocol
 
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusSender
-from azure.servicebus.exceptions import MessageSizeExceededError
+from azure.servicebus.exceptions import MessageSizeExceededError, ServiceBusError
 
 from ..app import Declared, Service
 from ..idempotency import Busy, Delivery, Outgoing, Rejected, TransientFailure
 from ..relay.amqp import typed
-from ..relay.service_bus import message_of
+from ..relay.service_bus import condition_of, message_of
 from ..transports.event_hubs import StreamConsumer
 from ..transports.resubmission import sent_again
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
@@ -128,6 +128,12 @@ class _ServiceBus:
                 raise InvalidRequest(f"A message is too large for {self._entity}. Shorten or discard it.") from error
             await self._send(messages[:half])
             await self._send(messages[half:])
+        except ServiceBusError as error:
+            if len(messages) == 1 or condition_of(error) != "not-allowed":
+                raise
+            # A partitioned entity with duplicate detection refuses a batch of messages that have no common key.
+            for message in messages:
+                await self._send([message])
 
     def _message(self, copy: Copy) -> ServiceBusMessage:
         outgoing, original = self._outgoing(copy), copy.original

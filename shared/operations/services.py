@@ -16,6 +16,7 @@ from azure.servicebus.exceptions import (
     MessagingEntityNotFoundError,
     ServiceBusAuthenticationError,
     ServiceBusAuthorizationError,
+    ServiceBusError,
 )
 
 from ..app import Adapters, Runtime, Service, SettingsError, declarations_of
@@ -25,6 +26,7 @@ from ..idempotency import TransientFailure
 from ..parking.reading import BUSY_RETRIES
 from ..parking.storage_account import Clients
 from ..relay.sender import SendingRefused
+from ..relay.service_bus import condition_of
 from ..stores.cosmos_account import ContainerUnusable
 from ..stores.errors import TableError
 from .errors import InvalidRequest, ServiceUnavailable, first_line
@@ -181,6 +183,9 @@ class Services:
                 return InvalidRequest(f"{name} denied access. {check}, your sign-in and your roles.")
             if isinstance(cause, ServiceBusAuthenticationError) and "client-error" in str(cause):
                 return InvalidRequest(f"{name} does not exist or denied access. {check}.")
+            if isinstance(cause, ServiceBusError) and condition_of(cause) == "not-allowed":
+                advice = "`idempotent-consumers doctor` compares the entity's settings with what the app needs"
+                return InvalidRequest(f"{name} refused the request: {first_line(cause)}. {advice}.")
             if isinstance(cause, _MISCONFIGURED) or status == HTTPStatus.NOT_FOUND:
                 return InvalidRequest(f"{name} refused the request: {first_line(cause)}. {check}.")
         # Omit the queue's name, so that an outage gives the same text for every queue and is reported only once.

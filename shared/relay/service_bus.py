@@ -145,7 +145,7 @@ def message_of(outgoing: Outgoing) -> ServiceBusMessage:
 
 
 def _failure(name: str, error: Exception) -> Exception | None:
-    condition = _condition(error)
+    condition = condition_of(error)
     match error:
         case ServiceBusAuthenticationError() if condition == "client-error":
             return token_refused(name)
@@ -157,7 +157,7 @@ def _failure(name: str, error: Exception) -> Exception | None:
             return None
 
 
-def _condition(error: Exception) -> str | None:
+def condition_of(error: Exception) -> str | None:
     """Return the AMQP error condition without its vendor prefix, for example `not-found` for `amqp:not-found`."""
     condition = getattr(getattr(error, "inner_exception", None), "condition", None)
     condition = getattr(condition, "value", condition)  # standard AMQP conditions are enum members

@@ -7,11 +7,15 @@ from types import SimpleNamespace
 
 import pytest
 from azure.servicebus import ServiceBusMessage
+from azure.servicebus.aio import ServiceBusClient
 from azure.servicebus.amqp import AmqpAnnotatedMessage
 from azure.servicebus.exceptions import MessageLockLostError
 
+from local.service_bus import ServiceBus
+from shared.app import Service
 from shared.operations import dead_letters
 from shared.operations.audit import Audit
+from shared.operations.errors import InvalidRequest
 from shared.operations.failed_messages import Selection
 from shared.operations.parked import ParkedEvents
 from shared.operations.resubmission import Resubmission
@@ -19,6 +23,7 @@ from shared.operations.services import Services
 from shared.operations.target import Target
 from shared.transports.resubmission import MESSAGE_ID
 from tests.hotel import app, booking
+from tests.operations.conftest import TIME_TO_LIVE
 from tests.terminal import WHY
 
 
@@ -41,6 +46,27 @@ async def test_all_broker_properties_are_kept(hotel):
         b"a=b",
         b"m",
     ]
+
+
+async def test_a_partitioned_queue_with_duplicate_detection_gets_every_copy(hotel):
+    topology = hotel.services.topology.to_json()
+    topology["queues"]["bookings"]["enablePartitioning"] = True
+    async with ServiceBus.serving(topology) as hotel.bus:
+        hotel.cli.settings["ServiceBusConnection"] = hotel.bus.connection_string
+        client = ServiceBusClient.from_connection_string(hotel.bus.connection_string)
+        async with client, client.get_queue_sender("bookings") as sender:
+            for id in "abc":
+                await sender.send_messages(ServiceBusMessage(booking(id), message_id=id))
+        hotel.bus.advance(TIME_TO_LIVE.total_seconds() + 1)
+        assert hotel.counts() == (0, 3)
+        await hotel.cli.json("dead-letters", "resubmit", "--all", *WHY)
+        assert hotel.counts() == (3, 0)
+
+
+async def test_a_request_that_service_bus_does_not_allow_is_not_called_an_outage(hotel):
+    with pytest.raises(InvalidRequest, match=r"Service Bus \(stays\) refused the request: .*doctor"):
+        async with hotel.services.calling(Service.SERVICE_BUS, "stays"):
+            await hotel.queued("stays")  # without the session that this queue requires
 
 
 async def test_each_message_has_its_own_outcome(hotel):

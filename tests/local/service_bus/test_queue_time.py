@@ -46,7 +46,8 @@ def test_partition_keys(clock: Clock, partitioned: bool, kept: int) -> None:
     """Where there are partitions, copies with different keys are different messages; elsewhere keys do not count."""
     queue = a_queue(clock, entrance=EntranceSettings(None, timedelta(seconds=WINDOW), partitioned))
     keys = (None, "a", "b", "a", None)
-    queue.send([a_submission("1", partition_key=key) for key in keys])
+    for key in keys:
+        queue.send([a_submission("1", partition_key=key)])
     assert len(queue.peek(0, 10)) == kept
 
 
