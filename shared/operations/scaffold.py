@@ -95,12 +95,14 @@ def project_files(folder: Path, source: str, *, infra: bool = True, extra: str =
     files = {each: Template(_starter(each)).substitute(values) for each in names}
     if any((folder / each).exists() for each in _PYTEST_CONFIGURATION):
         del files["pytest.ini"]
+    host = {"host.json": (_DEPLOYMENT / "host.json").read_text("utf-8")}
     if (own_app := read_text(folder / APP_FILE)) != files[APP_FILE] and (own_app or not needs_infra(folder)):
         if not infra:
-            return {"requirements.txt": files["requirements.txt"]}
+            needed = {"requirements.txt": files["requirements.txt"]}
+            return needed if (folder / "host.json").exists() else needed | host
         files = {each: text for each, text in files.items() if each not in _EXAMPLE}
     files[".python-version"] = f"{sys.version_info.major}.{sys.version_info.minor}\n"
-    files["host.json"] = (_DEPLOYMENT / "host.json").read_text("utf-8")
+    files |= host
     return files | azd_files(name) if infra else files
 
 

@@ -171,6 +171,13 @@ def test_without_templates_a_queue_is_assumed_to_have_azures_ten_deliveries(cli,
     assert json.loads(Path("topology.json").read_text())["queues"]["orders"]["maxDeliveryCount"] == 10
 
 
+def test_an_app_without_host_json_gets_one(cli):
+    Path("function_app.py").write_text(CONSUMER)
+    created = cli("init", "--source", "https://example.invalid/x.whl")[1]["created"]
+    assert {"host.json", "requirements.txt", "constraints.txt"} <= set(created)
+    assert "azure.yaml" not in created
+
+
 def test_an_app_of_the_first_programming_model_gets_no_function_app_file(cli, existing):
     """The worker would load that file and ignore every function.json."""
     Path("function_app.py").unlink()
