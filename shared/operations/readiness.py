@@ -1,10 +1,12 @@
 """The checks before a deployment that go beyond topology.json: app settings, the library, pins and templates."""
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ..app import Declarations, SettingsError, declarations_of
 from ..app.clients import CONNECTIONS, AzureClients
+from ..app.host_settings import read_host_settings
 from ..app.names import binding_settings, name_settings, resolve
 from ..idempotency import TransientFailure
 from .refresh import template_warnings
@@ -14,6 +16,8 @@ from .versions import library_problem, pin_warnings
 
 _REFERENCE = "@Microsoft."
 """Begins a Key Vault or App Configuration reference, which only Azure can resolve."""
+_ENDS_BEFORE_4 = re.compile(r"(?:^|[\[,]) *(?:[0-3](?:\.[^,]*)?[\])]?|4(?:\.0)* *\))$")
+"""Matches a NuGet version range that has only versions below 4, such as `[3.*, 4.0.0)`. The host takes the newest."""
 
 
 def deployment_errors(app: object, folder: Path, settings: Mapping[str, str] | None) -> Iterator[str]:
@@ -46,6 +50,9 @@ def deployment_warnings(app: object, folder: Path, settings: Mapping[str, str] |
         )
     if settings is not None and (absent := _absent_connections(declarations_of(app), settings)):
         yield f"These connections must exist in Azure, and are not in the settings file: {', '.join(absent)}."
+    bundle = (read_host_settings(settings or {}, folder) or {}).get("extensionbundle:version", "")
+    if declarations_of(app).consumers and _ENDS_BEFORE_4.search(bundle):
+        yield f"Consumers need version 4 of the extension bundle. In host.json, replace {bundle} with [4.*, 5.0.0)."
     yield from pin_warnings(folder, refresh, has_hooks=has_templates(folder))
     yield from template_warnings(folder, refresh)
 

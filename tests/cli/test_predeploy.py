@@ -58,6 +58,17 @@ def test_a_new_project_pins_the_installed_versions_and_is_ready(cli):
     assert (code, result["errors"], result["warnings"]) == (0, [], [])
 
 
+@pytest.mark.parametrize(
+    ("version", "warnings"),
+    [("[3.*, 4.0.0)", 1), ("[2.6.1,3.0.0)", 1), ("[3.9.0]", 1), ("[3.*, 5.0.0)", 0), ("[3.3.0, )", 0), ("[4.0.0]", 0)],
+)
+def test_an_extension_bundle_before_4_causes_a_warning(cli, version, warnings):
+    cli("init")
+    edit("host.json", "[4.*, 5.0.0)", version)
+    code, result = cli("topology", "--predeploy")
+    assert (code, ["extension bundle" in each for each in result["warnings"]]) == (0, [True] * warnings)
+
+
 @pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\r"), ("utf-16", "\r\n")])
 def test_old_pins_are_reported_and_a_refresh_keeps_the_users_own_lines(cli, encoding, newline):
     cli("init")
