@@ -1,28 +1,20 @@
 """Reads what `dev_recorder.py` records while a `send` command waits: documents written and messages published."""
 
-import asyncio
-import json
 import os
 import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import IO, Any, Self
+from typing import Any, Self
 
-from .dev_deliveries import Commit, Published, Result, Written
+from .dev_deliveries import Commit, GrowingFile, Published, Record, Result, Written
 from .dev_recorder import FOLDER
 
 _NOT_RECORDED = (
     "What the commit wrote and published is not shown, because `dev` did not record it. That happens with --no-host, "
     "and if the database's response to the commit was lost. `documents list` shows the current documents."
 )
-
-
-@dataclass(frozen=True, slots=True)
-class LogRecord:
-    invocation_id: str
-    fields: Mapping[str, str]
 
 
 class Recording:
@@ -35,14 +27,15 @@ class Recording:
         self._folder = app / FOLDER
         self._containers = containers
         self._opened = ExitStack()
-        self._file: IO[bytes] | None = None
+        self._file: GrowingFile | None = None
         self._commits: dict[str, Any] = {}
 
     def __enter__(self) -> Self:
         try:
             self._folder.mkdir(exist_ok=True)
             file = tempfile.NamedTemporaryFile(dir=self._folder, prefix=f"{os.getpid()}-")
-            self._file = self._opened.enter_context(file)
+            self._opened.enter_context(file)
+            self._file = GrowingFile(Path(file.name))
         except OSError as error:
             self._note(f"Details are not shown, because {self._folder} cannot be written: {error.strerror}.")
         return self
@@ -51,18 +44,15 @@ class Recording:
         with suppress(OSError):
             self._opened.close()
 
-    async def read(self) -> list[LogRecord]:
+    async def read(self) -> list[Record]:
         """Take in the new records, and return the log records among them."""
-        logs = []
         try:
-            for record in await asyncio.to_thread(self._new_records):
-                if "commit" in record:
-                    self._commits[record["attemptId"]] = record["commit"]
-                else:
-                    logs.append(LogRecord(record["invocationId"], record["fields"]))
-        except (OSError, ValueError, RecursionError) as error:
+            records = await self._file.new_records() if self._file else []
+        except (OSError, ValueError, KeyError, RecursionError) as error:
             self._note(f"Details are not shown, because their recording cannot be read ({type(error).__name__}).")
-        return logs
+            return []
+        self._commits |= {each.fields["attemptId"]: each.commit for each in records if each.commit}
+        return [each for each in records if not each.commit]
 
     def with_commits(self, results: Sequence[Result]) -> list[Result]:
         """Add its commit to each result of a processed message. Call `read` first."""
@@ -77,13 +67,6 @@ class Recording:
         documents = [Written(container, recorded["partition"], **each) for each in recorded["documents"]]
         published = [Published(**each | {"body": _text_or_bytes(each["body"])}) for each in recorded["published"]]
         return replace(result, commit=Commit(documents, published))
-
-    def _new_records(self) -> list[dict[str, Any]]:
-        if not self._file:
-            return []
-        *lines, unfinished = self._file.read().split(b"\n")
-        self._file.seek(-len(unfinished), os.SEEK_CUR)
-        return [json.loads(line) for line in lines]
 
     def _note(self, text: str) -> None:
         self.notes = self.notes or [text]

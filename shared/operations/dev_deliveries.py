@@ -59,6 +59,33 @@ class Result:
     attempt_id: str | None = field(default=None, repr=False)
 
 
+@dataclass(frozen=True, slots=True)
+class Record:
+    """One line of the monitor's log or of a recording: a log record of the library, or a commit."""
+
+    fields: Mapping[str, str]
+    invocation_id: str | None
+    commit: Mapping[str, Any] | None
+
+
+class GrowingFile:
+    """Reads the records that another process appends to a file from now on."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._offset = path.stat().st_size
+
+    async def new_records(self) -> list[Record]:
+        return await asyncio.to_thread(self._read)
+
+    def _read(self) -> list[Record]:
+        with self._path.open("rb") as file:
+            file.seek(self._offset)
+            *lines, _unfinished = file.read().split(b"\n")
+        self._offset += sum(len(line) + 1 for line in lines)
+        return [Record(each["fields"], each.get("invocationId"), each.get("commit")) for each in map(json.loads, lines)]
+
+
 class Results:
     """Collects outcomes from the fields of the library's log records."""
 
@@ -88,8 +115,7 @@ class DevDeliveries:
     def __init__(self, settings_file: Path) -> None:
         content: Mapping[str, Any] = read_object(settings_file)
         self._controls = content["controls"]
-        self._log = Path(content["deliverylog"])
-        self._offset = self._log.stat().st_size
+        self._log = GrowingFile(Path(content["deliverylog"]))
 
     async def counters(self, destination: Destination) -> Mapping[str, Any]:
         """Fetch the local Service Bus counters of a queue or topic. Raises `ServiceUnavailable`.
@@ -115,15 +141,9 @@ class DevDeliveries:
         deadline = asyncio.get_running_loop().time() + seconds
         while waiting and asyncio.get_running_loop().time() < deadline:
             await asyncio.sleep(_POLL_SECONDS)
-            for fields in await asyncio.to_thread(self._new_records):
+            for record in await self._log.new_records():
+                fields = record.fields
                 if fields.get("correlationId") == correlation_id and fields.get("consumer") in consumers:
                     results.add(fields)
             waiting = [name for name in waiting if all(each.consumer != name for each in results.ended)]
         return [*results.ended, *map(results.pending, waiting)]
-
-    def _new_records(self) -> list[dict[str, str]]:
-        with self._log.open("rb") as log:
-            log.seek(self._offset)
-            lines = [line for line in log if line.endswith(b"\n")]
-        self._offset += sum(map(len, lines))
-        return [json.loads(line)["fields"] for line in lines]

@@ -44,7 +44,7 @@ class _Recorder(logging.Handler):
         self._invocation_id = invocation_id
 
     def committed(self, unit: Unit) -> None:
-        self._append(lambda: {"commit": _described(unit), "attemptId": unit.message.state.attempt_id})
+        self._append(lambda: {"fields": {"attemptId": unit.message.state.attempt_id}, "commit": _described(unit)})
 
     def emit(self, record: logging.LogRecord) -> None:
         if "consumer" in (known := vars(record)):
