@@ -30,13 +30,25 @@ _DROPPED = "Service Bus has seen this id in its duplicate detection window. --by
 
 
 def check_name(
-    declarations: Declarations, target: Target, entity: str, other_names: Collection[str], timers: Collection[str]
+    declarations: Declarations,
+    target: Target,
+    entity: str,
+    other_names: Collection[str],
+    timers: Collection[str],
+    requests: Mapping[str, str],
 ) -> None:
-    """Raise `InvalidRequest` unless the app declares the entity. The error also suggests the other names."""
+    """Raise `InvalidRequest` unless the app declares the entity. The error also suggests the other names.
+
+    `requests` has an example command for each name of an HTTP function.
+    """
     topology = declarations.topology
     names = {*topology.queues, *topology.topics, *topology.event_hubs}
     if _declared_name(declarations, target.settings, entity) in names:
         return
+    if entity in requests:
+        raise InvalidRequest(
+            f"{entity} is an HTTP function, which `send` does not call. Use an HTTP client: {requests[entity]}"
+        )
     known = ", ".join(sorted({*names, *other_names})) or "none"
     text = f"{entity!r} is not one of the app's queues, topics or event hubs: {known}."
     if timers:

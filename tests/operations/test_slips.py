@@ -75,3 +75,37 @@ async def test_send_takes_the_name_of_a_consumers_function(hotel, tmp_path):
     (file := tmp_path / "booking.json").write_text("{}")
     assert (await hotel.cli("send", "billing", file)).code == 0
     assert hotel.bus.statistics()["topics"]["news"]["subscriptions"]["billing"]["active"] == 1
+
+
+WEB_APP = """
+from idempotent_consumers.app import IdempotentApp
+app = IdempotentApp(database="web")
+box = {"container": app.container("box", partition_key="/owner"), "partition": "owner"}
+
+@app.on_http("orders", methods=["PUT"], **box)
+async def place(message: dict, work): ...
+
+@app.on_webhook("hooks/carrier", **box)
+async def track(message: dict, work): ...
+
+@app.route("hello", methods=["GET"])
+def greet(req): ...
+"""
+JSON_FILE = "-H 'Content-Type: application/json' --data-binary @FILE"
+
+
+@pytest.mark.parametrize(
+    ("name", "command"),
+    [
+        ("place", f"PUT http://localhost:1/api/orders -H 'Idempotency-Key: KEY' {JSON_FILE}"),
+        ("hooks/carrier", f"POST http://localhost:1/api/hooks/carrier {JSON_FILE}"),
+        ("greet", "GET http://localhost:1/api/hello"),
+    ],
+)
+async def test_send_says_how_to_call_an_http_function(tmp_path, monkeypatch, name, command):
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "web_app.py").write_text(WEB_APP)
+    (tmp_path / "web.json").write_text('{"Values": {}, "AppUrl": "http://localhost:1"}')
+    ran = await run("--app", "web_app:app", "--settings", "web.json", "send", name)
+    assert (ran.code, f"{name} is an HTTP function" in ran.err) == (2, True)
+    assert ran.err.rstrip().endswith(f"curl -X {command}")
