@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from ..app import Declarations
 from ..app.declarations import Trigger
 from ..app.host_settings import read_host_settings
-from ..operations.app_health import url_of
+from ..operations.app_health import address_of, url_of
 from ..operations.text import shell_words
 from .dev_functions import plain_bindings
 from .invocation import Invocation
@@ -17,11 +17,12 @@ _BODY = ("-H", "Content-Type: application/json", "--data-binary", "@FILE")
 def requests_of(invocation: Invocation, app: object, declarations: Declarations) -> dict[str, str]:
     """Return a command for each HTTP function, by its name, its consumer's name and its route."""
     target = invocation.target
+    base = address_of(target) or "APP_URL"
     host = read_host_settings(target.settings, invocation.folder) or {}
 
     def curl(route: str, methods: Sequence[str], *options: str) -> str:
         method = methods[0].upper() if methods else "POST"
-        url = url_of(target, host, route) or "URL"
+        url = url_of(base, host, route)
         return shell_words(["curl", "-X", method, url, *options, *(() if method == "GET" else _BODY)])
 
     requests = {}

@@ -35,9 +35,10 @@ async def ask_app(services: Services, host: Mapping[str, str]) -> tuple[State, s
     target, endpoint = services.target, services.runtime.declarations.endpoints.get("health")
     if target.is_dev and target.path and is_loading(target.path.parents[1]):
         return State.UNKNOWN, "`dev` is loading the app. Check again in a few seconds."
-    url = url_of(target, host, endpoint.route if endpoint else None)
-    if url is None:
+    base = address_of(target)
+    if base is None:
         return State.UNKNOWN, "`dev` is not running a host." if target.is_dev else _NO_ADDRESS
+    url = url_of(base, host, endpoint.route) if endpoint else base.rstrip("/")
     try:
         async with (
             ClientSession(timeout=ClientTimeout(TIMEOUT)) as session,
@@ -51,12 +52,14 @@ async def ask_app(services: Services, host: Mapping[str, str]) -> tuple[State, s
     return _judged(services, url, status, body, has_route=endpoint is not None)
 
 
-def url_of(target: Target, host: Mapping[str, str], route: str | None) -> str | None:
-    """Return the URL of a route, or without one that of the app itself. None means that its address is unknown."""
+def address_of(target: Target) -> str | None:
+    """Return the app's own URL, or None if it is unknown."""
     base = read_object(target.path).get("appurl") if target.path else None
-    if not (isinstance(base, str) and re.fullmatch(r"https?://[^\s/@?#]+(/[^\s?#]*)?", base)):
-        return None
-    path = () if route is None else (host.get("extensions:http:routeprefix", "api"), route)
+    return base if isinstance(base, str) and re.fullmatch(r"https?://[^\s/@?#]+(/[^\s?#]*)?", base) else None
+
+
+def url_of(base: str, host: Mapping[str, str], route: str) -> str:
+    path = (host.get("extensions:http:routeprefix", "api"), route)
     return "/".join([base.rstrip("/"), *filter(None, (each.strip("/") for each in path))])
 
 
