@@ -40,7 +40,7 @@ def _parts(value: str) -> tuple[str, ...]:
 
 
 def _vault(subscription: str, name: str) -> Any:
-    vaults = azd.listing(f"/subscriptions/{subscription}/providers/Microsoft.KeyVault/vaults?api-version=2023-07-01")
+    vaults = azd.listing(f"/subscriptions/{subscription}/providers/Microsoft.KeyVault/vaults?api-version=2026-02-01")
     if not (vault := next((each for each in vaults if each["name"].lower() == name), None)):
         sys.exit(f"The key vault {name} was not found. Check your access to it, or run `azd env set-secret` again.")
     if not vault["properties"].get("enableRbacAuthorization"):

@@ -14,7 +14,7 @@ var grants = {
   ]
 }
 
-resource secret 'Microsoft.KeyVault/vaults/secrets@2023-07-01' existing = {
+resource secret 'Microsoft.KeyVault/vaults/secrets@2026-02-01' existing = {
   name: '${vaultName}/${secretName}'
 }
 

@@ -44,15 +44,18 @@ def serving():
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
             path, _, query = self.path.partition("?")
+            version = query.partition("&")[0]
             found = responses.get(path, 404)
             if "api-version=" not in query or (self.command == "POST") != path.endswith("/list"):
+                found = 400
+            if path == VAULTS and version < "api-version=2026-02-01":  # Earlier versions retire on 27 February 2027.
                 found = 400
             body = {"properties": found}
             if isinstance(found, list):
                 page = int(query.partition("page=")[2] or 0)
                 body = {"value": found[page : page + 1]}
                 if page + 1 < len(found):
-                    body["nextLink"] = f"{responses.url}{path}?api-version=1&page={page + 1}"
+                    body["nextLink"] = f"{responses.url}{path}?{version}&page={page + 1}"
             self.send_response(found if isinstance(found, int) else 200)
             self.end_headers()
             self.wfile.write(json.dumps(body).encode())
