@@ -20,8 +20,8 @@ jobs:
           python-version-file: .python-version
       - uses: actions/setup-node@39370e3970a6d050c480ffad4ff0ed4d3fdee5af # v4.1.0
         with:
-          node-version: 20
-      - run: npm install -g azure-functions-core-tools@4
+          node-version: 22 # Under Node 20, npm silently chooses an older Core Tools.
+      - run: npm install -g azure-functions-core-tools@4 && func --version
       - name: Deliver one order twice through func start
         run: |
           make services > "$RUNNER_TEMP/services.log" 2>&1 &

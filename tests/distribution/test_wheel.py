@@ -105,6 +105,12 @@ def test_the_extras_allow_the_pinned_versions() -> None:
             assert requirement.specifier.contains(pinned[requirement.name]), requirement
 
 
+def test_an_app_deploys_a_worker_library_that_can_load_a_retry_policy() -> None:
+    requirements = map(Requirement, PROJECT["optional-dependencies"]["app"])
+    [runtime] = [each for each in requirements if each.name == "azure-functions-runtime"]
+    assert not runtime.specifier.contains("1.1.0")
+
+
 def test_base_install_needs_only_the_standard_library(python: Path, tmp_path: Path) -> None:
     assert run(python, "-c", CONSUMER, cwd=tmp_path).split() == ["Processed", "Duplicate", PROJECT["version"]]
 

@@ -146,8 +146,11 @@ def test_the_dev_container_has_the_ci_tool_versions_and_editor_tasks_are_make_ta
     assert f"python:{(ROOT / '.python-version').read_text().strip()}-" in container["image"]
     tools = {name.rpartition("/")[2].partition(":")[0]: config for name, config in container["features"].items()}
     assert tools.keys() >= {"node", "azd", "azure-functions-core-tools"}
-    (node,) = {str(step["with"]["node-version"]) for step in steps("test") if "setup-node" in step.get("uses", "")}
+    (node,) = {
+        str(step["with"]["node-version"]) for step in steps("core-tools") if "setup-node" in step.get("uses", "")
+    }
     assert tools["node"]["version"] == node
+    assert int(node) >= 22, "current Core Tools needs it"
     targets = set(re.findall(r"^(\w+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
     tasks = json.loads((ROOT / ".vscode" / "tasks.json").read_text())["tasks"]
     assert {task["command"].removeprefix("make ") for task in tasks} <= targets
