@@ -25,7 +25,7 @@ def requests_of(invocation: Invocation, app: object, declarations: Declarations)
         url = url_of(base, host, route)
         return shell_words(["curl", "-X", method, url, *options, *(() if method == "GET" else _BODY)])
 
-    requests = {}
+    requests: dict[str, str] = {}
     for function, bindings in plain_bindings(app).items():
         for each in bindings:
             if each["type"] == "httpTrigger":
