@@ -32,3 +32,16 @@ def plain_bindings(app: object) -> dict[str, list[dict[str, Any]]]:
     """Return the bindings of each plain function by its name, in the format that the host receives."""
     functions = [each._function for each in getattr(app, "_function_builders", ()) if each not in GENERATED]
     return {each.get_function_name(): [json.loads(text) for text in each.get_raw_bindings()] for each in functions}
+
+
+def http_names(app: object, declarations: Declarations) -> set[str]:
+    """Return the function names and routes of an app's HTTP functions, whether they are plain or consumers."""
+    names = set()
+    for function, bindings in plain_bindings(app).items():
+        for each in bindings:
+            if each["type"] == "httpTrigger":
+                names |= {function, each.get("route") or function}
+    for consumer in declarations.consumers.values():
+        if consumer.methods:
+            names |= {consumer.function_name, consumer.name, consumer.source}
+    return names

@@ -21,10 +21,9 @@ from ..operations.dev_loading import is_loading, wait_until_loaded
 from ..operations.errors import Gaps, InvalidRequest
 from ..operations.sending import check_name, destination_of, ids_to_explain, send_copies, send_to_function
 from ..operations.target import DEV_SETTINGS
-from .dev_functions import declaring
+from .dev_functions import declaring, http_names
 from .invocation import ExitCode, Invocation, common_options
 from .operating import Operator, operator_command, why_option
-from .send_http import requests_of
 from .send_results import exit_code_of, show_results
 from .send_timer import fire, timers_of
 
@@ -126,8 +125,8 @@ def command(
     if entities and entity not in entities.consumed:
         entities.require_running([entity])
     # Before the input is read, because a mistyped timer name must not wait for a body.
-    requests = requests_of(invocation, app, declarations)
-    check_name(declarations, invocation.target, entity, entities.names if entities else (), timers, requests)
+    http = http_names(app, declarations)
+    check_name(declarations, invocation.target, entity, entities.names if entities else (), timers, http)
     options = {"times": times, "wait": wait, "bypass_detection": bypass_detection, "why": why}
     return _to_consumers(entity=entity, message=_message(file, fields), containers=containers, **options)
 

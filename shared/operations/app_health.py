@@ -35,10 +35,11 @@ async def ask_app(services: Services, host: Mapping[str, str]) -> tuple[State, s
     target, endpoint = services.target, services.runtime.declarations.endpoints.get("health")
     if target.is_dev and target.path and is_loading(target.path.parents[1]):
         return State.UNKNOWN, "`dev` is loading the app. Check again in a few seconds."
-    base = address_of(target)
-    if base is None:
+    base = read_object(target.path).get("appurl") if target.path else None
+    if not (isinstance(base, str) and re.fullmatch(r"https?://[^\s/@?#]+(/[^\s?#]*)?", base)):
         return State.UNKNOWN, "`dev` is not running a host." if target.is_dev else _NO_ADDRESS
-    url = url_of(base, host, endpoint.route) if endpoint else base.rstrip("/")
+    path = (host.get("extensions:http:routeprefix", "api"), endpoint.route) if endpoint else ()
+    url = "/".join([base.rstrip("/"), *filter(None, (each.strip("/") for each in path))])
     try:
         async with (
             ClientSession(timeout=ClientTimeout(TIMEOUT)) as session,
@@ -50,17 +51,6 @@ async def ask_app(services: Services, host: Mapping[str, str]) -> tuple[State, s
     except (ClientError, TimeoutError, ValueError) as error:
         return _unanswered(target, url, error)
     return _judged(services, url, status, body, has_route=endpoint is not None)
-
-
-def address_of(target: Target) -> str | None:
-    """Return the app's own URL, or None if it is unknown."""
-    base = read_object(target.path).get("appurl") if target.path else None
-    return base if isinstance(base, str) and re.fullmatch(r"https?://[^\s/@?#]+(/[^\s?#]*)?", base) else None
-
-
-def url_of(base: str, host: Mapping[str, str], route: str) -> str:
-    path = (host.get("extensions:http:routeprefix", "api"), route)
-    return "/".join([base.rstrip("/"), *filter(None, (each.strip("/") for each in path))])
 
 
 def _unanswered(target: Target, url: str, error: Exception) -> tuple[State, str]:

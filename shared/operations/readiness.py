@@ -6,8 +6,8 @@ from pathlib import Path
 
 from ..app import Declarations, SettingsError, declarations_of
 from ..app.clients import CONNECTIONS, AzureClients
-from ..app.host_settings import read_host_settings
 from ..app.names import binding_settings, name_settings, resolve
+from ..host_rules.host_json import read_host_settings
 from ..idempotency import TransientFailure
 from .refresh import template_warnings
 from .scaffold import listed_extras, needed_extra

@@ -35,19 +35,16 @@ def check_name(
     entity: str,
     other_names: Collection[str],
     timers: Collection[str],
-    requests: Mapping[str, str],
+    http_names: Collection[str],
 ) -> None:
-    """Raise `InvalidRequest` unless the app declares the entity. The error also suggests the other names.
-
-    `requests` has an example command for each name of an HTTP function.
-    """
+    """Raise `InvalidRequest` unless the app declares the entity. The error also suggests the other names."""
     topology = declarations.topology
     names = {*topology.queues, *topology.topics, *topology.event_hubs}
     if _declared_name(declarations, target.settings, entity) in names:
         return
-    if entity in requests:
+    if entity in http_names:
         raise InvalidRequest(
-            f"{entity} is an HTTP function, which `send` does not call. Use an HTTP client: {requests[entity]}"
+            f"{entity} is an HTTP function, which `send` does not call. Use an HTTP client, such as curl."
         )
     known = ", ".join(sorted({*names, *other_names})) or "none"
     text = f"{entity!r} is not one of the app's queues, topics or event hubs: {known}."

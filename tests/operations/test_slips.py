@@ -91,21 +91,12 @@ async def track(message: dict, work): ...
 @app.route("hello", methods=["GET"])
 def greet(req): ...
 """
-JSON_FILE = "-H 'Content-Type: application/json' --data-binary @FILE"
 
 
-@pytest.mark.parametrize(
-    ("name", "command"),
-    [
-        ("place", f"PUT http://localhost:1/api/orders -H 'Idempotency-Key: KEY' {JSON_FILE}"),
-        ("hooks/carrier", f"POST http://localhost:1/api/hooks/carrier {JSON_FILE}"),
-        ("greet", "GET http://localhost:1/api/hello"),
-    ],
-)
-async def test_send_says_how_to_call_an_http_function(tmp_path, monkeypatch, name, command):
+@pytest.mark.parametrize("name", ["place", "hooks/carrier", "greet"])
+async def test_send_says_that_a_name_is_that_of_an_http_function(tmp_path, monkeypatch, name):
     monkeypatch.syspath_prepend(tmp_path)
     (tmp_path / "web_app.py").write_text(WEB_APP)
-    (tmp_path / "web.json").write_text('{"Values": {}, "AppUrl": "http://localhost:1"}')
+    (tmp_path / "web.json").write_text('{"Values": {}}')
     ran = await run("--app", "web_app:app", "--settings", "web.json", "send", name)
     assert (ran.code, f"{name} is an HTTP function" in ran.err) == (2, True)
-    assert ran.err.rstrip().endswith(f"curl -X {command}")
