@@ -8,7 +8,7 @@ updates:
       azure: {patterns: ["azure-*", "azurefunctions-*"]}
       opentelemetry: {patterns: ["opentelemetry-*"]}
   - package-ecosystem: npm
-    directories: [/docs/site, /local/azurite, /local/sdk_tests/javascript]
+    directories: [/docs/site, /local/azurite]
     schedule: {interval: monthly}
   - package-ecosystem: github-actions
     directory: /

@@ -29,17 +29,3 @@ jobs:
       - name: Run the tests that hard-code the emulator's port
         if: matrix.service == 'cosmos' && !cancelled()
         run: python -m local.sdk_tests cosmos --https
-
-  javascript:
-    runs-on: ubuntu-latest
-    timeout-minutes: 15
-    steps:
-      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
-      - uses: actions/setup-python@0b93645e9fea7318ecaed2b359559ac225c90a2b # v5.3.0
-        with:
-          python-version-file: .python-version
-      - uses: actions/setup-node@39370e3970a6d050c480ffad4ff0ed4d3fdee5af # v4.1.0
-        with:
-          node-version: 20
-      - run: python -m pip install -r requirements-dev.txt -c constraints.txt
-      - run: python -m local.sdk_tests.javascript
