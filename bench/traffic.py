@@ -27,13 +27,11 @@ from typing import Any
 
 from azure.cosmos.aio import ContainerProxy, CosmosClient
 from azure.eventhub import EventData
-from azure.eventhub.aio import EventHubProducerClient
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
-from local.demo.reader import Reader
-from local.demo.standstill import until
-from local.demo.stream.evidence import parked_events
+from local.demo.hubs import Hub, parked_events
+from local.demo.waiting import until
 from local.stack import QueueStatistics, Stack
 
 from .traffic_app import CONTAINER, DATABASE, Deposit, app
@@ -179,22 +177,19 @@ class Driver:
         await self.stack.service_bus.advance_clock(PAST_LOCK_SECONDS)
 
     async def _through_hub(self, messages: Sequence[Deposit]) -> Result:
-        connection, before = self.stack.event_hubs.connection_string, await self._parked()
-        async with (
-            EventHubProducerClient.from_connection_string(connection, eventhub_name=HUB) as producer,
-            Reader.of(self.stack, HUB) as reader,
-        ):
-            await producer.create_batch()  # This opens the link before the time starts.
+        before = await self._parked()
+        async with Hub.open(self.stack, HUB) as hub:
+            await hub.producer.create_batch()  # This opens the link before the time starts.
             started = time.time()
             for account, some in itertools.groupby(messages, lambda message: message["account"]):
-                await producer.send_batch([_event(message) for message in some], partition_key=account)
-            await until(reader.look, lambda now: now.is_idle)
+                await hub.producer.send_batch([_event(message) for message in some], partition_key=account)
+            await hub.until_caught_up()
         if (parked := await self._parked() - before) != (failing := sum(map(is_failing, messages))):
             raise ValueError(f"{parked} events were parked, but {failing} were failing.")
         return await self._result(messages, started)
 
     async def _parked(self) -> int:
-        return len([event async for event in parked_events(self.stack, f"{HUB}/$Default")])
+        return len(await parked_events(self.stack, f"{HUB}/$Default"))
 
     async def _result(self, messages: Sequence[Deposit], started: float) -> Result:
         requests = len(await self.stack.cosmos.requests(CONTAINER))

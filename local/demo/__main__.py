@@ -29,18 +29,19 @@ def main() -> int:
     given = vars(parser.parse_args())
     verbose = given.pop("verbose")
     parameters = Parameters(**given)
-    if faults := list(parameters.faults()):
-        print("\n".join(faults), file=sys.stderr)
+    errors = list(parameters.errors())
+    if errors:
+        print("\n".join(errors), file=sys.stderr)
         return 2
     print(f"Running the retail sample with {parameters.orders} orders and {parameters.events} events …", flush=True)
     # Imported late: the SDKs take a second or more to load, and the first line should appear at once.
     from local.host.listeners import sdk_tuning
 
-    from .run import run
+    from .run import Demo
 
     sdk_tuning.apply()
 
-    code = run_until_signal(run(parameters, LOGS, verbose=verbose))
+    code = run_until_signal(Demo(parameters, LOGS, verbose=verbose).run())
     if code >= SIGNAL_EXIT_BASE:
         print("Interrupted. All processes have stopped.", file=sys.stderr)
     return code

@@ -1,62 +1,101 @@
-"""Reads all documents of some containers, with the real SDK: the app is not asked."""
+"""Reads the app's documents with the Cosmos DB SDK, and reduces them to effects that can be counted."""
 
-from collections.abc import AsyncIterator, Iterable, Mapping
-from contextlib import asynccontextmanager
-from typing import Any, cast
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple, cast
 
 from azure.core.pipeline.transport import AioHttpTransport
 from azure.cosmos.aio import CosmosClient, DatabaseProxy
 
-from local.stack import EMULATOR_KEY, Stack
-
-from .documents import MARKER, Document
-from .topology import Topology
-
-ATTEMPT_RECORDS = "attemptRecords"
-
-PAGE = 1000
-"""Documents in an answer: the most that the service gives."""
-
-MARKER_MEMBERS = ("consumer", "messageId", "deliveryAttempt", "claim")
-"""What a ledger asks of a marker; a run can leave more than a hundred thousand."""
+PAGE_SIZE = 1000
+MARKER_FIELDS = ("consumer", "messageId", "deliveryAttempt", "claim")
+"""The checks need no others, and a large run leaves more than 100,000 markers."""
 
 
-@asynccontextmanager
-async def open_database(stack: Stack, topology: Topology) -> AsyncIterator[DatabaseProxy]:
-    """The app's database, for as long as the block runs."""
-    # The developer's proxy settings are not for an address on this machine.
-    transport = AioHttpTransport(use_env_settings=False)
-    async with CosmosClient(stack.cosmos.endpoint, EMULATOR_KEY, transport=transport) as client:
-        yield client.get_database_client(topology.database)
+class Effect(NamedTuple):
+    """One write that a message must cause. It is identified by its content, so a copy under another id is equal."""
+
+    kind: str
+    partition: str
+    content: str = ""
 
 
-async def read_documents(database: DatabaseProxy, topology: Topology, container: str) -> list[Document]:
-    """Everything that is in a container, except attempt records. Raises what the SDK raises.
+@dataclass(frozen=True, slots=True)
+class Document:
+    container: str
+    partition: str
+    content: dict[str, Any]
 
-    A worker that is killed after its commit leaves such a record until its TTL ends. The record is not a result.
-    """
-    found = database.get_container_client(container).query_items("SELECT * FROM c", max_item_count=PAGE)
-    field = topology.partition_fields[container]
-    return [
-        Document(container, str(content.get(field)), _business(content))
-        async for content in found
-        if content.get("type") != ATTEMPT_RECORDS
-    ]
+    @property
+    def kind(self) -> str:
+        return str(self.content.get("type"))
+
+    @property
+    def marker(self) -> dict[str, Any]:
+        """The deduplication marker, which is a document of its own or part of an entity. Empty if there is none."""
+        return self.content.get("marker") or {}
+
+
+def cosmos_client(connection_string: str) -> CosmosClient:
+    transport = AioHttpTransport(use_env_settings=False)  # Proxy settings must not apply to a local address.
+    return CosmosClient.from_connection_string(connection_string, transport=transport)
+
+
+async def read_documents(database: DatabaseProxy, container: str, partition_field: str) -> list[Document]:
+    """Read a whole container, except the attempt records that a killed worker leaves until their TTL ends."""
+    documents = []
+    async for item in database.get_container_client(container).query_items("SELECT * FROM c", max_item_count=PAGE_SIZE):
+        if item.get("type") == "attemptRecords":
+            continue
+        content = business_fields(item)
+        if item.get("marker"):
+            content["marker"] = {name: value for name, value in item["marker"].items() if name in MARKER_FIELDS}
+        documents.append(Document(container, str(item.get(partition_field)), content))
+    return documents
+
+
+def business_fields(item: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in item.items() if not name.startswith("_") and name != "marker"}
 
 
 async def count_documents(database: DatabaseProxy, containers: Iterable[str], query: str) -> int:
-    """The sum of what a query that counts answers for each of these containers. Raises what the SDK raises."""
+    """Run a `SELECT VALUE COUNT` query in each container, and add up the results."""
     counts = [
-        cast("int", count)  # the SDK declares documents, but SELECT VALUE returns scalars
+        cast("int", count)  # The SDK declares documents, but SELECT VALUE returns scalars.
         for container in containers
         async for count in database.get_container_client(container).query_items(query)
     ]
     return sum(counts)
 
 
-def _business(content: Mapping[str, Any]) -> dict[str, Any]:
-    """What a document says, without what the database adds to each."""
-    said = {name: value for name, value in content.items() if not name.startswith("_")}
-    if marker := content.get(MARKER):
-        said[MARKER] = {name: marker[name] for name in MARKER_MEMBERS if name in marker}
-    return said
+def split_by_owner(
+    documents: Sequence[Document], consumers: Collection[str], kinds: Collection[str]
+) -> tuple[list[Document], Counter[str]]:
+    """Return the documents of these consumers, which write these kinds, and the number that each other consumer has.
+
+    A marker names its consumer. A document of an unknown kind belongs to another consumer only if that has left a
+    marker in the same partition.
+    """
+    neighbours = {
+        (each.container, each.partition): each.marker["consumer"]
+        for each in documents
+        if each.marker and each.marker["consumer"] not in consumers
+    }
+    own = []
+    others: Counter[str] = Counter()
+    for document in documents:
+        owner = None
+        if document.kind == "marker":
+            owner = document.marker.get("consumer")
+        elif document.kind not in kinds:
+            owner = neighbours.get((document.container, document.partition))
+        if owner is None or owner in consumers:
+            own.append(document)
+        else:
+            others[owner] += 1
+    return own, others
+
+
+def count_kinds(effects: Counter[Effect]) -> Counter[str]:
+    return Counter(effect.kind for effect in effects.elements())

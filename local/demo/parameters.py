@@ -1,26 +1,23 @@
-"""What a person can ask of a run, under the names that `make run` gives it."""
+"""The parameters of `make run`. `__main__.py` describes each."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from random import Random
 
 
 @dataclass(frozen=True, slots=True)
 class Parameters:
-    """The size of a run, and the seed of all that is left to chance."""
-
     orders: int = 200
-    """How many orders are placed."""
     duplicates: float = 0.3
-    """Share of messages that are sent twice, 0 to 1."""
     crashes: int = 2
-    """How often the worker is killed: at most once per order. The scenarios share each kill."""
     events: int = 2000
-    """How many events are sent in all; 0 leaves the stream out."""
     seed: int = 1
-    """The same seed sends the same messages."""
 
-    def faults(self) -> Iterator[str]:
-        """What makes no sense, one sentence each, with the parameter and its value."""
+    def random(self) -> Random:
+        """A new generator, so that one scenario's draws do not affect another's."""
+        return Random(self.seed)  # noqa: S311 - the seed must reproduce the run
+
+    def errors(self) -> Iterator[str]:
         if self.orders < 1:
             yield f"ORDERS={self.orders}: at least 1 order is needed."
         if not 0 <= self.duplicates <= 1:

@@ -1,58 +1,52 @@
-"""What a person sees while the demo runs: lines that stay, and one line that shows where things are."""
+"""The output during a run: permanent lines, and one status line."""
 
 import asyncio
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import TextIO
 
-LIVE_SECONDS = 0.5
-"""How often the line is written anew on a terminal: it moves, and can still be read."""
+from .waiting import cancel
 
-LOG_SECONDS = 5.0
-"""How often it is written where every line stays, as in a CI log."""
-
+TERMINAL_REFRESH_SECONDS = 0.5
+LOG_REFRESH_SECONDS = 5.0
 ERASE_LINE = "\r\x1b[K"
 
 
 class Progress:
-    """Writes to one stream."""
+    """Overwrites the status line on a terminal. In a log, it adds a line whenever the status has changed."""
 
-    def __init__(self, stream: TextIO = sys.stdout) -> None:
+    def __init__(self, stream: TextIO) -> None:
         self._stream = stream
-        self._live = stream.isatty()
+        self._is_terminal = stream.isatty()
+        self._erase = ERASE_LINE if self._is_terminal else ""
 
     def say(self, line: str) -> None:
-        """Print a line that stays."""
-        self._write(f"{ERASE_LINE}{line}\n" if self._live else f"{line}\n")
+        self.write(f"{self._erase}{line}\n")
 
-    def go_on(self, words: str) -> None:
-        """Write a part of a line that stays."""
-        self._write(words)
+    def write(self, text: str) -> None:
+        print(text, end="", file=self._stream, flush=True)
 
     @asynccontextmanager
-    async def showing(self, state: Callable[[], Awaitable[str]]) -> AsyncIterator[None]:
-        """While the block runs, keep showing what `state` answers."""
-        task = asyncio.create_task(self._show(state))
+    async def showing(self, status: Callable[[], Awaitable[str]]) -> AsyncIterator[None]:
+        task = asyncio.create_task(self._refresh(status))
         try:
             yield
         finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
-            if self._live:
-                self._write(ERASE_LINE)
+            await cancel(task)
+            self.write(self._erase)
 
-    async def _show(self, state: Callable[[], Awaitable[str]]) -> None:
-        shown = ""
+    async def _refresh(self, status: Callable[[], Awaitable[str]]) -> None:
+        previous = ""
         while True:
-            await asyncio.sleep(LIVE_SECONDS if self._live else LOG_SECONDS)
-            line = await state()
-            if self._live:
-                self._write(f"{ERASE_LINE}{line}")
-            elif line != shown:
-                self._write(f"{line}\n")
-                shown = line
+            await asyncio.sleep(TERMINAL_REFRESH_SECONDS if self._is_terminal else LOG_REFRESH_SECONDS)
+            line = await status()
+            if self._is_terminal:
+                self.write(ERASE_LINE + line)
+            elif line != previous:
+                self.say(line)
+            previous = line
 
-    def _write(self, text: str) -> None:
-        self._stream.write(text)
-        self._stream.flush()
+
+def counted(number: int, noun: str, plural_ending: str = "s") -> str:
+    """`1 order`, `2 orders`."""
+    return f"{number} {noun}{'' if number == 1 else plural_ending}"

@@ -1,77 +1,80 @@
-"""The ledger for people and for programs: what was found beside what was expected."""
+"""The result of a scenario, and its three forms: a row of the summary, a full table, and a section of ledger.json."""
 
-import json
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
-from .progress import Progress
+SUMMARY_ROW = "{:<28}{:>8}{:>21}{:>9}{:>6}{:>8}"
+TABLE_ROW = "{:<44}{:>8}{:>10}"
 
-READ_SECONDS = 60.0
-"""For what is read after a small run; a second is usual."""
-READ_DOCUMENTS_PER_SECOND = 500
-"""Ten times as many are usual."""
+
+class Row(NamedTuple):
+    label: str
+    found: float
+    expected: float | None = None
+    """None if the plan cannot know it. Any other value that differs from `found` fails the run."""
+    key: str | None = None
+    """The name of `found` in ledger.json."""
+
+
+class Summary(NamedTuple):
+    sent: int
+    absorbed: int
+    rejected: int | None
+    """None if the trigger cannot reject."""
+    lost: int
+    doubled: int
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
-    """One line of the ledger."""
+class Report:
+    source: str
+    """The heading of the table."""
+    rows: Sequence[Row]
+    summary: Summary
+    details: Mapping[str, Any] = field(default_factory=dict)
+    """The entries of ledger.json that have no row."""
+    errors: Sequence[str] = ()
+    """The mismatches that no row can express."""
+    notes: Sequence[str] = ()
+    """Measurements to print below the summary."""
 
-    what: str
-    """In the words of a person."""
-    found: float
-    """As it was read."""
-    expected: float | None
-    """By the plan; None when the plan cannot know."""
+    def mismatches(self) -> list[str]:
+        wrong = [row for row in self.rows if row.expected not in (None, row.found)]
+        return [*(f"{row.label}: {row.found:g} found, {row.expected:g} expected" for row in wrong), *self.errors]
 
+    def ledger(self) -> dict[str, Any]:
+        return {**{row.key: row.found for row in self.rows if row.key}, **self.details}
 
-def read_seconds(documents: int) -> float:
-    """How long the evidence of so many documents may take to read."""
-    return READ_SECONDS + documents / READ_DOCUMENTS_PER_SECOND
-
-
-def rows_of_others(others: Mapping[str, int]) -> list[Row]:
-    """Documents of consumers that a story is not about: told, and nothing is expected of them."""
-    # Of documents without a marker nobody can tell which of them wrote it.
-    return [Row("documents of other consumers", sum(others.values()), None)] if others else []
-
-
-def differences(rows: Sequence[Row]) -> list[str]:
-    """What is not as it has to be, one sentence each; empty when all is well."""
-    return [
-        f"{row.what}: {row.found:g} found, {row.expected:g} expected"
-        for row in rows
-        if row.expected is not None and row.found != row.expected
-    ]
+    def table(self) -> str:
+        lines = [TABLE_ROW.format(self.source, "found", "expected")]
+        for row in self.rows:
+            lines.append(TABLE_ROW.format(row.label, _cell(row.found), _cell(row.expected)).rstrip())
+        return "\n".join(lines)
 
 
-def table(source: str, rows: Sequence[Row]) -> str:
-    """The rows beneath a heading that says where they were read."""
-    lines = [f"{source:<44}{'found':>8}{'expected':>10}"]
-    for row in rows:
-        expected = "" if row.expected is None else _number(row.expected)
-        lines.append(f"{row.what:<44}{_number(row.found):>8}{expected:>10}".rstrip())
+def lost_and_doubled[T](expected: Counter[T], found: Counter[T]) -> tuple[int, int]:
+    """Count what is missing, and what is unexpected or too frequent. A wrong write counts as both."""
+    return (expected - found).total(), (found - expected).total()
+
+
+def rows_by_name(label: str, found: Counter[str], expected: Counter[str]) -> list[Row]:
+    return [Row(f"{label} {name}", found[name], expected[name]) for name in sorted(found | expected)]
+
+
+def rows_of_other_consumers(documents: Counter[str]) -> list[Row]:
+    return [Row("documents of other consumers", documents.total())] if documents else []
+
+
+def summary_table(summaries: Mapping[str, Summary]) -> str:
+    lines = [SUMMARY_ROW.format("Scenario", "Sent", "Duplicates absorbed", "Rejected", "Lost", "Doubled")]
+    for name, summary in summaries.items():
+        lines.append(SUMMARY_ROW.format(name, *("-" if count is None else count for count in summary)))
     return "\n".join(lines)
 
 
-def verdict(wrong: Sequence[str], progress: Progress) -> int:
-    """Say how it went; answer the exit code."""
-    for difference in wrong:
-        progress.say(f"MISMATCH {difference}")
-    progress.say(
-        "FAILED: the results differ from the plan."
-        if wrong
-        else "Nothing lost, nothing doubled. Rejected messages were invalid on purpose."
-    )
-    return 1 if wrong else 0
-
-
-def write_ledger(ledger: Mapping[str, Any], path: Path) -> None:
-    """For programs that read it."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(json.dumps(ledger, indent=2) + "\n", encoding="utf-8")
-
-
-def _number(value: float) -> str:
-    return f"{value:.4g}" if value % 1 else str(value)
+def _cell(number: float | None) -> str:
+    if number is None:
+        return ""
+    return f"{number:.4g}" if number % 1 else str(number)

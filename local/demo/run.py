@@ -1,173 +1,194 @@
-"""One run from its beginning to its verdict: start everything, tell the stories, gather evidence, draw the balance."""
+"""One run of the demo: start the stack, run the scenarios, read the evidence, and report."""
 
 import asyncio
+import json
+import os
+import shutil
 import sys
-from collections.abc import Sequence
-from dataclasses import dataclass
+from asyncio.subprocess import PIPE, STDOUT
+from contextlib import aclosing
 from pathlib import Path
 from time import monotonic
 from typing import Any
 
 import aiohttp
 from azure.core.exceptions import AzureError
-from azure.servicebus.aio import ServiceBusClient
 
 from local.stack import ControlFailed, Metric, PartFailed, Stack
-from local.stack.supervisor import TOPOLOGY
+from local.stack.launcher import ROOT, module
+from local.stack.whereabouts import published
 
-from . import days, telemetry
-from .backlog import handled, return_released, until_drained
+from . import telemetry
 from .bus import Bus
-from .crash import Kills
-from .database import open_database
+from .context import Context
+from .database import cosmos_client
+from .evidence import Evidence, read_evidence
+from .kills import Kills
 from .parameters import Parameters
-from .people import left_for_people
-from .progress import Progress
-from .report import differences, table, verdict, write_ledger
-from .stage import Balance, Stage, Story
-from .standstill import Standstill, until
-from .stories import STORIES
-from .summary import NEXT_STEPS, summary
-from .topology import read_topology
-from .whole import together, while_whole
-from .words import counted
-
-LEDGER = "ledger.json"
-"""Beside the parts' logs."""
-TELEMETRY = "telemetry.txt"
-"""Beside it: all that the app told."""
+from .progress import Progress, counted
+from .report import Report, summary_table
+from .scenario import Scenario
+from .scenarios import daily_close, plan_scenarios
+from .topology import Topology
+from .waiting import Stalled, cancel, together, until, while_running
 
 SETTINGS = {
     "OTEL_METRIC_EXPORT_INTERVAL": str(telemetry.EXPORT_SECONDS * 1000),
-    f"AzureWebJobs.{days.story.FUNCTION}.Disabled": "true",
+    # On its own schedule, the timer could close the day while movements are still arriving.
+    f"AzureWebJobs.{daily_close.FUNCTION}.Disabled": "true",
     # Many sessions of three messages each: with host.json's values, the host would mostly wait in empty ones.
     "AzureFunctionsJobHost__extensions__serviceBus__sessionIdleTimeout": "00:00:00.25",
     "AzureFunctionsJobHost__extensions__serviceBus__maxConcurrentSessions": "48",
 }
-
-FAILURES = (PartFailed, ControlFailed, AzureError, aiohttp.ClientError, TimeoutError, OSError)
-"""What parts, and clients of parts, raise."""
-
-
-@dataclass(slots=True)
-class Found:
-    """What a run has come to so far: kept where it fails later."""
-
-    standstills: list[str]
-    """Stories that did not come to their end, and where they stood."""
-    balances: list[Balance]
-    """One a story."""
-    told: list[Metric]
-    """The app's own metrics."""
-    kills: int = 0
-    """Workers killed."""
-    left: str = ""
-    """For people: what operators would be told."""
+READ_SECONDS = 120.0
+READ_SECONDS_PER_MESSAGE = 0.03
+"""With `READ_SECONDS`, the deadline for reading the evidence. It usually takes less than a tenth of that."""
+NEXT_STEPS = """\
+Try next
+  make run VERBOSE=1               full tables and the app's telemetry
+  make run ORDERS=1000 CRASHES=5   a harder run; make help lists the parameters
+  make up                          keep the app running, then: make send
+  docs/getting-started.md          write your own consumer"""
 
 
-async def run(parameters: Parameters, directory: Path, *, verbose: bool = False) -> int:
-    """Do all of it; logs and ledger go to the directory. Answers the exit code."""
-    progress, began = Progress(sys.stdout), monotonic()
-    stories = [make(parameters) for make in STORIES]
-    for story in stories:
-        if verbose and story.outlook:
-            progress.say(story.outlook)
-    progress.go_on("Starting:")
-    found = Found([], [], [])
-    try:
+class Demo:
+    def __init__(self, parameters: Parameters, logs: Path, *, verbose: bool = False) -> None:
+        self.scenarios = plan_scenarios(parameters)
+        self.progress = Progress(sys.stdout)
+        self._logs = logs
+        self._verbose = verbose
+        self._settings = SETTINGS if verbose else SETTINGS | telemetry.reduced_settings(parameters.orders)
+        self._started = monotonic()
+        self._stalls: list[str] = []
+        self._kills = 0
+        self._metrics: list[Metric] = []
+        self._operator_status = ""
+
+    @property
+    def _enabled(self) -> list[Scenario]:
+        return [scenario for scenario in self.scenarios if scenario.enabled]
+
+    @property
+    def _messages(self) -> int:
+        return sum(scenario.messages for scenario in self.scenarios)
+
+    async def run(self) -> int:
+        """Return the exit code."""
+        try:
+            evidence = await self.execute()
+        except (PartFailed, ControlFailed, AzureError, aiohttp.ClientError, OSError) as error:
+            # Some errors, such as TimeoutError, have no text.
+            reason = str(error) if isinstance(error, PartFailed) else f"{type(error).__name__}: {error}".rstrip(": ")
+            print(
+                "", *self._stalls, f"The run failed: {reason}", f"Logs are in {self._logs}.", sep="\n", file=sys.stderr
+            )
+            return 1
+        return self.report(evidence)
+
+    async def execute(self) -> Evidence:
+        if self._verbose:
+            for scenario in self._enabled:
+                self.progress.say(scenario.description)
+        self.progress.write("Starting:")
         async with Stack.running(
             azurite=True,
             monitor=True,
-            settings=SETTINGS | ({} if verbose else telemetry.reduced(parameters.orders)),
-            logs=directory,
-            told=lambda part: progress.go_on(f" {part}"),
+            settings=self._settings,
+            logs=self._logs,
+            told=lambda part: self.progress.write(f" {part}"),
         ) as stack:
-            progress.go_on(f" ({monotonic() - began:.0f} s)\n")
-            await while_whole(stack, _told_and_read(stories, stack, progress, found, directory))
-            if verbose:
-                found.left = await left_for_people(stack, directory)
-    except FAILURES as failure:
-        print(f"\n{why(failure, found.standstills)}\nLogs are in {directory}.", file=sys.stderr)
-        return 1
-    if verbose:
-        _details(stories, found, progress)
-    return _report(stories, found, directory, progress, began)
+            self.progress.write(f" ({monotonic() - self._started:.0f} s)\n")
+            evidence = await while_running(stack, self._execute_on(stack))
+            if self._verbose:
+                self._operator_status = await _operator_status(stack, self._logs / "run.json")
+        return evidence
 
+    async def _execute_on(self, stack: Stack) -> Evidence:
+        topology = Topology()
+        kills = Kills(stack, self.progress, [scenario.kills for scenario in self.scenarios])
+        async with (
+            cosmos_client(stack.cosmos.connection_string) as cosmos,
+            aclosing(Bus(stack.service_bus, topology)) as bus,
+        ):
+            database = cosmos.get_database_client(topology.database)
+            context = Context(stack, topology, self.progress, database, bus, kills, self._logs)
+            try:
+                await self._run_scenarios(context)
+            except Stalled as stall:  # The checks still run, and show what is missing.
+                self._stalls.append(str(stall))
+            self._kills = kills.count
 
-def ledger_of(balances: Sequence[Balance]) -> dict[str, Any]:
-    """All ledgers as ledger.json has them."""
-    return {name: value for balance in balances for name, value in balance.ledger.items()}
+            self.progress.say("Checking the brokers, database, storage and payment provider …")
+            evidence = asyncio.create_task(read_evidence(context))
+            metrics = asyncio.create_task(telemetry.read_metrics(stack.monitor))
+            async with asyncio.timeout(READ_SECONDS + READ_SECONDS_PER_MESSAGE * self._messages):
+                await together(evidence, metrics)
+            self._metrics = metrics.result()
+            return evidence.result()
 
+    async def _run_scenarios(self, context: Context) -> None:
+        async def status() -> str:
+            return f"{await context.handled():>7} of {self._messages} messages ({counted(context.kills.count, 'kill')})"
 
-async def _told_and_read(stories: Sequence[Story], stack: Stack, progress: Progress, found: Found, logs: Path) -> None:
-    """Tell the stories to their end, or as far as they go: the ledger then shows what is missing."""
-    topology = read_topology(TOPOLOGY)
-    async with (
-        open_database(stack, topology) as database,
-        ServiceBusClient.from_connection_string(stack.service_bus.connection_string) as client,
-    ):
-        kills = Kills(stack, progress, [story.kills for story in stories])
-        stage = Stage(stack, topology, progress, database, Bus(stack.service_bus, client, topology), kills, logs)
+        expiring = asyncio.create_task(context.expire_idle_locks())
         try:
-            await _tell([story for story in stories if story.outlook], stage)
-        except Standstill as standstill:
-            found.standstills.append(str(standstill))
-        found.kills = kills.count
-        progress.say("Checking the brokers, database, storage and payment provider …")
+            async with self.progress.showing(status):
+                await together(context.kills.run(), *(scenario.run(context) for scenario in self._enabled))
+                await context.until_drained()
+                await until(context.stack.host.status, lambda host: not host.in_flight)
+        finally:
+            await cancel(expiring)
 
-        async def read_balances() -> None:
-            found.balances = [await story.balance(stage) for story in stories]
+    def report(self, evidence: Evidence) -> int:
+        """Check every scenario, write and print the results, and return the exit code."""
+        say = self.progress.say
+        reports = {scenario: scenario.check(evidence) for scenario in self.scenarios}
+        self._write_files(reports)
+        if self._verbose:
+            for scenario in self._enabled:
+                say(f"\n{scenario.name}\n{reports[scenario].table()}")
+            say(f"\n{telemetry.table(self._metrics, self._kills)}\n")
+            say(f"Output of `python -m ops status` before shutdown (try it with `make up`)\n{self._operator_status}")
 
-        async def read_telemetry() -> None:
-            await asyncio.sleep(telemetry.EXPORT_SECONDS)
-            found.told = await telemetry.gather(stack.monitor)
+        summaries = {scenario.name: reports[scenario].summary for scenario in self._enabled}
+        say(f"\n{summary_table(summaries)}\n")
+        mismatches = list(self._stalls)
+        for scenario, report in reports.items():
+            mismatches += [f"{scenario.name}: {mismatch}" for mismatch in report.mismatches()]
+            for note in report.notes:
+                say(note)
+        if self._stalls:
+            say("The run stalled. Planned messages that were not sent or processed count as lost.")
+        for mismatch in mismatches:
+            say(f"MISMATCH {mismatch}")
+        if mismatches:
+            say("FAILED: the results differ from the plan.")
+        else:
+            say("Nothing lost, nothing doubled. Rejected messages were invalid on purpose.")
 
-        await together(read_balances(), read_telemetry(), stage.bus.close())
+        logs = self._logs.relative_to(Path.cwd()) if self._logs.is_relative_to(Path.cwd()) else self._logs
+        say(f"Finished in {monotonic() - self._started:.0f} s, with {counted(self._kills, 'worker')} killed (SIGKILL).")
+        say(f"ledger.json, telemetry.txt, traces.jsonl and logs are in {logs}\n\n{NEXT_STEPS}")
+        return 1 if mismatches else 0
 
-
-async def _tell(stories: Sequence[Story], stage: Stage) -> None:
-    total = sum(story.messages for story in stories)
-
-    async def state() -> str:
-        return f"{await handled(stage):>7} of {total} messages ({counted(stage.kills.count, 'kill')})"
-
-    returning = asyncio.create_task(return_released(stage))
-    try:
-        async with stage.progress.showing(state):
-            await together(stage.kills.run(), *(story.tell(stage) for story in stories))
-            await until_drained(stage)
-            await until(stage.stack.host.status, lambda host: not host.in_flight)
-    finally:
-        returning.cancel()
-        await asyncio.gather(returning, return_exceptions=True)
-
-
-def why(failure: Exception, standstills: Sequence[str]) -> str:
-    """What a failed run says: what went wrong before, and the reason by its name, for some exceptions have no text."""
-    what = str(failure) if isinstance(failure, PartFailed) else f"{type(failure).__name__}: {failure}".rstrip(": ")
-    return "\n".join([*standstills, f"The run failed: {what}"])
-
-
-def _details(stories: Sequence[Story], found: Found, progress: Progress) -> None:
-    for story, balance in zip(stories, found.balances, strict=True):
-        if story.outlook:
-            progress.say(f"\n{story.name}\n{table(balance.source, balance.rows)}")
-    progress.say(f"\n{telemetry.table(found.told)}\n{telemetry.footnote(found.kills)}\n")
-    progress.say(f"Output of `python -m ops status` before shutdown (try it with `make up`)\n{found.left}")
+    def _write_files(self, reports: dict[Scenario, Report]) -> None:
+        ledger: dict[str, Any] = {}
+        for scenario, report in reports.items():
+            ledger |= {scenario.ledger_key: report.ledger()} if scenario.ledger_key else report.ledger()
+        (self._logs / "ledger.json").write_text(json.dumps(ledger, indent=2, sort_keys=True) + "\n", encoding="utf-8")
+        (self._logs / "telemetry.txt").write_text(telemetry.details(self._metrics), encoding="utf-8")
 
 
-def _report(stories: Sequence[Story], found: Found, directory: Path, progress: Progress, began: float) -> int:
-    write_ledger(ledger_of(found.balances), directory / LEDGER)
-    (directory / TELEMETRY).write_text(telemetry.details(found.told), encoding="utf-8")
-    ran = {story.name: balance for story, balance in zip(stories, found.balances, strict=True)}
-    progress.say(f"\n{summary({story.name: ran[story.name].counts for story in stories if story.outlook})}\n")
-    for note in (note for each in found.balances for note in each.notes):
-        progress.say(note)
-    wrong = [f"{name}: {fault}" for name, each in ran.items() for fault in (*differences(each.rows), *each.faults)]
-    if found.standstills:
-        progress.say("The run stalled. Planned messages that were not sent or processed count as lost.")
-    code = verdict([*found.standstills, *wrong], progress)
-    shown = directory.relative_to(Path.cwd()) if directory.is_relative_to(Path.cwd()) else directory
-    progress.say(f"Finished in {monotonic() - began:.0f} s, with {counted(found.kills, 'worker')} killed (SIGKILL).")
-    progress.say(f"{LEDGER}, {TELEMETRY}, traces.jsonl and logs are in {shown}\n\n{NEXT_STEPS}")
-    return code
+async def _operator_status(stack: Stack, settings_file: Path) -> str:
+    """The output of `python -m ops status`."""
+    command = module("ops", "--settings", str(settings_file), "status")
+    columns = shutil.get_terminal_size(fallback=(120, 0)).columns
+    environment = os.environ | {"OPS_COLUMNS": str(columns)}
+    with published(stack, settings_file):
+        process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, env=environment, stdout=PIPE, stderr=STDOUT)
+        try:
+            output, _ = await process.communicate()
+        finally:
+            if process.returncode is None:
+                process.kill()
+    return output.decode().rstrip()

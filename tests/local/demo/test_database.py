@@ -1,5 +1,3 @@
-from types import SimpleNamespace
-
 from azure.cosmos import PartitionKey
 
 from local.cosmos import Cosmos
@@ -20,6 +18,6 @@ async def test_the_record_of_a_killed_worker_is_not_counted_as_a_result():
         store = CosmosStore(container=orders, partition_property="orderId")
         assert await AttemptRecords(store, "orders", "digest").record_if_first()
 
-        found = await read_documents(database, SimpleNamespace(partition_fields={"orders": "orderId"}), "orders")
+        found = await read_documents(database, "orders", "orderId")
 
     assert [each.content["id"] for each in found] == ["order"]

@@ -1,63 +1,40 @@
-"""Progress: a moving line on a terminal, lines worth keeping in a log."""
-
 import asyncio
 import io
-from collections.abc import Awaitable, Callable
 
 import pytest
 
-from local.demo import progress as progress_module
-from local.demo.progress import ERASE_LINE, Progress
+from local.demo import progress
+from local.demo.progress import ERASE_LINE, Progress, counted
 
 
-class Terminal(io.StringIO):
-    """A stream that somebody watches."""
+@pytest.mark.parametrize(
+    ("is_terminal", "expected"),
+    [(False, "1 sent\n2 sent\nkilled\n"), (True, ERASE_LINE.join(["", "1 sent", "1 sent", "2 sent", "killed\n", ""]))],
+)
+async def test_a_terminal_overwrites_the_status_and_a_log_gets_its_changes(is_terminal, expected, monkeypatch):
+    monkeypatch.setattr(progress, "TERMINAL_REFRESH_SECONDS", 0)
+    monkeypatch.setattr(progress, "LOG_REFRESH_SECONDS", 0)
+    stream = io.StringIO()
+    stream.isatty = lambda: is_terminal
+    lines = ["1 sent", "1 sent", "2 sent"]
+    all_shown = asyncio.Event()
 
-    def isatty(self) -> bool:
-        return True
-
-
-@pytest.fixture(autouse=True)
-def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(progress_module, "LIVE_SECONDS", 0.0)
-    monkeypatch.setattr(progress_module, "LOG_SECONDS", 0.0)
-
-
-def states(*lines: str) -> tuple[Callable[[], Awaitable[str]], asyncio.Event]:
-    """Answers one line after the other; the event tells that all were asked for."""
-    left, told = list(lines), asyncio.Event()
-
-    async def state() -> str:
-        if not left:
-            told.set()
+    async def status():
+        if not lines:
+            all_shown.set()
             await asyncio.Event().wait()
-        return left.pop(0)
+        return lines.pop(0)
 
-    return state, told
-
-
-async def shown_on(stream: io.StringIO, *lines: str) -> str:
-    state, told = states(*lines)
-    async with Progress(stream).showing(state):
-        await told.wait()
-    return stream.getvalue()
+    output = Progress(stream)
+    async with output.showing(status):
+        await all_shown.wait()
+        output.say("killed")
+    assert stream.getvalue() == expected
 
 
-async def test_a_log_gets_a_line_for_every_change() -> None:
-    """Nothing is repeated while nothing happens."""
-    assert await shown_on(io.StringIO(), "1 sent", "1 sent", "2 sent") == "1 sent\n2 sent\n"
-
-
-async def test_a_terminal_has_one_line_that_is_written_anew() -> None:
-    """And erased in the end."""
-    shown = await shown_on(Terminal(), "1 sent", "1 sent")
-    assert shown == f"{ERASE_LINE}1 sent{ERASE_LINE}1 sent{ERASE_LINE}"
-
-
-def test_what_stays_is_not_written_into_the_moving_line() -> None:
-    """The line is erased first; in a log there is none."""
-    terminal, log = Terminal(), io.StringIO()
-    Progress(terminal).say("worker killed")
-    Progress(log).say("worker killed")
-    assert terminal.getvalue() == f"{ERASE_LINE}worker killed\n"
-    assert log.getvalue() == "worker killed\n"
+def test_only_one_is_singular():
+    assert [counted(0, "kill"), counted(1, "crash", "es"), counted(2, "crash", "es")] == [
+        "0 kills",
+        "1 crash",
+        "2 crashes",
+    ]

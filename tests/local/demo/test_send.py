@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from local.demo.samples import draw
+from local.demo.duplicate_check import order_versions
 from local.demo.send import main, send
 from local.stack import Stack, whereabouts
 from local.stack.whereabouts import published, read
@@ -19,11 +19,13 @@ async def test_what_was_sent_is_shown_with_what_became_of_it(
         with published(stack, file):
             where = read(file)
         assert not file.exists()
-        await send(where, draw(1000))
+        await send(where, 1000)
         first = capsys.readouterr().out
         await stack.service_bus.advance_clock(601)
-        await send(where, draw(1000, again=True))
+        await send(where, 1000, again=True)
         second = capsys.readouterr().out
+        written, after_duplicate = await order_versions(where)
+    assert written == after_duplicate
     for shown in (first, second):
         assert "message id 1000/placed" in shown
         assert '"movementId": "m-1000-9"' in shown

@@ -1,69 +1,45 @@
-"""The app's own metrics as the demo shows them."""
+from unittest.mock import AsyncMock
 
-from collections.abc import Iterator
-
-from local.demo.telemetry import OUTCOMES, details, footnote, gather, table
+from local.demo import telemetry
 from local.stack import Metric
 
 
-def deliveries(count: float, outcome: str = "processed") -> Metric:
-    return Metric("idempotency.deliveries", {"consumer": "place_order", "outcome": outcome}, count, 3, count)
+def metric(name, total, count=1, **attributes):
+    return Metric(f"idempotency.{name}", attributes, total, count, total)
 
 
-def duration(seconds: float, count: int, outcome: str) -> Metric:
-    attributes = {"consumer": "place_order", "outcome": outcome}
-    return Metric("idempotency.delivery.duration", attributes, seconds, count, seconds)
-
-
-def test_each_consumer_has_a_line() -> None:
-    """How its deliveries ended, how long they took, and what all of it asked of the database."""
+def test_the_table_has_a_line_for_each_consumer_and_the_file_one_for_each_metric():
     metrics = [
-        deliveries(7),
-        deliveries(1, "failed"),
-        duration(1.0, 3, "processed"),
-        duration(3.0, 1, "failed"),
-        Metric("idempotency.event.lag", {"consumer": "place_order"}, 6.0, 4, 3.0),
-        Metric("idempotency.store.duration", {"container": "orders", "status": "200"}, 0.5, 10, 0.1),
-        Metric("idempotency.store.request_charge", {"container": "orders"}, 70.0, 10, 9.0),
+        metric("deliveries", 7, consumer="place_order", outcome="processed"),
+        metric("deliveries", 1, consumer="place_order", outcome="failed"),
+        metric("delivery.duration", 1, 3, consumer="place_order", outcome="processed"),
+        metric("delivery.duration", 3, 1, consumer="place_order", outcome="failed"),
+        metric("event.lag", 6, 4, consumer="place_order"),
+        metric("store.duration", 0.5, 10),
+        metric("store.request_charge", 70, 10),
     ]
-    *consumers, database = table(metrics).splitlines()
-    assert [line.split() for line in consumers] == [
-        ["app", "telemetry", *OUTCOMES, "mean", "lag"],
-        ["place_order", "7", "0", "0", "0", "1", "1", "s", "1.5", "s"],
+    assert [" ".join(line.split()) for line in telemetry.table(metrics, kills=2).splitlines()] == [
+        "app telemetry processed duplicate stale rejected failed mean lag",
+        "place_order 7 0 0 0 1 1 s 1.5 s",
+        "10 requests to the database, 0.05 s each, 10 RU per message (stand-in's formula)",
+        "(Counted by delivery, repeats included, except metrics lost with killed workers.)",
     ]
-    assert database == "10 requests to the database, 0.05 s each, 10 RU per message (stand-in's formula)"
-    assert "stand-in's formula" in details(metrics)
+    _, *lines, _, footnote = telemetry.details(metrics).splitlines()
+    assert len(lines) == len(metrics)
+    assert lines[0].split() == ["idempotency.deliveries", "1", "1", "1", "consumer=place_order", "outcome=failed"]
+    assert "stand-in's formula" in footnote
 
 
-def test_an_app_that_told_nothing_has_an_empty_table() -> None:
-    """All of its workers may have died before they sent anything."""
-    assert table([]).splitlines()[1:] == ["0 requests to the database, - each"]
+def test_an_app_that_exported_nothing_has_an_empty_table():
+    lines = telemetry.table([], kills=0).splitlines()
+    assert lines[1:] == ["0 requests to the database, - each", "(Counted by delivery, repeats included.)"]
 
 
-def test_the_file_has_every_metric_with_its_attributes() -> None:
-    """The table leaves most of it out."""
-    lines = details([deliveries(7), deliveries(1, "failed")]).splitlines()
-    assert [line.split() for line in lines[1:]] == [
-        ["idempotency.deliveries", "1", "3", "1", "consumer=place_order", "outcome=failed"],
-        ["idempotency.deliveries", "7", "3", "7", "consumer=place_order", "outcome=processed"],
+async def test_metrics_are_read_until_those_of_the_library_stop_changing(monkeypatch):
+    monkeypatch.setattr(telemetry, "EXPORT_SECONDS", 0)
+    monkeypatch.setattr(telemetry, "POLL_SECONDS", 0)
+    monitor = AsyncMock()
+    monitor.metrics.side_effect = [
+        [metric("deliveries", total), Metric("\\Processor", {}, poll, 1, poll)] for poll, total in enumerate([1, 2, 2])
     ]
-
-
-def test_what_killed_workers_kept_is_told_only_where_some_were_killed() -> None:
-    """With CRASHES=0 every delivery is in the table."""
-    assert "killed" in footnote(2)
-    assert "killed" not in footnote(0)
-
-
-async def test_what_still_comes_is_waited_for() -> None:
-    """A worker sends now and then; what the processor does in between does not count."""
-
-    class Monitor:
-        def __init__(self) -> None:
-            self._answers: Iterator[float] = iter([1, 2, 2])
-
-        async def metrics(self) -> list[Metric]:
-            count = next(self._answers)
-            return [deliveries(count), Metric("\\Processor", {}, count, 1, count)]
-
-    assert await gather(Monitor(), pause=0) == [deliveries(2)]  # type: ignore[arg-type]
+    assert await telemetry.read_metrics(monitor) == [metric("deliveries", 2)]
