@@ -5,6 +5,7 @@ import os
 import random
 import ssl
 import sys
+import warnings
 from collections import Counter
 
 import pytest
@@ -75,6 +76,16 @@ def pytest_terminal_summary(terminalreporter):
     )
     for reason, count in reasons.most_common():
         terminalreporter.write_line(f"{count} skipped: {reason}", yellow=True)
+
+
+@pytest.fixture(autouse=True)
+def no_unexpected_warnings():
+    """Fail a test that shows a warning. The filter "error" is not enough: `LikelyMistakeWarning` is never raised."""
+    with warnings.catch_warnings(record=True) as shown:
+        yield
+    if shown:
+        lines = [warnings.formatwarning(each.message, each.category, each.filename, each.lineno) for each in shown]
+        pytest.fail("Fix the cause of this warning, or assert it with pytest.warns:\n" + "".join(lines), pytrace=False)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -20,7 +20,7 @@ from pydantic_core import core_schema
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
 from shared.idempotency import Delivery, Duplicate, LikelyMistake, Processed, Versions
 from shared.stores.memory import MemoryStore
-from shared.testing import Harness
+from shared.testing import Harness, LikelyMistakeWarning
 from tests.faulty_store import FaultyStore
 
 
@@ -176,7 +176,8 @@ class Unchecked:
 )
 async def test_a_field_that_the_app_converts_is_reported_and_keeps_working(message_type, options):
     app = app_for(message_type, identity="value", strict=False, **options)
-    assert await Harness(app).send("q", {"owner": "o", "value": 1.5}) == Processed(["o", ["'1.5'"]])
+    with pytest.warns(LikelyMistakeWarning, match="annotate the field with the resulting type"):
+        assert await Harness(app).send("q", {"owner": "o", "value": 1.5}) == Processed(["o", ["'1.5'"]])
     with pytest.raises(DeclarationError, match="annotate the field with the resulting type"):
         app_for(message_type, identity="value", **options)
 
@@ -196,7 +197,8 @@ async def test_a_secret_behind_a_property_is_reported(caplog):
             return str(self.token)
 
     body = {"owner": "o", "token": "hunter2"}
-    await Harness(app_for(Login, partition="key", strict=False)).send("q", body)
+    with pytest.warns(LikelyMistakeWarning, match="reads as asterisks"):
+        await Harness(app_for(Login, partition="key", strict=False)).send("q", body)
     assert "'key' reads as asterisks" in caplog.text
     with pytest.raises(LikelyMistake, match="reads as asterisks"):
         await Harness(app_for(Login, partition="key")).send("q", body)
@@ -223,7 +225,9 @@ class AnnotatedDict(TypedDict):
 async def test_a_generated_id_is_reported_but_works_if_it_is_sent(message_type):
     app = app_for(message_type, identity="value", strict=False)
     harness = Harness(app)
-    assert [type(await harness.send("q", {"owner": "o", "value": GUID})) for _ in range(2)] == [Processed, Duplicate]
+    with pytest.warns(LikelyMistakeWarning, match="has a default factory"):
+        outcomes = [await harness.send("q", {"owner": "o", "value": GUID}) for _ in range(2)]
+    assert [type(each) for each in outcomes] == [Processed, Duplicate]
     [report] = app.runtime.mistakes.reported
     assert "identity='value' has a default factory" in report
     with pytest.raises(DeclarationError, match="Make the field required"):

@@ -48,7 +48,7 @@ from shared.app.parsing import body_parser, encode_body
 from shared.app.round_trip import problems_of
 from shared.app.runtime import Runtime
 from shared.idempotency import LikelyMistake, Processed, State
-from shared.testing import Harness
+from shared.testing import Harness, LikelyMistakeWarning
 
 
 def reported(model):
@@ -468,7 +468,8 @@ async def test_a_strict_app_fails_every_message_that_stores_or_publishes_the_cla
 async def test_by_default_the_message_succeeds_as_before_with_one_warning(caplog):
     cls = create_model("Coupon", id=(str, ...), code=(SecretStr, "4711"))
     harness = Harness(shop(lambda voucher, work, mail: work.publish(mail.message(cls(id="a", code="4711")))))
-    assert [await harness.send("in", {"id": "a"}) for _ in range(2)] == [Processed(None)] * 2
+    with pytest.warns(LikelyMistakeWarning, match="holds a secret"):
+        assert [await harness.send("in", {"id": "a"}) for _ in range(2)] == [Processed(None)] * 2
     assert [each.body for each in harness.published()] == [b'{"id":"a","code":"**********"}'] * 2
     assert sum(message.startswith("Coupon.code") for message in caplog.messages) == 1
 

@@ -16,7 +16,7 @@ from local.service_bus import ServiceBus
 from shared import Delivery, Duplicate, Effect, Processed, Reason, Stale, State, TransientFailure
 from shared.app import Adapters, Connections, IdempotentApp, Runtime, openapi_document
 from shared.stores.memory import MemoryStore
-from shared.testing import Harness
+from shared.testing import Harness, LikelyMistakeWarning
 
 from .bank import BODY, Balance, Deposit, deposit
 
@@ -167,8 +167,10 @@ async def test_versions_and_latest_state_drop_older_messages(app, required_optio
         return State(Balance(id="state", amount=message.amount), message.revision)
 
     harness = Harness(app)
-    for queue in ("versioned", "states"):
-        assert [type(await harness.send(queue, BODY | {"revision": n})) for n in (2, 1)] == [Processed, Stale]
+    bodies = [BODY | {"revision": n} for n in (2, 1)]
+    with pytest.warns(LikelyMistakeWarning, match="one counter for the whole partition"):
+        assert [type(await harness.send("versioned", each)) for each in bodies] == [Processed, Stale]
+    assert [type(await harness.send("states", each)) for each in bodies] == [Processed, Stale]
     assert (await harness.get("accounts", "a", "state"))["amount"] == "0.10"
 
 

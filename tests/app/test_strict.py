@@ -8,7 +8,7 @@ import pytest
 from shared.app import IdempotentApp, IdempotentBlueprint, declarations_of
 from shared.idempotency import LikelyMistake, Processed
 from shared.idempotency.diagnostics.mistakes import current_mistakes
-from shared.testing import Harness
+from shared.testing import Harness, LikelyMistakeWarning
 
 
 def declare(target, problem):
@@ -27,7 +27,8 @@ def declare(target, problem):
 
 async def test_a_likely_mistake_is_logged_once_by_default(caplog):
     harness = Harness(declare(IdempotentApp(database="bank"), "The first problem."))
-    outcomes = [await harness.send("in", {"account": "a"}) for _ in range(2)]
+    with pytest.warns(LikelyMistakeWarning, match="The first problem"):
+        outcomes = [await harness.send("in", {"account": "a"}) for _ in range(2)]
     assert outcomes == [Processed(None)] * 2
     assert caplog.messages.count("The first problem.") == 1
 

@@ -8,7 +8,7 @@ import pytest
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
 from shared.idempotency import Duplicate, Header, Processed, Reason, Stale, Versions
 from shared.stores.memory import MemoryStore
-from shared.testing import Harness
+from shared.testing import Harness, LikelyMistakeWarning
 from tests.counter import delivery
 
 
@@ -74,7 +74,8 @@ async def test_a_message_without_its_entity_is_rejected(item, why):
 
 
 async def test_an_entity_function_that_returns_none_is_reported(caplog):
-    outcome = await Harness(app_with(Versions("revision", entity=item_of))).send("q", {"shop": "s", "revision": 1})
+    with pytest.warns(LikelyMistakeWarning, match="returned None"):
+        outcome = await Harness(app_with(Versions("revision", entity=item_of))).send("q", {"shop": "s", "revision": 1})
     assert isinstance(outcome, Processed)
     assert "returned None, so all such messages of a partition share" in caplog.text
 

@@ -156,7 +156,7 @@ async def test_a_loop_that_catches_every_exception_cannot_hide_an_outage(storage
     assert done == ["a", "b", "c"]
 
 
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+@pytest.mark.filterwarnings("ignore:.* use of fork:DeprecationWarning:multiprocessing.popen_fork")  # on purpose
 async def test_a_forked_process_has_its_own_connections_and_leaves_those_of_its_parent_alone(storage):
     work = storage.app.once(uuid4().hex, identity=str, wait=timedelta())(lambda id: uuid4().hex)
 

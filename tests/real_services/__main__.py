@@ -73,6 +73,7 @@ class Run:
         # pytest's own output is not shown, because its tracebacks can contain connection strings.
         with redirect_stdout(io.StringIO()) as output:
             options = ["--capture=sys", "--tb=line", f"--timeout={_SECONDS}"]
+            options += ["-W", "ignore"]  # an SDK's warning does not disprove an assumption
             code = pytest.main([str(_CONTRACT), *options], plugins=[self._results])
         if self._results.interrupted:
             raise KeyboardInterrupt

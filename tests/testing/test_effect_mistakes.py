@@ -5,7 +5,7 @@ from contextlib import suppress
 from functools import partial
 
 import pytest
-from idempotent_consumers.testing import Harness, verify
+from idempotent_consumers.testing import Harness, LikelyMistakeWarning, verify
 
 from idempotent_consumers import Effect, Processed, Refused
 
@@ -61,7 +61,8 @@ async def test_a_closure_that_only_logs_its_own_call_gets_the_first_result(harne
         return [await work.effect("pay", pay) for _ in range(2)]
 
     harness = harness_of(handler)
-    first, second = (await harness.send("in", body())).result
+    with pytest.warns(LikelyMistakeWarning, match="twice with equal values"):
+        first, second = (await harness.send("in", body())).result
     assert (first, len(harness.calls())) == (second, 1)
 
 

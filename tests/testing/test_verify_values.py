@@ -15,7 +15,6 @@ from idempotent_consumers import Effect, Occurrence
 
 from .apps import TWO, add, bank, body, deposit, failure, queue_app
 
-pytestmark = pytest.mark.filterwarnings("ignore::idempotent_consumers.testing.LikelyMistakeWarning")
 PAYOUT = {
     "messages": [("payouts", body()), ("in", body(50))],
     "documents": [("accounts", "a", {"id": "balance", "cents": 100})],
@@ -70,7 +69,8 @@ async def test_a_payout_of_an_outdated_balance_fails(call, strict, expected):
 
 @pytest.mark.parametrize("call", [by_document, by_closure])
 async def test_a_captured_document_that_changes_is_only_mentioned(call):
-    (warning,) = (await verify(payout_app(call), **PAYOUT, schedules=0)).warnings
+    with pytest.warns(LikelyMistakeWarning, match="again with other values"):
+        (warning,) = (await verify(payout_app(call), **PAYOUT, schedules=0)).warnings
     assert "again with other values" in warning
 
 
@@ -113,7 +113,7 @@ def ticking_after_the_first_run():
         ticking_after_the_first_run(),
     ],
 )
-async def test_times_and_random_values_in_requests_and_results_pass(value):
+async def test_times_and_random_values_in_requests_and_results_pass(value, recwarn):
     async def handler(message: dict, work):
         await asyncio.sleep(1)
         await work.effect("pay", partial(transfer, message["cents"], note=value(work)))
@@ -121,6 +121,7 @@ async def test_times_and_random_values_in_requests_and_results_pass(value):
 
     result = await verify(queue_app(handler, effects=[Effect(name="pay")]), TWO, schedules=10)
     assert not [each for each in result.warnings if "outdated" in each]
+    assert [each.message for each in recwarn if "again with other values (note)" not in str(each.message)] == []
 
 
 def ticket_app(*, strict=False, guarded=False):

@@ -13,7 +13,7 @@ from shared.app.topology import Topology
 from shared.idempotency import Destination, DestinationKind, Processed, Reason, Rejected
 from shared.relay.event_hubs import _event
 from shared.relay.service_bus import message_of
-from shared.testing import Harness
+from shared.testing import Harness, LikelyMistakeWarning
 from tests.counter import FIVE, delivery
 
 from .test_publish import message, outgoing, published, publishing
@@ -90,9 +90,9 @@ async def test_the_declared_tier_limits_the_size(kind, topology, fits, limit):
     ("kind", "size", "setting", "tier"),
     [("queue", 300, "serviceBusTier", "Premium"), ("event_hub", 1100, "eventHubsTier", "Dedicated")],
 )
-@pytest.mark.filterwarnings("ignore:A message to .out. exceeds")
 async def test_without_a_declared_tier_a_large_message_is_only_reported(kind, size, setting, tier, caplog):
-    assert await publish(kind, size * KB) == Processed(None)
+    with pytest.warns(LikelyMistakeWarning, match="A message to 'out' exceeds"):
+        assert await publish(kind, size * KB) == Processed(None)
     assert f"set {setting} in topology.json" in caplog.text
     assert setting in refusal(await publish(kind, size * KB, strict=True))
     assert await publish(kind, size * KB, strict=True, topology={setting: tier}) == Processed(None)

@@ -6,7 +6,7 @@ import pytest
 
 from shared.app import IdempotentApp
 from shared.idempotency import Duplicate, Processed, Reason
-from shared.testing import Harness
+from shared.testing import Harness, LikelyMistakeWarning
 
 JOB = {"job": "j1", "shard": "a"}
 WARNING = "counts as a duplicate and never runs"
@@ -27,11 +27,11 @@ def polling(*, strict=True, then=JOB, delay=timedelta(minutes=15), hub=False, se
     return Harness(app), runs
 
 
-@pytest.mark.filterwarnings("ignore:Consumer .checks. published")
 async def test_by_default_it_stays_a_duplicate_with_a_warning(caplog):
     harness, _ = polling(strict=False)
     await harness.send("checks", JOB)
-    await harness.advance(timedelta(hours=1))
+    with pytest.warns(LikelyMistakeWarning, match="Consumer 'checks' published"):
+        await harness.advance(timedelta(hours=1))
     assert (harness.rejected(), caplog.text.count(WARNING)) == ([], 1)
 
 
