@@ -8,7 +8,7 @@ import pytest_asyncio
 
 from local.stack import Stack
 from tests.examples import place_order_body
-from tests.local.host.waiting import eventually
+from tests.support.waiting import eventually
 
 from .desk import Desk
 from .movements import expected_level, level, movement, movements

@@ -15,6 +15,7 @@ from azure.servicebus.aio import ServiceBusClient
 from local.stack import Stack
 from tests.compat.program import SAMPLE
 from tests.compat.recorded import ROOT, blocks_of, files_of, write_files
+from tests.support.waiting import eventually
 
 OLD_TOPOLOGY = "shared/topology.json"
 PAYMENTS = json.loads(files_of("69464a0")["README.md:json#0"])["queues"]
@@ -88,13 +89,6 @@ def provisioned(folder):
     return content
 
 
-async def eventually(read):
-    async with asyncio.timeout(120):
-        while not (value := await read()):  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
-    return value
-
-
 @pytest.mark.parametrize("recipe", [first_recipe, second_recipe, second_recipe_with_old_wiring])
 async def test_a_readme_recipe_is_provisioned_and_runs_under_the_worker(fork, recipe):
     write_files(fork, recipe())
@@ -121,7 +115,7 @@ async def test_a_readme_recipe_is_provisioned_and_runs_under_the_worker(fork, re
 
             before = await settled()
             await bus.get_queue_sender(queue).send_messages(ServiceBusMessage(json.dumps(body), message_id=id))
-            await eventually(has_settled)
+            await eventually(has_settled, seconds=120)
 
         async def documents(container, id):
             items = cosmos.get_database_client("retail").get_container_client(container).read_all_items()
@@ -146,9 +140,9 @@ async def test_a_readme_recipe_is_provisioned_and_runs_under_the_worker(fork, re
                 connection, eventhub_name="stock-movements"
             ) as hub:
                 await hub.send_batch([event], partition_key="A")
-            await eventually(lambda: documents("stock", "last-movement"))
+            await eventually(lambda: documents("stock", "last-movement"), seconds=120)
             # The payment document appears only after the order's event has been sent and the order has been charged.
-            await eventually(lambda: documents("orders", "1-payment"))
+            await eventually(lambda: documents("orders", "1-payment"), seconds=120)
             await python(fork, "-m", "ops", "claims", "list", **stack.services.settings())
 
 

@@ -1,6 +1,5 @@
 """Runs example apps in Microsoft's Python worker, using the installed wheel and this project's host.json."""
 
-import asyncio
 import json
 import runpy
 import shutil
@@ -14,6 +13,7 @@ from azure.servicebus import ServiceBusMessage
 from local.stack import Stack
 from shared.app import Runtime
 from shared.parking.reading import ParkedRows
+from tests.support.waiting import eventually_equal
 
 from .conftest import APPS, ROOT
 
@@ -44,14 +44,6 @@ def running(installed, tmp_path):
     return start
 
 
-async def eventually(observe, expected):
-    for _ in range(300):
-        if (seen := await observe()) == expected:
-            return
-        await asyncio.sleep(0.2)
-    assert seen == expected
-
-
 async def send_twice(stack, runtime, queue, bodies):
     """Send the messages twice, and return how many the app completed and dead-lettered.
 
@@ -65,7 +57,7 @@ async def send_twice(stack, runtime, queue, bodies):
         for _ in range(2):
             await stack.service_bus.advance_clock(601)
             await sender.send_messages([ServiceBusMessage(body, message_id=id) for id, body in bodies.items()])
-            await eventually(waiting, 0)
+            await eventually_equal(waiting, 0)
     counts = (await stack.service_bus.statistics())[queue]
     return counts.completed, counts.dead_letter
 
@@ -78,7 +70,7 @@ async def test_bank_example_applies_and_publishes_a_duplicated_deposit_once(runn
         async def published():
             return (await stack.service_bus.topics())["account-events"].sent
 
-        await eventually(published, 1)
+        await eventually_equal(published, 1)
 
 
 @pytest.mark.parametrize(("file", "topology"), [("hotel_wired.py", APPS / "hotel_topology.json"), ("hotel.py", None)])
@@ -114,7 +106,7 @@ async def test_the_hotel_gives_the_same_results_wired_by_hand_and_with_decorator
                 "parked": len([row async for row in ParkedRows(storage).all()]),
             }
 
-        await eventually(results, {"bill": "2.20", "receipts": ["b1", "b2"], "charges": 2, "parked": 1})
+        await eventually_equal(results, {"bill": "2.20", "receipts": ["b1", "b2"], "charges": 2, "parked": 1})
 
 
 def test_the_hotel_takes_at_most_sixty_lines_of_code():

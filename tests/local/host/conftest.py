@@ -3,8 +3,7 @@
 import json
 import os
 import subprocess
-import sys
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -19,62 +18,26 @@ from azure.servicebus import ServiceBusMessage, ServiceBusReceivedMessage
 from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
 from local.host.host import FunctionsHost
+from local.stack import QueueStatistics, ServiceBus
 from local.stack.azurite import PROGRAM, start_azurite
 from local.stack.event_hubs import start_event_hubs
 from local.stack.launcher import Launcher
+from local.stack.service_bus import start_service_bus
+from tests.support.host_stage import HostStage, recording_settings, with_session
+from tests.support.waiting import eventually
 
 from .event_hubs_stage import EventStage, Hubs, staged_events, topology
-from .waiting import eventually
 
 APP = Path(__file__).parent / "app"
 REPOSITORY = Path(__file__).parents[3]
 # Three for each stage.
 QUEUES = 27
 LOCK = timedelta(seconds=60)
+_QUEUE_NAMES = (f"q{number}" for number in count())
 
 
-@dataclass
-class Broker:
-    """The running broker stand-in."""
-
-    amqp_port: int
-    control: str
-    _names: Iterator[str] = field(default_factory=lambda: (f"q{number}" for number in count()))
-
-    @property
-    def connection(self) -> str:
-        return (
-            f"Endpoint=sb://localhost:{self.amqp_port};SharedAccessKeyName=RootManageSharedAccessKey;"
-            "SharedAccessKey=SAS_KEY_VALUE;UseDevelopmentEmulator=true;"
-        )
-
-    def fresh_queue(self) -> str:
-        return next(self._names)
-
-    async def _call(self, method: str, path: str, body: object = None) -> dict[str, Any]:
-        async with (
-            aiohttp.ClientSession() as session,
-            session.request(method, self.control + path, json=body) as answer,
-        ):
-            answer.raise_for_status()
-            content: dict[str, Any] = await answer.json()
-            return content
-
-    async def advance(self, by: timedelta) -> datetime:
-        answer = await self._call("POST", "/clock", {"advance": by.total_seconds()})
-        return datetime.fromisoformat(answer["now"])
-
-    async def drop_connections(self) -> None:
-        await self._call("POST", "/connections/drop")
-
-    async def statistics(self) -> dict[str, dict[str, int]]:
-        answer = await self._call("GET", "/statistics")
-        queues: dict[str, dict[str, int]] = answer["queues"]
-        return queues
-
-
-@pytest.fixture(scope="session")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
+@pytest_asyncio.fixture(scope="session", loop_scope="session")
+async def broker(launcher: Launcher, tmp_path_factory: pytest.TempPathFactory) -> ServiceBus:
     queue = {
         "lockDuration": "PT1M",
         "maxDeliveryCount": 10,
@@ -86,33 +49,27 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     topology.write_text(
         json.dumps({"queues": {f"q{n}": queue for n in range(QUEUES)}, "database": "unused", "containers": {}})
     )
-    command = ("-m", "local.service_bus", "--port", "0", "--control-port", "0", "--topology", str(topology))
-    process = subprocess.Popen([sys.executable, *command], stdout=subprocess.PIPE, text=True, cwd=REPOSITORY)  # noqa: S603
-    try:
-        assert process.stdout
-        ready = dict(part.split("=") for part in process.stdout.readline().split() if "=" in part)
-        yield Broker(int(ready["amqp"].rpartition(":")[2]), f"http://{ready['control']}")
-    finally:
-        process.kill()
-        process.wait()
+    return await start_service_bus(launcher, 0, 0, topology)
 
 
 @dataclass
-class Stage:
+class Stage(HostStage):
     """A running host with the sample app, its queues, and what happened since the test began."""
 
-    broker: Broker
-    host: FunctionsHost
+    broker: ServiceBus
     client: ServiceBusClient
     queues: dict[str, str]
-    seen_file: Path
     _senders: dict[str, ServiceBusSender] = field(default_factory=dict)
-    _seen_before: int = 0
-    _counted_before: dict[str, dict[str, int]] = field(default_factory=dict)
+    _counted_before: dict[str, QueueStatistics] = field(default_factory=dict)
+
+    @property
+    def amqp_port(self) -> int:
+        endpoint = self.broker.connection_string.partition(";")[0]
+        return int(endpoint.rpartition(":")[2])
 
     async def begin(self) -> None:
         """Counts from here on: tests of one module share a stage, because opening AMQP links takes most of the time."""
-        self._seen_before = len(self._lines())
+        self.forget_records()
         statistics = await self.broker.statistics()
         self._counted_before = {name: statistics[queue] for name, queue in self.queues.items()}
 
@@ -123,23 +80,16 @@ class Stage:
             self._senders[queue] = self.client.get_queue_sender(self.queues[queue])
         await self._senders[queue].send_messages(message)
 
-    def _lines(self) -> list[str]:
-        text = self.seen_file.read_text() if self.seen_file.exists() else ""
-        return text.rpartition("\n")[0].splitlines()  # the last line may still be being written
-
     def seen(self) -> list[dict[str, Any]]:
-        """What the app wrote down since the test began."""
-        return [json.loads(line) for line in self._lines()[self._seen_before :]]
+        return self.records()
 
     async def sees(self, number: int) -> list[dict[str, Any]]:
-        """Waits until the app has written down that much."""
-        await eventually(lambda: len(self.seen()) >= number)
-        return self.seen()
+        return await self.wait_for_records(number)
 
     async def count(self, queue: str, what: str) -> int:
         """By how much the broker's count has changed since the test began."""
         statistics = await self.broker.statistics()
-        return statistics[self.queues[queue]][what] - self._counted_before[queue][what]
+        return getattr(statistics[self.queues[queue]], what) - getattr(self._counted_before[queue], what)
 
     async def counts(self, queue: str, number: int, what: str) -> None:
         """Waits until the broker has counted that many since the test began."""
@@ -151,26 +101,13 @@ class Stage:
 
     async def align_clocks(self) -> None:
         """Brings the host's clock to the broker's, which other tests have moved."""
-        ahead = await self.broker.advance(timedelta()) - self.host.now()
+        clock = await self.broker.channel.call("POST", "/clock", {"advance": 0})
+        ahead = datetime.fromisoformat(clock["now"]) - self.host.now()
         self.host.advance_clock(max(ahead, timedelta()))
 
     async def idle(self) -> None:
         """Waits until no invocation runs."""
         await eventually(lambda: self.host.in_flight == 0)
-
-    async def release(self) -> None:
-        """Lets every function go on that holds its message right now."""
-        async with aiohttp.ClientSession() as session, session.get(f"{self.host.url}/api/release") as answer:
-            assert answer.status == 200
-
-    async def release_all(self) -> None:
-        """Lets every function go on that holds its message, until none is left."""
-
-        async def released() -> bool:
-            await self.release()
-            return self.host.in_flight == 0
-
-        await eventually(released)
 
     async def dead_letters(self, queue: str) -> list[ServiceBusReceivedMessage]:
         async with self.client.get_queue_receiver(self.queues[queue], sub_queue="deadletter") as receiver:
@@ -178,23 +115,24 @@ class Stage:
 
 
 @asynccontextmanager
-async def staged(broker: Broker, folder: Path) -> AsyncIterator[Stage]:
+async def staged(broker: ServiceBus, folder: Path) -> AsyncIterator[Stage]:
     """A stage of its own, with queues nobody else uses."""
-    queues = {name: broker.fresh_queue() for name in ("work", "auto", "binary")}
+    queues = {name: next(_QUEUE_NAMES) for name in ("work", "auto", "binary")}
     seen = folder / "seen.jsonl"
     settings = {f"{name.upper()}_QUEUE": queue for name, queue in queues.items()}
-    settings |= {"Broker": broker.connection, "SEEN": str(seen)}
+    settings |= {"Broker": broker.connection_string, **recording_settings(seen)}
     async with (
         FunctionsHost.running(APP, settings) as host,
-        ServiceBusClient.from_connection_string(broker.connection) as client,
+        ServiceBusClient.from_connection_string(broker.connection_string) as client,
+        aiohttp.ClientSession() as session,
     ):
-        stage = Stage(broker, host, client, queues, seen)
+        stage = Stage(host, seen, with_session(broker, session), client, queues)
         await stage.begin()
         yield stage
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def shared_stage(broker: Broker, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Stage]:
+async def shared_stage(broker: ServiceBus, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Stage]:
     async with staged(broker, tmp_path_factory.mktemp("stage")) as stage:
         yield stage
 
@@ -228,7 +166,7 @@ async def hubs(launcher: Launcher, storage: str, tmp_path_factory: pytest.TempPa
     file = tmp_path_factory.mktemp("hubs") / "topology.json"
     file.write_text(json.dumps(topology()))
     broker = await start_event_hubs(launcher, 0, 0, file)
-    return Hubs(broker.connection_string, broker.channel.base, storage)
+    return Hubs(broker, storage)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -240,7 +178,7 @@ async def shared_events(hubs: Hubs, tmp_path_factory: pytest.TempPathFactory) ->
 @pytest_asyncio.fixture(loop_scope="module")
 async def events(shared_events: EventStage) -> AsyncIterator[EventStage]:
     """The module's stage with Event Hubs; what it has seen counts from now on."""
-    shared_events.begin()
+    shared_events.forget_records()
     yield shared_events
     await shared_events.release_all()
 

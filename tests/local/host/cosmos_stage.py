@@ -1,6 +1,5 @@
 """A running host with the Cosmos DB sample app, a container nobody else watches, and what the app wrote down."""
 
-import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -15,8 +14,8 @@ from azure.cosmos.aio import ContainerProxy, CosmosClient, DatabaseProxy
 from azure.cosmos.exceptions import CosmosResourceNotFoundError
 
 from local.host.host import FunctionsHost
-
-from .waiting import eventually
+from tests.support.host_stage import HostStage, recording_settings
+from tests.support.waiting import eventually
 
 COSMOS_APP = Path(__file__).parent / "cosmos_app"
 NAMES = count()
@@ -51,17 +50,11 @@ class Watched:
 
 
 @dataclass
-class CosmosStage:
-    """See above."""
-
-    host: FunctionsHost
+class CosmosStage(HostStage):
     watched: Watched
-    seen_file: Path
 
     def seen(self, function: str) -> list[dict[str, Any]]:
-        text = self.seen_file.read_text() if self.seen_file.exists() else ""
-        lines = text.rpartition("\n")[0].splitlines()  # the last line may still be being written
-        return [each for line in lines if (each := json.loads(line))["function"] == function]
+        return self.records(function=function)
 
     def pages(self, function: str) -> list[list[str]]:
         """The ids of each page."""
@@ -69,7 +62,7 @@ class CosmosStage:
 
     async def sees(self, function: str, number: int) -> list[list[str]]:
         """Waits until that many pages have come."""
-        await eventually(lambda: len(self.seen(function)) >= number)
+        await self.wait_for_records(number, function=function)
         return self.pages(function)
 
     async def checkpointed(self, function: str, before: str | None = None) -> str:
@@ -96,11 +89,6 @@ class CosmosStage:
         async with aiohttp.ClientSession() as session, session.get(f"{self.host.url}/admin/host/status") as answer:
             return str((await answer.json())["state"])
 
-    async def release(self) -> None:
-        """Lets every function go on that waits right now."""
-        async with aiohttp.ClientSession() as session, session.get(f"{self.host.url}/api/release") as answer:
-            assert answer.status == 200
-
 
 @asynccontextmanager
 async def watching(client: CosmosClient, connection: str) -> AsyncIterator[Watched]:
@@ -114,16 +102,17 @@ async def watching(client: CosmosClient, connection: str) -> AsyncIterator[Watch
 @asynccontextmanager
 async def staged_feed(watched: Watched, folder: Path, *, ahead: timedelta = timedelta()) -> AsyncIterator[CosmosStage]:
     """A host whose clock is so far ahead."""
+    seen = folder / "seen.jsonl"
     settings = {
         "Database": watched.connection,
         "WATCHED": watched.name,
         "LEASES": f"{watched.name}-leases",
-        "SEEN": str(folder / "seen.jsonl"),
+        **recording_settings(seen),
     }
     host = FunctionsHost(COSMOS_APP, settings)
     host.advance_clock(ahead)
     try:
         await host.start()
-        yield CosmosStage(host, watched, folder / "seen.jsonl")
+        yield CosmosStage(host, seen, watched)
     finally:
         await host.stop()

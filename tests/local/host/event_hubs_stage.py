@@ -1,7 +1,6 @@
 """A running host with the Event Hubs sample app, hubs nobody else uses, and what the app wrote down."""
 
 import base64
-import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
@@ -17,8 +16,9 @@ from azure.eventhub.extensions.checkpointstoreblobaio import BlobCheckpointStore
 
 from local.host.host import FunctionsHost
 from local.host.listeners.event_hubs_connection import CHECKPOINT_CONTAINER
-
-from .waiting import eventually
+from local.stack import EventHubs
+from tests.support.host_stage import HostStage, recording_settings, with_session
+from tests.support.waiting import eventually
 
 EVENTS_APP = Path(__file__).parent / "event_hubs_app"
 # Functions of the sample app and how many partitions their hubs have.
@@ -41,10 +41,13 @@ def topology() -> dict[str, Any]:
 class Hubs:
     """The running event broker and storage account."""
 
-    connection: str
-    control: str
+    broker: EventHubs
     storage: str
     _stages: Iterator[int] = field(default_factory=count)
+
+    @property
+    def connection(self) -> str:
+        return self.broker.connection_string
 
     @property
     def namespace(self) -> str:
@@ -55,10 +58,6 @@ class Hubs:
         stage = next(self._stages)
         return {function: f"{function}-{stage}" for function in PARTITIONS}
 
-    async def drop_connections(self) -> None:
-        async with aiohttp.ClientSession() as session, session.post(f"{self.control}/connections/drop") as answer:
-            assert answer.status == 200
-
 
 def event(body: str | bytes = b"{}", **properties: object) -> EventData:
     """An event with application properties."""
@@ -68,20 +67,13 @@ def event(body: str | bytes = b"{}", **properties: object) -> EventData:
 
 
 @dataclass
-class EventStage:
-    """See above; every list of event numbers begins after what the test found."""
-
+class EventStage(HostStage):
     hubs: Hubs
-    host: FunctionsHost
+    broker: EventHubs
     names: dict[str, str]
-    seen_file: Path
     checkpoints: BlobCheckpointStore
     exits: AsyncExitStack
     _producers: dict[str, EventHubProducerClient] = field(default_factory=dict)
-    _seen_before: int = 0
-
-    def begin(self) -> None:
-        self._seen_before = len(self._lines())
 
     async def send(
         self,
@@ -102,14 +94,9 @@ class EventStage:
             batch.add(each)
         await self._producers[function].send_batch(batch)
 
-    def _lines(self) -> list[str]:
-        text = self.seen_file.read_text() if self.seen_file.exists() else ""
-        return text.rpartition("\n")[0].splitlines()  # the last line may still be being written
-
     def seen(self, function: str, partition: str = "0") -> list[dict[str, Any]]:
         """The invocations that the app wrote down since the test began."""
-        seen = [json.loads(line) for line in self._lines()[self._seen_before :]]
-        return [each for each in seen if each["function"] == function and partition_of(each) == partition]
+        return [each for each in self.records(function=function) if partition_of(each) == partition]
 
     def numbers(self, function: str, partition: str = "0") -> list[int]:
         """The events of these invocations, by sequence number, in the order of their coming."""
@@ -125,12 +112,11 @@ class EventStage:
 
     async def delivered(self, function: str, more: int = 0) -> None:
         """Waits until the broker has handed out every event of partition 0, and so many more for the second time."""
-        url = f"{self.hubs.control}/statistics"
 
         async def handed_out() -> bool:
-            async with aiohttp.ClientSession() as session, session.get(url) as answer:
-                partition = (await answer.json())["hubs"][self.names[function]]["partitions"][0]
-                return bool(partition["delivered"] > partition["last_sequence_number"] + more)
+            statistics = await self.broker.statistics()
+            partition = statistics[self.names[function]].partitions[0]
+            return partition.delivered > partition.last_sequence_number + more
 
         await eventually(handed_out)
 
@@ -159,20 +145,6 @@ class EventStage:
         async with aiohttp.ClientSession() as session, session.post(url, json=body) as answer:
             return answer.status, await answer.json()
 
-    async def release(self) -> None:
-        """Lets every function go on that holds its batch right now."""
-        async with aiohttp.ClientSession() as session, session.get(f"{self.host.url}/api/release") as answer:
-            assert answer.status == 200
-
-    async def release_all(self) -> None:
-        """Lets every function go on that holds its batch, until none is left."""
-
-        async def released() -> bool:
-            await self.release()
-            return self.host.in_flight == 0
-
-        await eventually(released)
-
 
 def partition_of(seen: dict[str, Any]) -> str:
     partition: str = seen["metadata"]["PartitionContext"]["PartitionId"]
@@ -187,10 +159,11 @@ async def staged_events(
     names = names or hubs.fresh()
     seen = folder.with_suffix(".jsonl")
     settings = {f"{function.upper()}_HUB": hub for function, hub in names.items()}
-    settings |= {"Hubs": hubs.connection, "AzureWebJobsStorage": hubs.storage, "SEEN": str(seen)}
+    settings |= {"Hubs": hubs.connection, "AzureWebJobsStorage": hubs.storage, **recording_settings(seen)}
     settings |= {} if whole_app else {"PLAIN_ALONE": "1"}
     async with AsyncExitStack() as exits:
         host = await exits.enter_async_context(FunctionsHost.running(app, settings))
         store = BlobCheckpointStore.from_connection_string(hubs.storage, CHECKPOINT_CONTAINER)
         await exits.enter_async_context(store)
-        yield EventStage(hubs, host, names, seen, store, exits)
+        session = await exits.enter_async_context(aiohttp.ClientSession())
+        yield EventStage(host, seen, hubs, with_session(hubs.broker, session), names, store, exits)

@@ -1,7 +1,6 @@
 """A broker with sessions and a topic, a running host with the sample app, and what the app wrote down."""
 
 import asyncio
-import json
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -10,14 +9,13 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
-import aiohttp
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient
 
 from local.host.host import FunctionsHost
 from local.service_bus import ServiceBus
-
-from .waiting import eventually
+from tests.support.host_stage import HostStage, recording_settings
+from tests.support.waiting import eventually
 
 SESSION_APP = Path(__file__).parent / "session_app"
 TOPOLOGY = {
@@ -42,13 +40,9 @@ class Held(logging.Handler):
 
 
 @dataclass
-class SessionStage:
-    """See above."""
-
+class SessionStage(HostStage):
     bus: ServiceBus
-    host: FunctionsHost
     client: ServiceBusClient
-    seen_file: Path
     held: Held
 
     async def send(self, session: str, *bodies: str, **properties: Any) -> None:
@@ -60,18 +54,14 @@ class SessionStage:
             await sender.send_messages(list(messages))
 
     def seen(self, session: str) -> list[dict[str, Any]]:
-        text = self.seen_file.read_text() if self.seen_file.exists() else ""
-        lines = text.rpartition("\n")[0].splitlines()  # the last line may still be being written
-        return [each for line in lines if (each := json.loads(line))["session"] == session]
+        return self.records(session=session)
 
     def deliveries(self, session: str) -> list[tuple[str, int]]:
         """Bodies and delivery counts, in the order of their coming."""
         return [(each["body"], each["delivery_count"]) for each in self.seen(session)]
 
     async def sees(self, session: str, number: int) -> list[dict[str, Any]]:
-        """Waits until so much was written down."""
-        await eventually(lambda: len(self.seen(session)) >= number)
-        return self.seen(session)
+        return await self.wait_for_records(number, session=session)
 
     def advance(self, seconds: float) -> None:
         """Moves both clocks."""
@@ -95,11 +85,6 @@ class SessionStage:
         await eventually(advanced)
         self.bus.advance(max((self.host.now() - self.bus.clock.now()).total_seconds(), 0.0))
 
-    async def release(self) -> None:
-        """Lets every function go on that waits right now."""
-        async with aiohttp.ClientSession() as session, session.get(f"{self.host.url}/api/release") as answer:
-            assert answer.status == 200
-
 
 def message(session: str, body: str, **properties: Any) -> ServiceBusMessage:
     """A message of a session."""
@@ -110,7 +95,7 @@ def message(session: str, body: str, **properties: Any) -> ServiceBusMessage:
 async def staged_sessions(bus: ServiceBus, folder: Path) -> AsyncIterator[SessionStage]:
     """A host of its own on the broker."""
     seen = folder / "seen.jsonl"
-    settings = {"Broker": bus.connection_string, "READERS": "readers", "SEEN": str(seen)}
+    settings = {"Broker": bus.connection_string, "READERS": "readers", **recording_settings(seen)}
     held = Held()
     logging.getLogger("local.host").addHandler(held)
     async with (
@@ -118,4 +103,4 @@ async def staged_sessions(bus: ServiceBus, folder: Path) -> AsyncIterator[Sessio
         ServiceBusClient.from_connection_string(bus.connection_string) as client,
     ):
         host.advance_clock(max(bus.clock.now() - host.now(), timedelta()))
-        yield SessionStage(bus, host, client, seen, held)
+        yield SessionStage(host, seen, bus, client, held)

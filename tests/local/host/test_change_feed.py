@@ -9,9 +9,9 @@ import pytest_asyncio
 from azure.cosmos.aio import CosmosClient
 
 from local.cosmos import Cosmos
+from tests.support.waiting import eventually
 
 from .cosmos_stage import Watched, staged_feed, watching
-from .waiting import eventually
 
 # More than leaseExpirationInterval.
 EXPIRED = timedelta(minutes=2)

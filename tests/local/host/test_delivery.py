@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from .conftest import LOCK, Broker, Stage, staged
-from .waiting import eventually
+from local.stack import ServiceBus
+from tests.support.waiting import eventually
+
+from .conftest import LOCK, Stage, staged
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -28,7 +30,7 @@ async def test_a_killed_workers_message_comes_again_when_its_lock_ends(stage: St
     await eventually(lambda: stage.host.worker_pid() not in (None, killed))
     await stage.idle()
     assert [await stage.count("work", what) for what in ("locked", "abandoned")] == [1, 0]
-    await stage.broker.advance(LOCK)
+    await stage.broker.advance_clock(LOCK.total_seconds())
     await stage.counts("work", 1, "completed")
     first, second = stage.seen()
     assert (first["delivery_count"], second["delivery_count"]) == (1, 2)
@@ -41,7 +43,7 @@ async def test_a_function_that_exits_takes_its_worker_along(stage: Stage) -> Non
     await stage.send("work", do="exit-once")
     await stage.sees(1)
     await eventually(lambda: stage.host.status().worker.starts == starts + 1)
-    await stage.broker.advance(LOCK)
+    await stage.broker.advance_clock(LOCK.total_seconds())
     await stage.counts("work", 1, "completed")
 
 
@@ -66,7 +68,7 @@ async def pass_time(stage: Stage, steps: int, log: pytest.LogCaptureFixture) -> 
     for step in range(1, steps + 1):
         stage.host.advance_clock(MOST_OF_A_LOCK)
         await eventually(lambda step=step: len(renewals(log)) == step)
-        await stage.broker.advance(MOST_OF_A_LOCK)
+        await stage.broker.advance_clock(MOST_OF_A_LOCK.total_seconds())
 
 
 def renewals(log: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
@@ -93,7 +95,7 @@ async def test_renewal_ends_with_its_longest_duration(stage: Stage, caplog: pyte
     await stage.sees(1)
     await pass_time(stage, RENEWALS_IN_LONGEST_DURATION, caplog)
     stage.host.advance_clock(MOST_OF_A_LOCK)
-    await stage.broker.advance(MOST_OF_A_LOCK)
+    await stage.broker.advance_clock(MOST_OF_A_LOCK.total_seconds())
     await stage.counts("work", 1, "lock_expired")
     assert [each["delivery_count"] for each in await stage.sees(2)] == [1, 2]
     assert len(renewals(caplog)) == RENEWALS_IN_LONGEST_DURATION
@@ -108,7 +110,7 @@ async def test_a_cut_connection_costs_nothing_but_time(stage: Stage) -> None:
     await stage.counts("work", 2, "completed")
 
 
-async def test_stopping_lets_running_invocations_finish(broker: Broker, tmp_path: Path) -> None:
+async def test_stopping_lets_running_invocations_finish(broker: ServiceBus, tmp_path: Path) -> None:
     """What can finish within the grace is settled by its function."""
     async with staged(broker, tmp_path) as stage:
         await stage.send("work", do="hold")
@@ -120,7 +122,7 @@ async def test_stopping_lets_running_invocations_finish(broker: Broker, tmp_path
 
 
 async def test_stopping_gives_back_what_takes_too_long(
-    broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    broker: ServiceBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After the grace the message is abandoned, so that another host gets it at once."""
     monkeypatch.setattr("local.host.host.STOP_GRACE", timedelta(seconds=0.1))

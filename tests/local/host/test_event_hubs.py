@@ -7,8 +7,9 @@ import pytest
 from azure.eventhub import EventData
 from azure.eventhub.amqp import AmqpAnnotatedMessage
 
+from tests.support.waiting import eventually
+
 from .event_hubs_stage import EventStage, event
-from .waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -154,7 +155,7 @@ async def test_a_cut_connection_neither_loses_nor_repeats_events(events: EventSt
     await events.sees("plain", 1)
     await events.send("plain", *(event() for _ in range(3)))
     await events.delivered("plain")
-    await events.hubs.drop_connections()
+    await events.broker.drop_connections()
     await events.delivered("plain", more=3)
     await events.release()
     await events.sees("plain", 2 + 3)

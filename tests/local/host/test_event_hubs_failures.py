@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 from azure.eventhub.amqp import AmqpAnnotatedMessage
 
+from tests.support.waiting import eventually
+
 from .event_hubs_stage import EventStage, Hubs, event, staged_events
-from .waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

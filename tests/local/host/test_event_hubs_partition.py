@@ -14,9 +14,9 @@ from local.host.host_json import HostJson
 from local.host.listeners.base import Surroundings
 from local.host.listeners.event_hubs_partition import Partition, Subscription
 from local.host.settlement.registry import SettlementRegistry
+from tests.support.waiting import eventually
 
 from .event_hubs_stage import event
-from .waiting import eventually
 
 
 class WithoutStorage:

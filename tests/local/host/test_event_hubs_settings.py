@@ -19,9 +19,9 @@ from local.host.listeners.retries import SPREAD, pauses
 from local.host.sections import Section
 from local.host.wire import RetryPolicy
 from shared.host_rules.host_json import effective_settings
+from tests.support.waiting import eventually
 
 from .event_hubs_stage import EVENTS_APP, Hubs, event, staged_events
-from .waiting import eventually
 
 
 def app_with(folder: Path, **settings: Any) -> Path:

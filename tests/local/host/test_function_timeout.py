@@ -10,9 +10,9 @@ import pytest
 from local.host.errors import HostError
 from local.host.host import FunctionsHost
 from local.host.host_json import HostJson
+from tests.support.waiting import eventually
 
 from .conftest import is_alive, staged
-from .waiting import eventually
 
 SETTING = "AzureFunctionsJobHost__functionTimeout"
 APP = """

@@ -9,8 +9,7 @@ from pathlib import Path
 import aiohttp
 
 from local.host.host import FunctionsHost
-
-from .waiting import eventually
+from tests.support.waiting import eventually
 
 SOURCE = """
 import json, os, asyncio

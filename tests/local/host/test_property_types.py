@@ -4,8 +4,7 @@ import pytest
 
 from local.amqp.values import Char, Symbol, Timestamp
 from tests.amqp_types import ENCODED, RECEIVED, UNDECODABLE, UNKNOWN_DESCRIBED, message, send, typed
-
-from .waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -19,7 +18,7 @@ UNSUPPORTED = UNDECODABLE | {
 
 
 async def test_service_bus(stage):
-    await send(stage.broker.amqp_port, stage.queues["auto"], EVERY_TYPE)
+    await send(stage.amqp_port, stage.queues["auto"], EVERY_TYPE)
     [seen] = await stage.sees(1)
     assert typed(seen["properties"]) == typed(RECEIVED)
     await stage.counts("auto", 1, "completed")
@@ -27,7 +26,7 @@ async def test_service_bus(stage):
 
 async def test_a_message_that_dotnet_cannot_read_is_named_and_does_not_stop_the_queue(stage, caplog):
     messages = [message(name, {"value": value}) for name, value in UNSUPPORTED.items()]
-    await send(stage.broker.amqp_port, stage.queues["auto"], *messages, message("readable", {}))
+    await send(stage.amqp_port, stage.queues["auto"], *messages, message("readable", {}))
     await stage.counts("auto", len(messages), "dead_lettered")
     assert [each["message_id"] for each in await stage.sees(1)] == ["readable"]
     for name in UNSUPPORTED:

@@ -11,9 +11,9 @@ from azure.servicebus import ServiceBusMessage
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from local.service_bus import ServiceBus
+from tests.support.waiting import eventually
 
 from .session_stage import SESSIONS, TOPOLOGY, SessionStage, message, staged_sessions
-from .waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

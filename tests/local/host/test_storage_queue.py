@@ -13,8 +13,7 @@ import pytest_asyncio
 from azure.storage.queue.aio import QueueServiceClient
 
 from local.host.host import FunctionsHost
-
-from .waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -7,9 +7,9 @@ import pytest
 from azure.storage.blob.aio import BlobClient, BlobLeaseClient
 
 from local.host.timers import storage as timer_storage
+from tests.support.waiting import eventually
 
 from .timer_stage import HOUR, MOMENT, due, staged_timers
-from .waiting import eventually
 
 NEVER = "0001-01-01T00:00:00+00:00"
 

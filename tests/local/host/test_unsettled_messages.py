@@ -20,8 +20,7 @@ from local.host.listeners.base import Surroundings
 from local.host.listeners.service_bus import service_bus_listener
 from local.host.settlement.registry import SettlementRegistry
 from local.service_bus import ServiceBus
-
-from .waiting import eventually
+from tests.support.waiting import eventually
 
 LOCK = 300
 QUIET = 0.5
@@ -77,9 +76,9 @@ def messages_in_memory():
 async def test_without_prefetch_thousands_of_unsettled_messages_free_their_slots_and_come_back(bus):
     function, before = Function(), messages_in_memory()
     async with listening(bus, function, 2000):
-        await eventually(lambda: function.deliveries == {1: 2000}, patience=40)
+        await eventually(lambda: function.deliveries == {1: 2000}, seconds=40)
         bus.advance(LOCK)
-        await eventually(lambda: function.deliveries == {1: 2000, 2: 2000}, patience=40)
+        await eventually(lambda: function.deliveries == {1: 2000, 2: 2000}, seconds=40)
         await eventually(lambda: len(asyncio.all_tasks()) < 20)  # A lock renewal that went on would be a task.
         assert messages_in_memory() - before < 20
 

@@ -12,9 +12,9 @@ import pytest
 
 from local.host.errors import HostError, IndexingError
 from local.host.host import FunctionsHost
+from tests.support.waiting import eventually
 
 from .conftest import REPOSITORY, is_alive
-from .waiting import eventually
 
 HTTP = """
 import logging, os, subprocess, sys, time

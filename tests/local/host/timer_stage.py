@@ -14,8 +14,8 @@ from azure.storage.blob.aio import ContainerClient
 
 from local.host.host import FunctionsHost
 from local.host.storage import HOSTS_CONTAINER
-
-from .waiting import eventually
+from tests.support.host_stage import HostStage, recording_settings
+from tests.support.waiting import eventually
 
 TIMER_APP = Path(__file__).parent / "timer_app"
 HOUR = timedelta(hours=1)
@@ -26,23 +26,17 @@ LAST_MINUTE = 50
 
 
 @dataclass
-class TimerStage:
-    """See above; the host's id is the folder's name, so that stages share the status of timers if they share that."""
+class TimerStage(HostStage):
+    """The host's id is the folder's name, so stages with the same folder share the status of their timers."""
 
-    host: FunctionsHost
     folder: Path
     container: ContainerClient
 
     def seen(self, function: str) -> list[dict[str, Any]]:
-        file = self.folder / "seen.jsonl"
-        text = file.read_text() if file.exists() else ""
-        lines = text.rpartition("\n")[0].splitlines()  # the last line may still be being written
-        return [each for line in lines if (each := json.loads(line))["function"] == function]
+        return self.records(function=function)
 
     async def sees(self, function: str, number: int) -> list[dict[str, Any]]:
-        """Waits until the function has run that often."""
-        await eventually(lambda: len(self.seen(function)) >= number)
-        return self.seen(function)
+        return await self.wait_for_records(number, function=function)
 
     def order(self, function: str, do: str) -> None:
         """What the function's next run shall do."""
@@ -77,11 +71,6 @@ class TimerStage:
         async with aiohttp.ClientSession() as session, session.post(url, data=body) as answer:
             return answer.status
 
-    async def release(self) -> None:
-        """Lets every function go on that waits right now."""
-        async with aiohttp.ClientSession() as session, session.get(f"{self.host.url}/api/release") as answer:
-            assert answer.status == 200
-
 
 @asynccontextmanager
 async def staged_timers(
@@ -98,10 +87,11 @@ async def staged_timers(
 
     `off`: a function that its app setting switches off. `more`: settings that another app than the sample needs.
     """
+    seen = folder / "seen.jsonl"
     settings = {
         "AzureWebJobsStorage": storage,
         "AzureFunctionsWebHost__hostId": folder.name,
-        "SEEN": str(folder / "seen.jsonl"),
+        **recording_settings(seen),
         "HOURLY": hourly,
         f"AzureWebJobs.{off}.Disabled": "true",
         **more,
@@ -113,7 +103,7 @@ async def staged_timers(
     async with ContainerClient.from_connection_string(storage, HOSTS_CONTAINER) as container:
         try:
             await host.start()
-            yield TimerStage(host, folder, container)
+            yield TimerStage(host, seen, folder, container)
         finally:
             await host.stop()
 

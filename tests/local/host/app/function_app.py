@@ -1,39 +1,34 @@
 """An app that does to each message what the message's `do` property says, and writes down what it saw."""
 
-import asyncio
 import base64
-import json
-import os
 import sys
-from pathlib import Path
 
 import azure.functions as func
 import grpc
 from settlement_client import Settlement
 
-app = func.FunctionApp(http_auth_level=func.AuthLevel.ANONYMOUS)
-released = asyncio.Event()
+from tests.support.recording import record, released, releasing
+
+app = func.FunctionApp()
+app.register_functions(releasing)
 
 
 def write_down(message: func.ServiceBusMessage, **more: object) -> None:
-    seen = {
-        "message_id": message.message_id,
-        "delivery_count": message.delivery_count,
-        "body": base64.b64encode(message.get_body()).decode(),
-        "properties": message.application_properties,
-        "lock_token": message.lock_token,
-        "enqueued": str(message.enqueued_time_utc),
-        "expires": str(message.expires_at_utc),
-        "sequence_number": message.sequence_number,
-        "subject": message.subject,
-        "content_type": message.content_type,
-        "correlation_id": message.correlation_id,
-        "metadata": sorted(message.metadata),
-        "pid": os.getpid(),
+    record(
+        message_id=message.message_id,
+        delivery_count=message.delivery_count,
+        body=base64.b64encode(message.get_body()).decode(),
+        properties=message.application_properties,
+        lock_token=message.lock_token,
+        enqueued=str(message.enqueued_time_utc),
+        expires=str(message.expires_at_utc),
+        sequence_number=message.sequence_number,
+        subject=message.subject,
+        content_type=message.content_type,
+        correlation_id=message.correlation_id,
+        metadata=sorted(message.metadata),
         **more,
-    }
-    with Path(os.environ["SEEN"]).open("a") as file:
-        file.write(json.dumps(seen) + "\n")
+    )
 
 
 @app.service_bus_queue_trigger(
@@ -97,10 +92,3 @@ async def auto(message: func.ServiceBusMessage) -> None:
 )
 async def binary(message: func.ServiceBusMessage) -> None:
     write_down(message)
-
-
-@app.route("release")
-async def release(req: func.HttpRequest) -> func.HttpResponse:
-    released.set()  # wakes those who wait now …
-    released.clear()  # … and nobody after them
-    return func.HttpResponse("released")

@@ -1,14 +1,13 @@
 """An app that does with each page what one of its documents says, and writes down what it saw."""
 
-import asyncio
 import json
-import os
-from pathlib import Path
 
 import azure.functions as func
 
-app = func.FunctionApp(http_auth_level=func.AuthLevel.ANONYMOUS)
-released = asyncio.Event()
+from tests.support.recording import is_first, record, released, releasing
+
+app = func.FunctionApp()
+app.register_functions(releasing)
 WATCHED = {
     "arg_name": "documents",
     "connection": "Database",
@@ -21,24 +20,12 @@ WATCHED = {
 
 
 def write_down(documents: func.DocumentList, context: func.Context, **more: object) -> None:
-    seen = {
-        "function": context.function_name,
-        "documents": [json.loads(document.to_json()) for document in documents],
-        "retries": context.retry_context.retry_count,
-        "pid": os.getpid(),
+    record(
+        function=context.function_name,
+        documents=[json.loads(document.to_json()) for document in documents],
+        retries=context.retry_context.retry_count,
         **more,
-    }
-    with Path(os.environ["SEEN"]).open("a") as file:
-        file.write(json.dumps(seen) + "\n")
-
-
-def is_first(name: str) -> bool:
-    """True once for each name, for however many workers there are."""
-    try:
-        Path(f"{os.environ['SEEN']}.{name}").touch(exist_ok=False)
-    except FileExistsError:
-        return False
-    return True
+    )
 
 
 async def act(documents: func.DocumentList, context: func.Context) -> None:
@@ -70,10 +57,3 @@ async def stubborn(documents: func.DocumentList, context: func.Context) -> None:
 @app.cosmos_db_trigger(**WATCHED, lease_container_prefix="late")
 async def late(documents: func.DocumentList, context: func.Context) -> None:
     await act(documents, context)
-
-
-@app.route("release")
-async def release(req: func.HttpRequest) -> func.HttpResponse:
-    released.set()  # wakes those who wait now …
-    released.clear()  # … and nobody after them
-    return func.HttpResponse("released")

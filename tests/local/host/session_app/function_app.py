@@ -1,8 +1,5 @@
 """An app with sessions and topics that does what a message's `do` property says, and writes down what it saw."""
 
-import asyncio
-import json
-import os
 import sys
 from pathlib import Path
 
@@ -12,31 +9,21 @@ import grpc
 sys.path.append(str(Path(__file__).parents[1] / "app"))
 from settlement_client import Settlement
 
-app = func.FunctionApp(http_auth_level=func.AuthLevel.ANONYMOUS)
-released = asyncio.Event()
+from tests.support.recording import is_first, record, released, releasing
+
+app = func.FunctionApp()
+app.register_functions(releasing)
 
 
 def write_down(message: func.ServiceBusMessage, context: func.Context, **more: object) -> None:
-    seen = {
-        "function": context.function_name,
-        "session": message.session_id,
-        "body": message.get_body().decode(),
-        "delivery_count": message.delivery_count,
-        "lock_token": message.lock_token,
-        "pid": os.getpid(),
+    record(
+        function=context.function_name,
+        session=message.session_id,
+        body=message.get_body().decode(),
+        delivery_count=message.delivery_count,
+        lock_token=message.lock_token,
         **more,
-    }
-    with Path(os.environ["SEEN"]).open("a") as file:
-        file.write(json.dumps(seen) + "\n")
-
-
-def is_first(name: str) -> bool:
-    """True once for each name, for however many workers there are."""
-    try:
-        Path(f"{os.environ['SEEN']}.{name}").touch(exist_ok=False)
-    except FileExistsError:
-        return False
-    return True
+    )
 
 
 @app.service_bus_queue_trigger(
@@ -95,10 +82,3 @@ async def heard(message: func.ServiceBusMessage, context: func.Context) -> None:
 )
 async def followed(message: func.ServiceBusMessage, context: func.Context) -> None:
     write_down(message, context)
-
-
-@app.route("release")
-async def release(req: func.HttpRequest) -> func.HttpResponse:
-    released.set()  # wakes those who wait now …
-    released.clear()  # … and nobody after them
-    return func.HttpResponse("released")

@@ -1,37 +1,28 @@
 """An app whose timers do what a file next to their record says, and write down what they were handed."""
 
-import asyncio
-import json
 import os
 from pathlib import Path
 
 import azure.functions as func
 
-app = func.FunctionApp(http_auth_level=func.AuthLevel.ANONYMOUS)
-released = asyncio.Event()
+from tests.support.recording import record, released, releasing
 
-
-def write_down(timer: func.TimerRequest, context: func.Context) -> str:
-    """Answers what the run shall do."""
-    record = Path(os.environ["SEEN"])
-    seen = {
-        "function": context.function_name,
-        "past_due": timer.past_due,
-        "status": timer.schedule_status,
-        "schedule": timer.schedule,
-        "retries": context.retry_context.retry_count,
-        "pid": os.getpid(),
-    }
-    order = record.with_name(context.function_name)
-    do = order.read_text() if order.exists() else ""
-    order.unlink(missing_ok=True)
-    with record.open("a") as file:
-        file.write(json.dumps(seen) + "\n")
-    return do
+app = func.FunctionApp()
+app.register_functions(releasing)
 
 
 async def act(timer: func.TimerRequest, context: func.Context) -> None:
-    match write_down(timer, context):
+    order = Path(os.environ["SEEN"]).with_name(context.function_name)
+    do = order.read_text() if order.exists() else ""
+    order.unlink(missing_ok=True)
+    record(
+        function=context.function_name,
+        past_due=timer.past_due,
+        status=timer.schedule_status,
+        schedule=timer.schedule,
+        retries=context.retry_context.retry_count,
+    )
+    match do:
         case "hold":
             await released.wait()
         case "raise":
@@ -62,10 +53,3 @@ async def eager(timer: func.TimerRequest, context: func.Context) -> None:
 @app.timer_trigger(arg_name="timer", schedule="0 0 * * * *", use_monitor=False)
 async def forgetful(timer: func.TimerRequest, context: func.Context) -> None:
     await act(timer, context)
-
-
-@app.route("release")
-async def release(req: func.HttpRequest) -> func.HttpResponse:
-    released.set()  # wakes those who wait now …
-    released.clear()  # … and nobody after them
-    return func.HttpResponse("released")

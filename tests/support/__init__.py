@@ -1,0 +1,1 @@
+"""Helpers that the tests of several folders, or several test apps, share. This package contains no tests."""
