@@ -32,6 +32,7 @@ from shared.app.declarations import Trigger
 from shared.app.thread_count import thread_count
 from shared.stores.memory import MemoryStore
 from tests.clock import ManualClock
+from tests.faulty_store import FaultyStore
 
 LONG = 60
 """Seconds after which a wait gives up. A passing test never waits that long."""
@@ -70,14 +71,6 @@ class SteppedClock(ManualClock):
                 await asyncio.sleep(0)
 
 
-class CountingStore(MemoryStore):
-    commits = 0
-
-    async def commit(self, partition, operations):
-        self.commits += 1
-        return await super().commit(partition, operations)
-
-
 async def test_handlers_run_together_without_the_default_executor_and_create_a_dependency_once():
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
     app, everyone, created = IdempotentApp(database="bank"), threading.Barrier(16), []
@@ -100,13 +93,13 @@ async def test_messages_that_compete_for_a_document_each_count_once(as_batch):
         work.upsert({"id": "total", "n": total})
         return total
 
-    store = CountingStore(partition_property="owner")
+    store = FaultyStore(MemoryStore(partition_property="owner"))
     consumer, deliveries = consumer_of(handler, store=store), [delivery(str(n)) for n in range(30)]
     outcomes = await (
         consumer.consume_all(deliveries) if as_batch else asyncio.gather(*map(consumer.consume, deliveries))
     )
     assert sorted(each.result for each in outcomes) == list(range(1, 31))
-    assert store.commits == 1 or not as_batch
+    assert store.calls.count("commit") == 1 or not as_batch
 
 
 async def test_the_pool_limits_threads_and_waiting_for_one_does_not_count_as_running(monkeypatch):

@@ -43,6 +43,7 @@ from shared.operations.replay.replay import Replay
 from shared.stores.memory import MemoryStore
 from shared.telemetry.ends import End, end_in
 from shared.testing import Harness, LikelyMistakeWarning, Message, verify
+from tests.faulty_store import FaultyStore
 
 
 class Deposited(BaseModel):
@@ -93,20 +94,8 @@ def ledger(on="queue", app=None, both=None, **second):
     return declare(app, withdrawn, on, **{"subject": ["Withdrawn", "Fee"], **(both or {}), **second})
 
 
-class CountingStore(MemoryStore):
-    requests = 0
-
-    async def read(self, *args, **options):
-        self.requests += 1
-        return await super().read(*args, **options)
-
-    async def commit(self, *args):
-        self.requests += 1
-        return await super().commit(*args)
-
-
 def running(app, store=None, events=None):
-    store = store or CountingStore("account")
+    store = store or FaultyStore(MemoryStore("account"))
     runtime = Runtime(app, {}, Adapters(store=lambda _: store, hook=(events if events is not None else []).append))
     (declared,) = runtime.consumers.values()
     return declared, store
@@ -167,7 +156,7 @@ async def test_an_ignored_message_is_counted_without_parsing_a_key_or_a_request(
     assert [type(each) for each in outcomes] == [Ignored, Ignored]
     assert isinstance(outcomes[0], Stale)
     assert [end_in(each) for each in events if isinstance(each, DeliveryEnded)] == [End.IGNORED] * 2
-    assert store.requests == 0
+    assert store.calls == []
 
 
 async def test_an_unknown_type_is_rejected_with_its_name_as_bounded_text():
@@ -239,7 +228,7 @@ async def test_a_hub_batch_keeps_its_order_and_shares_one_commit():
     outcomes = await declared.consumer.consume_all([delivery(str(n), each) for n, each in enumerate(subjects)])
 
     assert [getattr(each, "result", None) for each in outcomes] == [500, 0, None, 500, 1000, 500]
-    assert store.requests == 2
+    assert len(store.calls) == 2
 
 
 @pytest.mark.parametrize(

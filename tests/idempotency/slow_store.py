@@ -2,10 +2,9 @@
 
 import asyncio
 from collections import Counter
-from datetime import UTC, datetime
 
-from shared.testing.loop import VirtualClock
 from tests.counter import Bench
+from tests.effect_bench import LoopClock
 
 LATENCY = 0.005
 
@@ -60,7 +59,7 @@ class MortalProcess:
 
 def slow_bench(**options):
     """Return a `Bench` in virtual time. `bench.faults` injects faults, and `bench.store` counts requests."""
-    bench = Bench(clock=VirtualClock(asyncio.get_running_loop(), datetime(2026, 1, 1, tzinfo=UTC)), **options)
+    bench = Bench(clock=LoopClock(), **options)
     bench.faults, bench.store = bench.store, SlowStore(bench.store)
     bench.faults.find = bench.memory.find
     return bench

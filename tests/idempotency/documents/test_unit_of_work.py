@@ -134,8 +134,8 @@ async def test_what_came_and_went_can_come_again(store, third):
 
 async def test_two_reads_at_once_are_one_version(store):
     """Another writer comes between two reads of one document: what is replaced is the version that was returned."""
-    slow, gate = SlowStore(store), asyncio.Event()
-    slow.gates = [gate]
+    slow, gate = FaultyStore(store), asyncio.Event()
+    slow.on_read = [gate.wait]
     work = UnitOfWork(slow, "1")
     first = asyncio.create_task(work.get("a"))
     await asyncio.sleep(0)
@@ -146,20 +146,6 @@ async def test_two_reads_at_once_are_one_version(store):
     work.replace(newer | {"n": newer["n"] + 1})
     with pytest.raises(PreconditionFailed):
         await store.commit("1", work.operations)
-
-
-class SlowStore:
-    """Reads that wait for their gates, in the order of their calls, after or before the document is read."""
-
-    def __init__(self, inner):
-        self.inner, self.gates = inner, []
-        self.partition_property = inner.partition_property
-
-    async def read(self, partition, id, *, bookmark=None):
-        gate = self.gates.pop(0) if self.gates else None
-        if gate:
-            await gate.wait()
-        return await self.inner.read(partition, id, bookmark=bookmark)
 
 
 async def test_a_new_version_of_a_document_keeps_its_marker(store):
