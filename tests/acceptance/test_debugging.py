@@ -3,17 +3,15 @@
 import json
 import re
 import shutil
-import signal
-import subprocess
 import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import psutil
 
-from tests.acceptance.test_names_from_settings import TIMEOUT_SECONDS, eventually, run, start
 from tests.dap import Editor
-from tests.distribution.terminal import Dev
+from tests.support.dev import run, running_dev
+from tests.support.waiting import wait_until
 
 APP = Path(__file__).with_name("debugged_app") / "function_app.py"
 HOST = {
@@ -31,17 +29,8 @@ def debugged(folder):
     shutil.copy(APP, folder)
     (folder / "host.json").write_text(json.dumps(HOST))
     (folder / "topology.json").write_text(json.dumps(TOPOLOGY))
-    with (folder / "dev.log").open("w") as log:
-        process = start(folder, "dev", "--debug", "--free-ports", stdout=log, stderr=subprocess.STDOUT)
-    try:
-        dev = Dev(process, folder / "dev.log")
+    with running_dev(folder, "--debug") as dev:
         yield dev, int(re.search(r"Debugger   127.0.0.1:(\d+) .*Attach to dev --debug", dev.until("Ready"))[1])
-    finally:
-        process.send_signal(signal.SIGINT)
-        try:
-            process.wait(TIMEOUT_SECONDS)
-        finally:
-            process.kill()
 
 
 def send(folder, entity, *options, **body):
@@ -80,7 +69,7 @@ def test_messages_commit_once_after_a_long_stop(tmp_path):
             # The copy may or may not reach the claim before its next renewal, so check the allowance directly.
             assert float(editor.evaluate("CLAIMS.skew.total_seconds()")) >= LONGER_THAN_EVERY_LIMIT
             editor.resume()
-            eventually(lambda: len(re.findall("processed|duplicate", dev.log.read_text())) == 3)
+            wait_until(lambda: len(re.findall("processed|duplicate", dev.log.read_text())) == 3)
             editor.request("disconnect")
 
         lines = [n for n, line in enumerate(APP.read_text().splitlines(), 1) if "# editor breakpoint" in line]
@@ -107,7 +96,7 @@ def test_the_port_outlasts_a_worker_but_no_process_outlasts_dev(tmp_path):
     with ExitStack() as editors, debugged(tmp_path) as (dev, port):
         first = listener(dev, port)
         first.kill()
-        eventually(lambda: listener(dev, port) not in (None, first))
+        wait_until(lambda: listener(dev, port) not in (None, first))
 
         source = APP.read_text().replace('ran("step")', "breakpoint()")
         for save in range(3):
@@ -127,6 +116,6 @@ def test_the_port_outlasts_a_worker_but_no_process_outlasts_dev(tmp_path):
         send(tmp_path, "orders")
         assert editor.stopped() == "charge"
         processes = psutil.Process(dev.process.pid).children(recursive=True)
-    eventually(lambda: not any(map(is_alive, processes)))
+    wait_until(lambda: not any(map(is_alive, processes)))
     assert dev.process.returncode == 0
     assert "did not leave" not in dev.log.read_text()

@@ -2,16 +2,14 @@
 
 import json
 import shutil
-import signal
-import subprocess
 import urllib.parse
 import urllib.request
 
 import pytest
 
-from tests.acceptance.test_names_from_settings import TIMEOUT_SECONDS, eventually, run, start
-from tests.distribution.terminal import Dev
 from tests.docs.pages import ROOT
+from tests.support.dev import TIMEOUT_SECONDS, run, running_dev
+from tests.support.waiting import wait_until
 
 APP = """
 from shared.app import IdempotentApp
@@ -36,16 +34,8 @@ app.on_http("totals", function_name="totals", container=items, partition="owner"
 def dev(tmp_path):
     shutil.copy(ROOT / "host.json", tmp_path)
     (tmp_path / "function_app.py").write_text(APP)
-    with (tmp_path / "dev.log").open("w") as log:
-        process = start(tmp_path, "dev", "--free-ports", stdout=log, stderr=subprocess.STDOUT)
-    try:
-        yield Dev(process, tmp_path / "dev.log")
-    finally:
-        process.send_signal(signal.SIGINT)
-        try:
-            process.wait(TIMEOUT_SECONDS)
-        finally:
-            process.kill()
+    with running_dev(tmp_path) as dev:
+        yield dev
 
 
 def test_a_missing_setting_and_a_failing_event_are_visible(dev, tmp_path):
@@ -55,12 +45,12 @@ def test_a_missing_setting_and_a_failing_event_are_visible(dev, tmp_path):
     assert "setting is missing" in check["detail"] == group["description"]
 
     (tmp_path / "local.settings.json").write_text(json.dumps({"Values": {"MailUrl": "mail"}}))
-    eventually(lambda: (tmp_path / "dev.log").read_text().count("Ready") == 2)
+    wait_until(lambda: (tmp_path / "dev.log").read_text().count("Ready") == 2)
     status = run(tmp_path, "status")
     assert (status["groups"], status["unknown"]) == ([], [])
 
     run(tmp_path, "send", "pings", "--id", "bad", "--wait", "0", body={"owner": "a"})
-    [group] = eventually(lambda: run(tmp_path, "status")["groups"])
+    [group] = wait_until(lambda: run(tmp_path, "status")["groups"])
     assert (group["owner"], group["reason"], group["description"]) == ("pings", "failing", "KeyError. Message bad.")
     [event] = run(tmp_path, *group["next_step"]["arguments"])["events"]
     assert (event["what"], event["text"].partition(";")[0]) == ("failing", "KeyError")

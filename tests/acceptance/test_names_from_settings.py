@@ -2,13 +2,9 @@
 
 import html
 import json
-import os
 import re
 import shutil
-import signal
 import subprocess
-import sys
-import time
 import urllib.request
 from urllib.parse import urljoin
 
@@ -17,11 +13,9 @@ from azure.cosmos import CosmosClient
 from azure.data.tables import TableClient
 
 from tests.app.test_names import APP, SETTINGS
-from tests.distribution.terminal import Dev
 from tests.docs.pages import ROOT
-
-CLI = [sys.executable, "-m", "shared.cli"]
-TIMEOUT_SECONDS = 120
+from tests.support.dev import TIMEOUT_SECONDS, run, running_dev, start
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture
@@ -29,26 +23,6 @@ def folder(tmp_path):
     for file in (APP, ROOT / "host.json"):
         shutil.copy(file, tmp_path)
     return tmp_path
-
-
-def start(folder, *arguments, **streams):
-    environment = os.environ | {"PYTHONPATH": str(ROOT)}
-    return subprocess.Popen([*CLI, *arguments], cwd=folder, env=environment, text=True, **streams)  # noqa: S603
-
-
-def run(folder, *arguments, body=None):
-    with start(folder, *arguments, "--json", stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-        result = json.loads(process.communicate(json.dumps(body), TIMEOUT_SECONDS)[0])
-    assert "error" not in result, result
-    return result
-
-
-def eventually(read):
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not (value := read()):
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
-    return value
 
 
 def linked_pages(address):
@@ -68,16 +42,8 @@ def console(folder):
     """Start `dev`, and yield the address of its console."""
     (folder / "local.settings.json").write_text(json.dumps({"Values": SETTINGS | {"Leases": "leases-test"}}))
     (folder / "topology.json").write_text(json.dumps({"leaseContainer": "%Leases%"}))
-    with (folder / "dev.log").open("w") as log:
-        process = start(folder, "dev", "--free-ports", stdout=log, stderr=log)
-    try:
-        yield Dev(process, folder / "dev.log").until("Ready").partition("Console ")[2].split()[0]
-    finally:
-        process.send_signal(signal.SIGINT)
-        try:
-            process.wait(TIMEOUT_SECONDS)
-        finally:
-            process.kill()
+    with running_dev(folder) as dev:
+        yield dev.until("Ready").partition("Console ")[2].split()[0]
 
 
 def test_dev_names_the_missing_settings(folder):
@@ -95,8 +61,8 @@ def test_the_app_and_the_commands_use_the_values(folder, console):
 
     assert send("%OrdersQueue%", "o1", refuse="count") == send("events", "o3") == ["processed"]
     assert send("orders", "o2", refuse="place") == ["rejected"]
-    eventually(lambda: "%Totals%/%Stage%" in json.dumps(run(folder, "parked", "list")))
-    eventually(lambda: "%OrdersQueue%:" in json.dumps(run(folder, "dead-letters", "list")))
+    wait_until(lambda: "%Totals%/%Stage%" in json.dumps(run(folder, "parked", "list")))
+    wait_until(lambda: "%OrdersQueue%:" in json.dumps(run(folder, "dead-letters", "list")))
     assert "%OrdersQueue%" in json.dumps(run(folder, "status"))
     pages = "".join(linked_pages(console))
     assert ("%OrdersQueue%" in pages, "%Totals%/%Stage%" in pages, "The test asked for it" in pages) == (True,) * 3
@@ -110,9 +76,9 @@ def test_the_app_and_the_commands_use_the_values(folder, console):
         TableClient.from_connection_string(values["AzureWebJobsStorage"], "mails") as mails,
     ):
         orders = cosmos.get_database_client("shop").get_container_client("orders-test")
-        eventually(lambda: {"o1", "o1-counted", "o2", "o2-counted"} <= {each["id"] for each in orders.read_all_items()})
-        eventually(lambda: {"o1", "o2"} <= {each["RowKey"] for each in mails.list_entities()})
+        wait_until(lambda: {"o1", "o1-counted", "o2", "o2-counted"} <= {each["id"] for each in orders.read_all_items()})
+        wait_until(lambda: {"o1", "o2"} <= {each["RowKey"] for each in mails.list_entities()})
 
     assert "from %OrdersQueue%" in json.dumps(run(folder, "explain", "o1"))
-    checks = eventually(lambda: "the last checkpoint is" in str(found := run(folder, "doctor")["checks"]) and found)
+    checks = wait_until(lambda: "the last checkpoint is" in str(found := run(folder, "doctor")["checks"]) and found)
     assert [each["check"] for each in checks if each["verdict"] in ("failed", "unknown")] == ["the app is healthy"]

@@ -2,15 +2,13 @@
 
 import json
 import shutil
-import signal
 
 import pytest
 from azure.data.tables import TableClient
 
-from tests.distribution.terminal import Dev
 from tests.docs.pages import ROOT
-
-from .test_names_from_settings import TIMEOUT_SECONDS, eventually, run, start
+from tests.support.dev import run, running_dev
+from tests.support.waiting import wait_until
 
 APP = """
 from shared.app import IdempotentApp
@@ -34,17 +32,9 @@ async def withdrawn(message: dict, work):
 def folder(tmp_path):
     shutil.copy(ROOT / "host.json", tmp_path)
     (tmp_path / "function_app.py").write_text(APP)
-    with (tmp_path / "dev.log").open("w") as log:
-        process = start(tmp_path, "dev", "--free-ports", stdout=log, stderr=log)
-    try:
-        Dev(process, tmp_path / "dev.log").until("Ready")
+    with running_dev(tmp_path) as dev:
+        dev.until("Ready")
         yield tmp_path
-    finally:
-        process.send_signal(signal.SIGINT)
-        try:
-            process.wait(TIMEOUT_SECONDS)
-        finally:
-            process.kill()
 
 
 def test_send_shows_how_each_type_ends_and_an_unknown_one_can_be_resubmitted(folder):
@@ -55,12 +45,12 @@ def test_send_shows_how_each_type_ends_and_an_unknown_one_can_be_resubmitted(fol
 
     outcomes = [send(each, each) for each in ("Deposited", "Withdrawn", "ping", "Fee")]
     assert outcomes == ["processed", "processed", "ignored", "rejected"]
-    eventually(lambda: "'Fee'" in json.dumps(run(folder, "dead-letters", "list")))
+    wait_until(lambda: "'Fee'" in json.dumps(run(folder, "dead-letters", "list")))
 
     (folder / "function_app.py").write_text(APP.replace('"Withdrawn"', '["Withdrawn", "Fee"]'))
     reloaded = iter(range(10**6))
-    eventually(lambda: send("Fee", f"probe-{next(reloaded)}") == "processed")
+    wait_until(lambda: send("Fee", f"probe-{next(reloaded)}") == "processed")
     run(folder, "dead-letters", "resubmit", "--all", "--why", "test")
     values = json.loads((folder / ".idempotent-consumers/settings.json").read_text())["Values"]
     with TableClient.from_connection_string(values["AzureWebJobsStorage"], "accounts") as table:
-        eventually(lambda: ("Fee", "withdrawal") in {(e["PartitionKey"], e["RowKey"]) for e in table.list_entities()})
+        wait_until(lambda: ("Fee", "withdrawal") in {(e["PartitionKey"], e["RowKey"]) for e in table.list_entities()})

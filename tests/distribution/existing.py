@@ -13,7 +13,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from .terminal import Dev, Terminal
+from tests.support.dev import Dev
+
+from .terminal import Terminal
 
 APPS = Path(__file__).with_name("existing_apps")
 # These look like cloud connections to `dev`, but no name under .invalid can be resolved.

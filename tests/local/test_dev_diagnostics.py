@@ -3,13 +3,10 @@
 import html
 import os
 import re
-import signal
-import subprocess
 import sys
 import time
 import urllib.request
 from contextlib import contextmanager
-from pathlib import Path
 from urllib.error import HTTPError
 from urllib.parse import urlencode
 
@@ -17,9 +14,9 @@ import pytest
 
 from shared.operations.settings_file import read_object
 from shared.operations.target import DEV_SETTINGS
-from tests.distribution.terminal import TIMEOUT_SECONDS, Dev, Terminal
+from tests.distribution.terminal import Terminal
+from tests.support.dev import ROOT, TIMEOUT_SECONDS, running_dev
 
-ROOT = Path(__file__).parents[2]
 CLI = f"{sys.executable} -m shared.cli"
 APP = """
 import logging
@@ -81,15 +78,8 @@ def running(tmp_path, source, level):
     (folder := tmp_path / "app").mkdir()
     (folder / "function_app.py").write_text(source)
     (folder / "host.json").write_text((ROOT / "host.json").read_text())
-    terminal, log = Terminal(folder, os.environ | {"PYTHONPATH": str(ROOT)}), tmp_path / "dev.log"
-    command = [sys.executable, "-m", "shared.cli", "dev", "--free-ports", "--log-level", level]
-    with log.open("w") as output:
-        process = subprocess.Popen(command, cwd=folder, env=terminal.environment, stdout=output, stderr=output)  # noqa: S603
-    try:
-        yield terminal, Dev(process, log)
-    finally:
-        process.send_signal(signal.SIGINT)
-        process.wait(TIMEOUT_SECONDS)
+    with running_dev(folder, "--log-level", level, log=tmp_path / "dev.log") as dev:
+        yield Terminal(folder, os.environ | {"PYTHONPATH": str(ROOT)}), dev
 
 
 class Browser:
@@ -105,7 +95,7 @@ class Browser:
             return response.read().decode()
 
     def until(self, path, text):
-        deadline = time.monotonic() + TIMEOUT_SECONDS / 2
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while text not in (page := self.open(path)):
             assert time.monotonic() < deadline, page
             time.sleep(0.2)
@@ -159,7 +149,7 @@ def test_a_fault_is_seen_fixed_and_resubmitted_in_one_console_tab(tmp_path):
         assert "orders:1" in browser.open("/dead-letters")
 
         source.write_text(APP.replace('int(message["cents"])', "1").replace("refunds", "returns"))
-        deadline = time.monotonic() + TIMEOUT_SECONDS / 2
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while "Ready" not in dev.log.read_text()[dev.position :] and time.monotonic() < deadline:
             assert read_object(terminal.folder / DEV_SETTINGS)["appurl"] == api
             browser.open("/style.css")

@@ -2,14 +2,9 @@
 
 import asyncio
 import json
-import os
 import shutil
-import signal
-import subprocess
-import sys
 import time
 from contextlib import aclosing
-from pathlib import Path
 
 import aiohttp
 import pytest
@@ -21,11 +16,10 @@ from shared.app import Runtime
 from shared.parking.reading import ParkedRows
 from shared.testing.messages import encode
 from shared.testing.store import business_fields
-from tests.distribution.terminal import Dev
+from tests.support.dev import ROOT, running_dev
 
 from .edge_cases import APP, CASES, PAST_THE_WINDOW, addressed, app, observation
 
-ROOT = Path(__file__).parents[2]
 TIMEOUT_SECONDS = 90
 
 
@@ -112,20 +106,10 @@ def observed(tmp_path_factory):
     folder = tmp_path_factory.mktemp("edges")
     for file in (APP, ROOT / "host.json"):
         shutil.copy(file, folder)
-    command, log = [sys.executable, "-m", "shared.cli", "dev", "--free-ports"], folder / "dev.log"
-    with log.open("w") as output:
-        environment = os.environ | {"PYTHONPATH": str(ROOT)}
-        process = subprocess.Popen(command, cwd=folder, env=environment, stdout=output, stderr=output)  # noqa: S603
-    try:
-        url = Dev(process, log).until("Ready").partition("HTTP ")[2].split()[0]
+    with running_dev(folder) as dev:
+        url = dev.until("Ready").partition("HTTP ")[2].split()[0]
         settings = json.loads((folder / ".idempotent-consumers/settings.json").read_text())
         return asyncio.run(run_table(settings, url))
-    finally:
-        process.send_signal(signal.SIGINT)
-        try:
-            process.wait(TIMEOUT_SECONDS)
-        finally:
-            process.kill()
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -1,0 +1,65 @@
+"""Runs `dev` and the other commands in child processes."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+CLI = (sys.executable, "-m", "shared.cli")
+TIMEOUT_SECONDS = 150
+
+
+def start(folder, *arguments, cli=CLI, environment=None, **streams):
+    """Start a command in `folder`. By default it uses the code of this checkout."""
+    environment = environment or os.environ | {"PYTHONPATH": str(ROOT)}
+    return subprocess.Popen([*cli, *arguments], cwd=folder, env=environment, text=True, **streams)  # noqa: S603
+
+
+def run(folder, *arguments, body=None):
+    """Run a command with `--json` and with `body` as its input, and return its result."""
+    with start(folder, *arguments, "--json", stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        result = json.loads(process.communicate(json.dumps(body), TIMEOUT_SECONDS)[0])
+    assert "error" not in result, result
+    return result
+
+
+@dataclass
+class Dev:
+    process: subprocess.Popen
+    log: Path
+    position: int = 0
+
+    def until(self, pattern):
+        """Wait until new log output matches `pattern`, and return that output up to the end of the match."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while not (found := re.search(pattern, text := self.log.read_text()[self.position :])):
+            assert self.process.poll() is None, text
+            assert time.monotonic() < deadline, f"No {pattern!r} in:\n{text}"
+            time.sleep(0.05)
+        self.position += found.end()
+        return text[: found.end()]
+
+
+@contextmanager
+def running_dev(folder, *options, log=None, cli=CLI, environment=None):
+    """Start `dev` on free ports without waiting until it is ready. Afterwards, stop it as Ctrl-C does."""
+    log = log or folder / "dev.log"
+    with log.open("w") as output:
+        arguments = ("dev", "--free-ports", *options)
+        process = start(folder, *arguments, cli=cli, environment=environment, stdout=output, stderr=output)
+    try:
+        yield Dev(process, log)
+    finally:
+        process.send_signal(signal.SIGINT)
+        try:
+            process.wait(TIMEOUT_SECONDS)
+        finally:
+            process.kill()
+            process.wait()
