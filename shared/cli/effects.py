@@ -1,5 +1,7 @@
 """The `effects` command lists and resolves external calls (effects), such as payments, that need an operator."""
 
+from functools import partial
+
 import click
 
 from ..operations import effects
@@ -7,7 +9,7 @@ from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.pending import Step
 from .invocation import ExitCode
 from .operating import Operator, change_options, operator_command
-from .pending import change_command, list_command, report, subject
+from .pending import apply, change_command, list_command, subject
 
 command = click.Group(
     "effects",
@@ -17,7 +19,7 @@ command = click.Group(
             "No external calls need attention.",
             "List messages that made an external call but did not commit.",
         ),
-        change_command("lift", effects.lift, "allowed to run again"),
+        change_command("lift", effects.lift, "allowed to run again", takes_many=True),
         change_command("close", effects.close, "closed"),
     ],
     help="External calls that are in doubt, or that no commit accounts for.",
@@ -25,7 +27,7 @@ command = click.Group(
 
 
 @command.command("resolve")
-@click.argument("name")
+@click.argument("name", nargs=-1, required=True)
 @click.argument("effect")
 @click.option("--done", metavar="RESULT", help="The call happened. RESULT is JSON in the shape that `list` shows.")
 @click.option("--not-done", is_flag=True, help="The call did not happen, and may be made again.")
@@ -34,7 +36,7 @@ command = click.Group(
 @operator_command
 async def _resolve(
     operator: Operator,
-    name: str,
+    name: tuple[str, ...],
     effect: str,
     done: str | None,
     not_done: bool,
@@ -44,15 +46,18 @@ async def _resolve(
 ) -> None:
     """Record whether an external call happened. Check with the external service first.
 
-    For a `once` function, pass the key and the `once` name. `--not-done --correct` also frees a finished key, so that
-    the next copy of its message runs the function again.
+    With --not-done, you can pass up to 1,000 names. Nothing is changed unless all of them are valid.
+
+    For a `once` function, pass the key, and the `once` name or the function's name. `--not-done --correct` also frees a
+    finished key, so that the next copy of its message runs the function again.
     """
     if not_done == (done is not None):
         raise click.UsageError("Pass either --done RESULT or --not-done.")
+    if done is not None and len(name) > 1:
+        raise click.UsageError("--done records the result of one call, so it takes one name.")
     result = None if done is None else effects.parse_result(done)
-    audit = await operator.begin_change(why, dry_run=dry_run)
-    item = await effects.resolve(operator.services, name, audit, effect=effect, result=result, correct=correct)
-    report(operator, item, f"resolved as {'done' if result else 'not done'}", dry_run=dry_run)
+    change = partial(effects.resolve, effect=effect, result=result, correct=correct)
+    await apply(operator, change, name, f"resolved as {'done' if result else 'not done'}", dry_run=dry_run, why=why)
 
 
 @command.command("relist")

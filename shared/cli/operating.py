@@ -89,10 +89,15 @@ class Operator:
     def show_step(self, step: Step, label: str = "Next") -> dict[str, Any]:
         """Print what the operator should do next and the command for it. Return the same advice for --json."""
         command = self.invocation.command_line(step.arguments)
-        self.out.paragraph(f"  {label}: ", step.advice)
+        shown: dict[str, Any] = {"advice": step.text, "command": command, "arguments": step.arguments}
+        self.out.paragraph(f"  {label}: ", step.text)
+        if step.preparation:
+            shown["preparation"] = self.invocation.command_line(step.preparation)
+            self.out.line(f"    {shown['preparation']}")
         self.out.line(f"    {command}")
-        otherwise = {"otherwise": self.show_step(step.otherwise, "Or")} if step.otherwise else {}
-        return {"advice": step.advice, "command": command, "arguments": step.arguments, **otherwise}
+        if step.otherwise:
+            shown["otherwise"] = self.show_step(step.otherwise, "Or")
+        return shown
 
     def finish(self, result: Mapping[str, Any], gaps: Gaps | None = None) -> None:
         """Print `result` if --json is set, and report any reasons why the result is incomplete.

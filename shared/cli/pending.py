@@ -1,14 +1,16 @@
 """Builds the subcommands that the `effects`, `sessions` and `outbox` commands have in common.
 
-Each lists work that is stuck (external calls, sessions or outgoing messages), and lets an operator resolve one by name.
+Each lists work that is stuck (external calls, sessions or outgoing messages), and lets an operator resolve it by name.
 """
 
 import json
+from collections.abc import Sequence
 
 import click
 
-from ..operations.errors import Gaps
-from ..operations.pending import Change, Pending, Step
+from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.once_keys import FINISHED, SEND_AGAIN
+from ..operations.pending import Change, Pending, Step, change_each
 from ..operations.status import PENDING, with_next_steps
 from ..operations.text import age, public_fields
 from .invocation import ExitCode
@@ -27,10 +29,11 @@ def list_command(group: str, if_none: str, summary: str = "List the items that n
         items = sorted(await PENDING[group](operator.services), key=lambda item: item.since)
         for item in await with_next_steps(operator.services, group, limited(operator, items, limit, gaps), gaps):
             out.line(f"{item.name}: {item.state}, {age(item.since)} old")
-            out.line(f"  {subject(item)}: {item.description}")
+            out.paragraph("  ", f"{subject(item)}: {item.description}")
             for call in item.calls:
                 result = f" {json.dumps(call['result'])}" if call["state"] == "done" else ""
-                out.line(f"  Effect {call['effect']}: {call['state']}{result}")
+                detail = f" ({call['detail']})" if call["detail"] else ""
+                out.line(f"  Effect {call['effect']}: {call['state']}{result}{detail}")
             listed.append(public_fields(item) | {"next_step": operator.show_step(item.next_step)})
         if not items:
             out.line(if_none)
@@ -40,29 +43,43 @@ def list_command(group: str, if_none: str, summary: str = "List the items that n
     return command
 
 
-def change_command(action: str, change: Change, done: str) -> click.Command:
+def change_command(action: str, change: Change, done: str, *, takes_many: bool = False) -> click.Command:
     """Build a subcommand that applies `change` to the external call, session or outbox message that the user names.
 
     The docstring of `change` becomes the help text. `done` is printed on success, for example "discarded".
     """
 
     @click.command(action, help=change.__doc__)
-    @click.argument("name")
+    @click.argument("name", nargs=-1 if takes_many else 1, required=True)
     @change_options
     @operator_command
-    async def command(operator: Operator, name: str, dry_run: bool, why: str | None) -> None:
-        audit = await operator.begin_change(why, dry_run=dry_run)
-        report(operator, await change(operator.services, name, audit), done, dry_run=dry_run)
+    async def command(operator: Operator, name: str | tuple[str, ...], dry_run: bool, why: str | None) -> None:
+        names = [name] if isinstance(name, str) else name
+        await apply(operator, change, names, done, dry_run=dry_run, why=why)
 
     return command
 
 
-def report(operator: Operator, item: Pending, done: str, *, dry_run: bool) -> None:
-    """Print that `item` was changed or, in a dry run, would be. `done` names the change, for example "discarded"."""
-    operator.out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
+async def apply(
+    operator: Operator, change: Change, names: Sequence[str], done: str, *, dry_run: bool, why: str | None
+) -> None:
+    """Change the named items, and print each one. `done` names the change, for example "discarded"."""
+    audit = await operator.begin_change(why, dry_run=dry_run)
+    gaps, items = Gaps(), list[Pending]()
+    try:
+        async for item in change_each(change, operator.services, names, audit):
+            operator.out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
+            items.append(item)
+    except (InvalidRequest, ServiceUnavailable) as error:
+        if not items:
+            raise
+        gaps.errors.append(error)
     if not dry_run:
-        operator.show_step(Step("See what is left to do.", ("status",)))
-    operator.finish({"dry_run": dry_run, "name": item.name, "message_id": item.message_id, "outcome": done})
+        was_finished = any(item.state == FINISHED for item in items)
+        operator.show_step(Step(SEND_AGAIN if was_finished else "See what is left to do.", ("status",)))
+    changed = [{"name": item.name, "message_id": item.message_id} for item in items]
+    result = changed[0] if len(names) == 1 else {"count": len(changed), "items": changed}
+    operator.finish({"dry_run": dry_run, **result, "outcome": done}, gaps)
 
 
 def subject(item: Pending) -> str:

@@ -23,6 +23,10 @@ async def command(operator: Operator) -> ExitCode:
     operator.show_target()
     gaps, out = Gaps(), operator.out
     found = await report(operator.services, gaps, operator.invocation.folder)
+    start_dev = operator.services.target.advice
+    is_dev_stopped = start_dev and gaps.errors and all(start_dev in str(error) for error in gaps.errors)
+    if is_dev_stopped and not found.groups and not out.as_json:
+        raise gaps.errors[0]  # Every other error and unknown check has the same cause.
     groups = [_show(operator, group) for group in found.groups]
     if found.unknown:
         out.line()

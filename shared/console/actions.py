@@ -14,6 +14,8 @@ from ..operations import status
 from ..operations.audit import Audit
 from ..operations.errors import InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages import Selection
+from ..operations.once_keys import FINISHED, SEND_AGAIN
+from ..operations.pending import change_each
 from ..operations.resubmission import Discard, Disposition, Resubmission, Result
 from ..operations.services import Services
 from .forms import edit_of, filters_of, matching
@@ -74,7 +76,8 @@ class Actions:
         return await self._run(request, replace(preview, names=found[:_MAX_MESSAGES], matched=len(found)))
 
     async def _preview_pending(self, request: web.Request) -> web.Response:
-        return await self._run(request, await _preview_of(request))
+        form, preview = await request.post(), await _preview_of(request)
+        return await self._run(request, replace(preview, names=list(map(str, form.getall("name", [""])))))
 
     def _plan_for_messages(self, preview: Preview) -> Plan:
         services, form, section, action = self._services, preview.form, preview.section, preview.action
@@ -83,7 +86,7 @@ class Actions:
         async def run(audit: Audit | None, rows: list[Row]) -> None:
             def report(each: Result) -> None:
                 outcome = each.outcome.label(dry_run=not audit)
-                rows.append(Row(each.name, outcome, each.detail, each.outcome.removes, each.diff))
+                rows.append(Row(each.name, outcome, each.why or each.detail, each.outcome.removes, each.diff))
 
             source = status.SOURCES[section](services)
             work = (
@@ -114,9 +117,10 @@ class Actions:
             raise web.HTTPNotFound
 
         async def run(audit: Audit | None, rows: list[Row]) -> None:
-            item = await operation.change(self._services, str(form.get("name", "")), audit)
             outcome = operation.outcome if audit else f"would be {operation.outcome}"
-            rows.append(Row(item.name, outcome, f"Message {item.message_id} ({item.owner}). {operation.consequence}"))
+            async for item in change_each(operation.change, self._services, preview.names, audit):
+                consequence = SEND_AGAIN if item.state == FINISHED else operation.consequence
+                rows.append(Row(item.name, outcome, f"Message {item.message_id} ({item.owner}). {consequence}"))
 
         return Plan(operation.title, section, run, operation.destructive)
 

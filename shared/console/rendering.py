@@ -20,7 +20,7 @@ from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.target import Target
 from ..operations.text import age, escaped, labelled, moment, tally
 from .auth import Auth
-from .wording import for_console
+from .steps import control_of
 
 type CommandLine = Callable[[Sequence[str]], str]
 """Formats arguments as a command to paste into a shell."""
@@ -28,7 +28,7 @@ type CommandLine = Callable[[Sequence[str]], str]
 _TITLES = {
     "dead-letters": "Dead-lettered messages",
     "parked": "Parked events",
-    "effects": "In-doubt external calls",
+    "effects": "Unfinished external calls",
     "sessions": "Blocked sessions",
     "outbox": "Stuck outbox messages",
 }
@@ -54,9 +54,9 @@ class Renderer:
             finalize=_visible,
         )
         templates.globals.update(form_token=auth.form_token, target=target, titles=_TITLES)
-        templates.globals.update(url=_url, unresolved=unresolved)
+        templates.globals.update(url=_url, unresolved=unresolved, control_of=control_of)
         templates.filters.update(moment=moment, age=age, command_line=command_line, tally=tally, labelled=labelled)
-        templates.filters.update(cause=cause_of, advice=lambda text: _prose(for_console(str(text))))
+        templates.filters.update(cause=cause_of)
         templates.filters.update(
             rate=_rate, prose=_prose, number="{:,}".format, json=partial(json.dumps, ensure_ascii=False)
         )
@@ -70,7 +70,7 @@ class Renderer:
 
     @web.middleware
     async def explained(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Middleware that renders an error page with the same message that the command line prints."""
+        """Middleware that renders an error page for a refused request or an unavailable service."""
         try:
             return await handler(request)
         except (InvalidRequest, ServiceUnavailable) as error:
@@ -84,7 +84,7 @@ class Renderer:
 def explanation(error: InvalidRequest | ServiceUnavailable) -> tuple[int, str]:
     """Return the HTTP status code and the message that the console shows for an error."""
     if isinstance(error, InvalidRequest):
-        return HTTPStatus.CONFLICT, str(error)
+        return HTTPStatus.CONFLICT, error.problem
     return HTTPStatus.SERVICE_UNAVAILABLE, f"{error} It is safe to try again."
 
 

@@ -77,10 +77,10 @@ class Edit:
         if self.new_id is None:
             return message
         if "--new-id" not in (options := identity_options(declared, message)):
-            raise InvalidRequest(
-                f"--new-id has no effect: {declared.consumer.name} does not identify this message by its message id."
-                + (f" Use {' '.join(options)}." if options else " Ask the producer to send it again.")
-            )
+            name = declared.consumer.name
+            problem = f"A new id has no effect: {name} does not identify this message by its message id."
+            advice = "Edit what its identity reads." if options else "Ask the producer to send it again."
+            raise InvalidRequest(f"{problem} {advice}", options)
         if not message.meaning and (events := deliveries_in(message, len(message.body))) and events[0].meaning:
             return in_binary(replace(events[0], message_id=self.new_id))
         # Remove the `originalMessageId` property if the consumer would deduplicate by it instead of by the new id.

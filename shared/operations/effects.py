@@ -38,6 +38,7 @@ from .services import Services
 IN_DOUBT, UNACCOUNTED, UNCOMMITTED = once_keys.IN_DOUBT, "unaccounted call", "uncommitted message"
 _UNRESOLVED = ("in-doubt", "invalid-result")
 _NOT_COMMITTED = "Its external calls have started, and it has not committed."
+_LIFT = "To finish the work instead, fix the cause and lift the refusal."
 _SEND_AGAIN = "No call is in doubt, so the message can finish when it is sent again."
 
 
@@ -69,7 +70,9 @@ async def resolve(
 
     `result` is None if the call did not happen. If `correct` is true, an outcome that is already recorded is replaced.
     """
-    if effect in services.runtime.declarations.once and (key := await once_keys.resolvable(services, effect, name)):
+    function = once_keys.once_name(services, effect)
+    key = await once_keys.resolvable(services, function, name) if function else None
+    if key:
         return await once_keys.resolve(services, key, audit, result, correct=correct)
     parameters = {"effect": effect, "done": result is not None, **({"result": result.result} if result else {})}
     change = partial(resolve_effect, step=effect, answer=result, correct=correct)
@@ -81,6 +84,8 @@ async def lift(services: Services, name: str, audit: Audit | None) -> Pending:
 
     `Refused` means that an external service declined a call. `Unaccounted` means that a call completed, but the
     handler's changes were not committed.
+
+    You can pass up to 1,000 names. Nothing is changed unless all of them are valid.
     """
     return await _change(services, name, audit, "lift", lift_refusal)
 
@@ -151,7 +156,7 @@ async def _change(
         async with services.calling(Service.COSMOS):
             await change(dry_run=True)
     except (LookupError, ValueError) as error:
-        raise InvalidRequest(str(error).replace("Request a correction", "Add --correct")) from error
+        raise InvalidRequest(str(error), ("--correct",) if "Request a correction" in str(error) else ()) from error
     if audit:
         async with changing(services, audit, action, item, parameters):
             await change()
@@ -208,25 +213,32 @@ def _pending(services: Services, stored: Stored, *, qualified: bool) -> Pending 
             "idempotency_key": step.idempotency_key,
             "result": step.result,
             "expected_result": shapes.get(step.effect),
+            "detail": step.detail,
         }
         for step in claim.steps
     ]
     wait = "" if refusal else "Wait if the message is still queued. "
+    description = cause_of(refusal.description) if refusal else _NOT_COMMITTED
     if call := next((step for step in claim.steps if step.state in _UNRESOLVED), None):
         shape = shapes.get(call.effect) or "what the effect's function returns, not the provider's raw response"
         state = IN_DOUBT if refusal or call.state == "invalid-result" else UNCOMMITTED
-        advice = (
-            f"{wait}Ask the provider about idempotency key {call.idempotency_key}. RESULT is JSON: {shape}."
-            " If the call did not happen, use --not-done."
+        resolving = ("effects", "resolve", name, call.id)
+        not_done = Step("If the call did not happen, record that.", (*resolving, "--not-done", *WHY), takes_many=True)
+        step = Step(
+            f"If the call happened, record its result as JSON: {shape}.",
+            (*resolving, "--done", "RESULT", *WHY),
+            not_done if call.state == "in-doubt" else None,
+            facts=f"{wait}Ask the provider about idempotency key {call.idempotency_key}.",
         )
-        step = Step(advice, ("effects", "resolve", name, call.id, "--done", "RESULT", *WHY))
+        if call.detail:
+            description += f" The result of {call.id} could not be stored: {call.detail}."
     else:
         state = UNACCOUNTED if refusal else UNCOMMITTED
-        lift = " To process the message instead, fix the cause and use `effects lift`." if refusal else ""
         completed = any(call["state"] == "done" for call in calls)
         advice = "reverse the completed calls by hand, then close it" if completed else "close it"
-        advice = f"{advice.capitalize()}.{lift}" if refusal else f"{wait}{_SEND_AGAIN} To give it up instead, {advice}."
-        step = Step(advice, ("effects", "close", name, *WHY))
+        advice = f"{advice.capitalize()}." if refusal else f"{wait}{_SEND_AGAIN} To give it up instead, {advice}."
+        lifting = Step(_LIFT, ("effects", "lift", name, *WHY), takes_many=True)
+        step = Step(advice, ("effects", "close", name, *WHY), lifting if refusal else None)
     return Pending(
         name=name,
         owner=marker.consumer,
@@ -234,7 +246,7 @@ def _pending(services: Services, stored: Stored, *, qualified: bool) -> Pending 
         partition=stored.partition,
         since=marker.processed_at,
         state=state,
-        description=cause_of(refusal.description) if refusal else _NOT_COMMITTED,
+        description=description,
         next_step=step,
         stored=stored,
         calls=calls,

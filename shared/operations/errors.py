@@ -7,9 +7,19 @@ import asyncio
 import re
 from collections.abc import Awaitable, Iterable, Sequence
 
+from .text import with_arguments
+
 
 class InvalidRequest(Exception):
-    """An argument or a setting is wrong. Running the same command again does not help."""
+    """An argument or a setting is wrong. Running the same command again does not help.
+
+    `arguments` are the command or options that do what `problem` advises. The console shows only `problem`.
+    """
+
+    def __init__(self, problem: str, arguments: Sequence[str] = ()) -> None:
+        super().__init__(with_arguments(problem, arguments))
+        self.problem = problem
+        self.arguments = arguments
 
 
 class ServiceUnavailable(Exception):

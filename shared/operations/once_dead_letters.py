@@ -16,19 +16,19 @@ from . import once_keys, once_queues
 from .edits import Edit
 from .failed_messages import FailedMessage, OpenMessage
 from .live.sources import Source
-from .pending import WHY, Step
+from .pending import WHY, Step, saving_body
 from .prediction import Advice, Prediction
 from .redelivery import Copy, copy_id
 from .services import Services
 
 _SUBSCRIPTION = (
     "It cannot be resubmitted, because a copy would reach every subscription of the topic. If it is still needed, "
-    "save it with `dead-letters show NAME --save-body FILE` and do its work by hand, or publish it again if every "
-    "subscriber tolerates a repeat. Then discard it."
+    "save its body and do its work by hand, or publish it again if every subscriber tolerates a repeat. Then discard "
+    "it."
 )
 _NEEDS_ID = (
     "Its key may depend on its message id, and {}, so a copy with that id could be dropped. "
-    "If its work has not been done, give it a new id with --new-id ID."
+    "If its work has not been done, give it a new id."
 )
 _MAX_ID_PREFIX, _SUFFIX = 100, 16
 
@@ -55,7 +55,8 @@ class OnceQueue:
             id = unique
         elif risk := await self._why_dropped():
             if not self._ignores_id(copy, unique):
-                return copy, await self._if_used(message) or Prediction(Advice.SKIP, _NEEDS_ID.format(risk))
+                needs_id = Prediction(Advice.SKIP, _NEEDS_ID.format(risk), arguments=("--new-id", "ID"))
+                return copy, await self._if_used(message) or needs_id
             id = unique
         copy = replace(copy, delivery=replace(copy.delivery, message_id=id))
         key = self._key_of(copy, id)
@@ -64,9 +65,10 @@ class OnceQueue:
         retention = self._services.runtime.declarations.once[self._source.owner].declaration.retention
         if not beyond_retention and message.failed.since + retention <= datetime.now(UTC):
             why = (
-                "Older than the retention of its key, so it could run twice. If it has not run, add --beyond-retention."
+                "Older than the retention of its key, so it could run twice. "
+                "If it has not run, resubmit it beyond retention."
             )
-            return copy, Prediction(Advice.SKIP, why)
+            return copy, Prediction(Advice.SKIP, why, arguments=("--beyond-retention",))
         # Even with a finished key it is sent, because the host may have failed to write the function's outputs.
         sent_as = f" as {id}" if edit.new_id else ""
         return copy, Prediction(Advice.SEND, f"It is sent to its queue{sent_as}. A finished key does not run again.")
@@ -85,7 +87,7 @@ class OnceQueue:
         """Refuse a copy with another key if the original's key is finished, stopped or claimed."""
         if not message.key or not (found := await once_keys.marker_of(self._services, self._source.owner, message.key)):
             return None
-        state = "Its function may have run (see `explain`)" if found[1].claim else "Its key is finished"
+        state = "Its function may have run (see its history)" if found[1].claim else "Its key is finished"
         return Prediction(Advice.SKIP, f"{state}, and a copy would run again under another key. Discard it.")
 
     async def _why_dropped(self) -> str:
@@ -104,11 +106,10 @@ class OnceQueue:
 
 def next_step(source: Source, message: FailedMessage) -> Step:
     if source.group:
-        return Step(_SUBSCRIPTION, ("dead-letters", "discard", message.name, *WHY))
+        saving = saving_body("dead-letters", message.name)
+        return Step(_SUBSCRIPTION, ("dead-letters", "discard", message.name, *WHY), preparation=saving)
     advice = {
         "MaxDeliveryCountExceeded": "The function failed on every delivery. Fix the cause, which is in the app's log.",
         "TTLExpiredException": "Check that the app is running.",
-    }.get(message.reason)
-    selected = ("--consumer", message.consumer, "--reason", message.reason) if advice else (message.name,)
-    advice = advice or "Remove the cause that the description names."
-    return Step(advice, ("dead-letters", "resubmit", *selected, *WHY))
+    }.get(message.reason, "Remove the cause that the description names.")
+    return Step(advice, ("dead-letters", "resubmit", message.name, *WHY), takes_many=True)

@@ -17,17 +17,19 @@ from .causes import cause_of
 from .cosmos_queries import Stored
 from .errors import InvalidRequest, gather
 from .failed_messages import OpenMessage, Selection
+from .live.sources import once_sources
 from .parked import ParkedEvents
 from .pending import WHY, Pending, Step, changing
 from .services import Services
 
 IN_DOUBT = "in-doubt call"
-_FINISHED = "finished"
+FINISHED = "finished"
+SEND_AGAIN = "The key is free, but nothing runs by itself. Send the message again, or resubmit it if it is parked."
 _DIGEST = re.compile(r"[0-9a-f]{40}")
 _MAX_MESSAGES = 1_000
-_ADVICE = (
-    "Find out whether the work was done. RESULT is the JSON that a copy gets as its result, such as null. "
-    "--done does not write the function's output bindings. If the work was not done, use --not-done."
+_IF_DONE = (
+    "Find out whether the work was done. If so, record the JSON that a copy gets as its result, such as null. "
+    "That does not write the function's output bindings."
 )
 
 
@@ -44,6 +46,16 @@ async def find(services: Services) -> list[Pending]:
         if (key := key_of(each))
     }
     return [item for item in await gather(stopped(services, *each) for each in keys) if item]
+
+
+def once_name(services: Services, name: str) -> str | None:
+    """Return the `once` name that `name` stands for. It may also be the name of exactly one function."""
+    functions = services.runtime.declarations.once
+    if name in functions:
+        return name
+    found = {each.owner for each in once_sources(services) if each.function == name}
+    found |= {owner for owner, each in functions.items() if each.wrapper.__name__ == name}
+    return found.pop() if len(found) == 1 else None
 
 
 def key_of(message: OpenMessage) -> str | None:
@@ -73,17 +85,19 @@ async def resolvable(services: Services, function: str, key: str) -> Pending | N
     container = services.runtime.declarations.once[function].declaration.container.name
     partition, _ = _keys(services, function).place_of(key)
     call: Mapping[str, object] = {"effect": function, "state": "in-doubt", "idempotency_key": key}
+    resolving = ("effects", "resolve", key, function)
+    not_done = Step("If the work was not done, free the key.", (*resolving, "--not-done", *WHY), takes_many=True)
     return Pending(
         name=key,
         owner=function,
         message_id=marker.message_id,
         partition=partition,
         since=marker.processed_at,
-        state=IN_DOUBT if stop else _FINISHED,
+        state=IN_DOUBT if stop else FINISHED,
         description=cause_of(stop.description) if stop else "",
-        next_step=Step(_ADVICE, ("effects", "resolve", key, function, "--done", "RESULT", *WHY)),
+        next_step=Step(_IF_DONE, (*resolving, "--done", "RESULT", *WHY), not_done),
         stored=Stored(container, partition, {**document.body, "_etag": document.etag}),
-        calls=[{**call, "result": None, "expected_result": "what the function returns"}],
+        calls=[{**call, "result": None, "expected_result": "what the function returns", "detail": None}],
     )
 
 
@@ -91,8 +105,9 @@ async def resolve(
     services: Services, item: Pending, audit: Audit | None, result: Done | None, *, correct: bool
 ) -> Pending:
     """Finish a stopped key with `result`, or free it if `result` is None. `correct` allows freeing a finished key."""
-    if item.state == _FINISHED and (result or not correct):
-        raise InvalidRequest(f"{item.name} is finished. To let its function run again, pass --not-done --correct.")
+    if item.state == FINISHED and (result or not correct):
+        problem = f"{item.name} is finished. To let its function run again, correct it to not done."
+        raise InvalidRequest(problem, ("--not-done", "--correct"))
     function = item.owner
     text, problems = results.record(str, result.result, {}) if result else (None, [])
     for problem in problems:

@@ -4,6 +4,7 @@ from collections import Counter
 from contextlib import suppress
 from typing import Any
 
+from azure.functions import QueueMessage
 from azure.functions.servicebus import ServiceBusMessage
 
 from ..app import SettingsError
@@ -39,7 +40,27 @@ def key_of(services: Services, source: Source, delivery: Delivery, **metadata: A
     function = services.runtime.declarations.once[source.owner]
     if function.parameter not in function.bindings:
         return None
-    message = ServiceBusMessage(
+    with suppress(Rejection):
+        return messages.key_of(function.declaration, _service_bus_message(delivery, **metadata))
+    return None
+
+
+def accepts(services: Services, name: str, delivery: Delivery) -> bool:
+    """Whether a function with a queue trigger can now compute the key and fingerprint of a message that it parked."""
+    function = services.runtime.declarations.once[name]
+    message: object = _service_bus_message(delivery)
+    if function.bindings[function.parameter]["type"] == "queueTrigger":
+        message = QueueMessage(id=delivery.message_id, body=delivery.body)
+    try:
+        messages.key_of(function.declaration, message)
+        messages.fingerprint_of(function.declaration, message)
+    except Rejection:
+        return False
+    return True
+
+
+def _service_bus_message(delivery: Delivery, **metadata: Any) -> ServiceBusMessage:
+    return ServiceBusMessage(
         body=delivery.body,
         message_id=delivery.message_id or "",
         application_properties=dict(delivery.properties),
@@ -53,6 +74,3 @@ def key_of(services: Services, source: Source, delivery: Delivery, **metadata: A
         enqueued_time_utc=delivery.enqueued_at,
         **metadata,
     )
-    with suppress(Rejection):
-        return messages.key_of(function.declaration, message)
-    return None

@@ -24,21 +24,16 @@ from ..idempotency import Delivery, Destination, DestinationKind, Outgoing, Reas
 from ..relay.sender import Sender
 from . import once_keys
 from .errors import InvalidRequest
-from .failed_messages import FailedMessage, FailedMessages, OpenMessage, peek
-from .pending import WHY, Step
+from .failed_messages import OpenMessage
+from .pending import WHY
 from .prediction import Advice, Prediction
 from .services import Services
 from .storage_queue_sender import StorageQueueSender
 
-_BY_HAND = (
-    "It cannot be resubmitted, because it did not come from a queue. If it is still needed, save it with "
-    "`parked show NAME --save-body FILE` and send it as its producer does. Then discard it."
+BY_HAND = (
+    "It cannot be resubmitted, because it did not come from a queue. If it is still needed, save its body and send "
+    "it as its producer does. Then discard it."
 )
-_ADVICE = {
-    Reason.NO_STABLE_KEY: "Add the id to the body, or correct identity= and resubmit it unchanged.",
-    Reason.FINGERPRINT_MISMATCH: "If it is a different message, give it its own id.",
-    Reason.MALFORMED: "Correct the body, or correct fingerprint= and resubmit it unchanged.",
-}
 
 
 async def predict(services: Services, message: OpenMessage) -> Prediction:
@@ -49,26 +44,20 @@ async def predict(services: Services, message: OpenMessage) -> Prediction:
     if found:
         claim = found[1].claim
         if claim is None and reason == Reason.UNACCOUNTED:
-            return Prediction(Advice.SKIP, "Its key is finished, so its output would not be written. See `status`.")
+            why = "Its key is finished, so its output would not be written. If that is missing, free the key first."
+            free = ("effects", "resolve", str(key), function, "--not-done", "--correct", *WHY)
+            return Prediction(Advice.SKIP, why, arguments=free)
         if claim is None:
             return Prediction(Advice.DONE, "Its key is finished.")
         if claim.refusal:
-            return Prediction(Advice.SKIP, "Its key is stopped. Resolve that first: see `effects list`.")
-    if _queue_trigger(services.runtime.declarations.once[function]) is None:
-        return Prediction(Advice.SKIP, _BY_HAND)
+            return Prediction(Advice.SKIP, "Its key is stopped. Resolve that first.", arguments=("effects", "list"))
+    if not has_queue(services, function):
+        return Prediction(Advice.SKIP, BY_HAND)
     return Prediction(Advice.SEND, "It is sent to its queue as a new message.")
 
 
-async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
-    opened, resubmit = await peek(source, message), (source.command, "resubmit", message.name)
-    prediction = await predict(services, opened) if opened else Prediction(Advice.SEND, "")
-    advice = _ADVICE.get(Reason(message.reason)) if message.reason in Reason else None
-    if prediction.why == _BY_HAND:
-        return Step(_BY_HAND, (source.command, "discard", message.name, *WHY))
-    if advice:
-        advice += f" To get a file to edit, run `{source.command} show NAME --save-body FILE`."
-        return Step(advice, (*resubmit, "--body", "FILE", *WHY))
-    return Step(prediction.why, (*resubmit, *WHY))
+def has_queue(services: Services, function: str) -> bool:
+    return _queue_trigger(services.runtime.declarations.once[function]) is not None
 
 
 async def send(services: Services, function: str, message: Delivery, new_id: str | None) -> None:

@@ -91,7 +91,7 @@ async def give_up(services: Services, name: str, audit: Audit | None) -> Pending
 
 async def discard(services: Services, name: str, audit: Audit | None) -> Pending:
     """Delete an outbox message that is parked (no longer retried). A copy is kept in the audit trail."""
-    item, document = await _read(services, name, "parked", "is not parked: run `outbox give-up` first")
+    item, document = await _read(services, name, "parked", "is not parked. Give it up first")
     if audit:
         async with changing(services, audit, "Discarded", item, original={"document": document.body}) as store:
             await store.commit(item.partition, [Delete(document.id, document.etag)])
@@ -140,14 +140,14 @@ def _pending(stored: Stored, foreign: Owner | None) -> Pending:
 
 def _next_step(name: str, state: str, refusal: Mapping[str, Any] | None) -> Step:
     if state == FOREIGN:
-        advice = "Check that its deployment is running. Only if that is gone for good, let any other one send it:"
+        advice = "Check that its deployment is running. Only if that is gone for good, let any other one send it."
         return Step(advice, ("outbox", "send", name, *WHY))
     if not refusal:
         return Step("Check that the app is running and can reach the broker.", ("doctor",))
     if state == REFUSED:
-        advice = "Fix the cause; the relay retries every minute. To release the messages behind it instead:"
+        advice = "Fix the cause; the relay retries every minute. To release the messages behind it instead, give it up."
         return Step(advice, ("outbox", "give-up", name, *WHY))
     if refusal["reason"] in _NEVER_SENDABLE:
-        advice = f"The broker cannot accept it. Read it with `outbox show {name} --body`, and inform its receivers."
-        return Step(advice, ("outbox", "discard", name, *WHY))
+        advice = "The broker cannot accept it. Read it and inform its receivers, and then discard it."
+        return Step(advice, ("outbox", "discard", name, *WHY), preparation=("outbox", "show", name, "--body"))
     return Step("Fix the destination or the app's role.", ("outbox", "send", name, *WHY))

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
 from typing import Any
 
@@ -14,18 +14,41 @@ from .errors import InvalidRequest, first_line
 from .services import Services
 
 WHY = ("--why", "REASON")
+MAX_NAMES = 1_000
+"""The most items that one command changes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A suggested next step for an operator: some advice and a command to run."""
+    """A suggested next step for an operator. The command line and the console each render it."""
 
     advice: str
-    """What to do or check before running the command."""
+    """What to do or check first. It names no option or button, and is true of one item or of several."""
     arguments: tuple[str, ...]
-    """The command's arguments, without shell quoting. Words such as FILE, ID and REASON are placeholders."""
+    """The command's arguments, without shell quoting. Words such as FILE, ID and REASON are placeholders.
+
+    If the command acts on an item, the third argument is the item's name.
+    """
     otherwise: "Step | None" = None
     """The step to take instead, if only the operator can tell which of the two applies."""
+    _: KW_ONLY
+    facts: str = ""
+    """What is true of this item only, such as its idempotency key."""
+    preparation: tuple[str, ...] = ()
+    """The arguments of a command that changes nothing, and provides what the step needs."""
+    takes_many: bool = False
+    """Whether one command may take this step for several items."""
+    present: str = ""
+    """The item's present state, if the cause that is stored with it no longer applies."""
+
+    @property
+    def text(self) -> str:
+        return f"{self.facts} {self.advice}".strip()
+
+
+def saving_body(command: str, name: str) -> tuple[str, ...]:
+    """Return the arguments that write a failed message's body to a file."""
+    return command, "show", name, "--save-body", "FILE"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +74,7 @@ class Pending:
     calls: Sequence[Mapping[str, Any]] = ()
     """The external calls, such as payments, that the handler started for this message.
 
-    Each mapping has the keys `effect`, `state`, `idempotency_key`, `result` and `expected_result`.
+    Each mapping has the keys `effect`, `state`, `idempotency_key`, `result`, `expected_result` and `detail`.
     """
 
 
@@ -67,7 +90,29 @@ def named(items: Sequence[Pending], name: str, command: str) -> Pending:
     for item in items:
         if item.name == name:
             return item
-    raise InvalidRequest(f"{name} was not found, or no longer needs attention. `{command} list` shows the names.")
+    raise InvalidRequest(
+        f"{name} was not found, or no longer needs attention. The list has the names.", (command, "list")
+    )
+
+
+async def change_each(
+    change: Change, services: Services, names: Sequence[str], audit: Audit | None
+) -> AsyncIterator[Pending]:
+    """Apply `change` to each named item, and yield its previous state. Nothing changes unless every name is valid."""
+    if len(names) > MAX_NAMES:
+        raise InvalidRequest(f"At most {MAX_NAMES:,} items can be changed at once, but {len(names):,} are named.")
+    if len(names) == 1:
+        yield await change(services, names[0], audit)
+        return
+    checked: dict[tuple[str, str, str], tuple[str, Pending]] = {}
+    for name in names:
+        try:
+            item = await change(services, name, None)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"Nothing was changed, because of {name}. {error.problem}", error.arguments) from error
+        checked[item.stored.container, item.partition, item.stored.id] = name, item
+    for name, item in checked.values():
+        yield await change(services, name, audit) if audit else item
 
 
 @asynccontextmanager

@@ -21,6 +21,7 @@ from ..idempotency import (
     LatestStateConsumer,
     Operation,
     Place,
+    Reason,
     Rejected,
     Rejection,
     Store,
@@ -30,11 +31,15 @@ from ..idempotency import (
     silent,
 )
 from ..idempotency.diagnostics.code_locations import place_of
+from ..idempotency.effects.stored_claims import StoredClaim
 from ..idempotency.errors import Unwanted
 from ..idempotency.identity.identification import partition_of
+from ..idempotency.identity.named import named_partition
 from ..idempotency.storage.store import MOST_PLACES, read_across, read_many
 from ..transports.consuming import Consumes
+from .causes import cause_of
 from .identification import marker_id_of
+from .pending import WHY
 
 RETRY_BUDGET = 10.0
 """Seconds for which transient failures are retried. It is short because an operator is waiting, and can try again."""
@@ -54,6 +59,8 @@ class Prediction:
     advice: Advice
     why: str
     is_ignored: bool = False
+    arguments: tuple[str, ...] = ()
+    """The command or options that do what `why` advises for a skipped message."""
 
 
 async def predict(
@@ -119,16 +126,36 @@ async def _from_marker(
         case Ignored(description=description):
             return Prediction(Advice.DONE, description, is_ignored=True)
         case Rejected(reason=reason, description=description):
-            return Prediction(Advice.SKIP, f"{reason}: {description}")
+            return await _stored_refusal(reader, delivery, outcome) or Prediction(
+                Advice.SKIP, f"{reason}: {description}"
+            )
         case Busy(description=description):
             return Prediction(Advice.SKIP, description)
     if retention and delivery.enqueued_at and delivery.enqueued_at + retention <= now:
         return Prediction(
             Advice.SKIP,
             f"Older than the marker retention of {retention.days} days, so it could be processed twice."
-            " Check whether its documents exist; if not, add --beyond-retention.",
+            " Check whether its documents exist; if not, resubmit it beyond retention.",
+            arguments=("--beyond-retention",),
         )
     return Prediction(Advice.SEND, "Not previously processed.")
+
+
+async def _stored_refusal(reader: IdempotentConsumer[Any], delivery: Delivery, outcome: Rejected) -> Prediction | None:
+    """Name the step that unblocks a message, if it was rejected only because its marker says so."""
+    partition, id = partition_of(reader, delivery), marker_id_of(reader, delivery)
+    document = await reader.store.read(partition, id) if partition and id else None
+    stored = StoredClaim.of(partition, document) if partition and document else None
+    if stored is None or stored.claim.closed:
+        return None
+    refusal = stored.claim.refusal
+    if refusal is None or refusal.reason != outcome.reason:
+        return None
+    cause = f"{refusal.reason}: {cause_of(refusal.description).rstrip('.')}."
+    if refusal.reason is Reason.UNCERTAIN:
+        return Prediction(Advice.SKIP, f"{cause} Resolve the call first.", arguments=("effects", "list"))
+    why = f"{cause} This is the stored refusal, and no call was made now. Lift it first."
+    return Prediction(Advice.SKIP, why, arguments=("effects", "lift", f"{stored.marker.key}:{partition}", *WHY))
 
 
 def _from_content(consumer: LatestStateConsumer[Any], delivery: Delivery) -> Prediction:
@@ -139,6 +166,7 @@ def _from_content(consumer: LatestStateConsumer[Any], delivery: Delivery) -> Pre
             raise delivery.rejection
         chosen = consumer.for_delivery(delivery)
         chosen.state(chosen.parse(delivery))
+        named_partition(chosen.partition(delivery), consumer.store)
     except Unwanted as unwanted:
         return Prediction(Advice.DONE, str(unwanted), is_ignored=True)
     except Rejection as rejection:

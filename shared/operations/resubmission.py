@@ -31,6 +31,7 @@ from .prediction import Advice, Prediction, predict
 from .redelivery import Copy, Redelivery, redelivery_to, redelivery_to_queue, runs_in_process
 from .services import Services
 from .sessions import SessionOrder
+from .text import with_arguments
 
 RESUBMITTED, FOUND_DONE, DISCARDED = "Resubmitted", "Done", "Discarded"
 """The action names written to the audit trail. They also become a failed event's state in the parked events table."""
@@ -70,6 +71,13 @@ class Result:
     detail: str
     diff: Sequence[str] = ()
     """The unified diff, if the message was edited."""
+    why: str = field(default="", repr=False)
+    """`detail` without the command or options at its end. Empty if it has none."""
+
+    @classmethod
+    def of(cls, name: str, prediction: Prediction, diff: Sequence[str] = ()) -> "Result":
+        detail = with_arguments(prediction.why, prediction.arguments)
+        return cls(name, _DISPOSITIONS[prediction.advice], detail, diff, prediction.why)
 
 
 type Report = Callable[[Result], None]
@@ -104,9 +112,9 @@ class Resubmission:
                 continue
             declared = self.services.consumers.get(self.to or consumer)
             if declared is None:
-                detail = f"This app has no consumer {consumer}. Name its successor with --to, or discard the message."
+                why = f"This app has no consumer {consumer}. Discard the message, or name the consumer's successor."
                 for message in group:
-                    report(Result(message.name, Disposition.SKIPPED, detail))
+                    report(Result.of(message.name, Prediction(Advice.SKIP, why, arguments=("--to", "CONSUMER"))))
                 continue
             async with aclosing(redelivery_to(self.services, declared)) as redelivery:
                 resubmit = partial(self._resubmit, declared, redelivery, SessionOrder(declared))
@@ -121,7 +129,7 @@ class Resubmission:
             problem = "A `once` function cannot be a successor" if self.to in once else f"Unknown consumer {self.to!r}"
             raise InvalidRequest(f"{problem}. {choices(consumers)}")
         if self.to and any(message.consumer in (*consumers, *once) for message in messages):
-            raise InvalidRequest("--to applies only to messages whose consumer no longer exists.")
+            raise InvalidRequest("A successor applies only to messages whose consumer no longer exists.")
         for name in sorted({self.to or message.consumer for message in messages} & consumers.keys()):
             if runs_in_process(consumers[name]):
                 self.services.require_settings(name)
@@ -160,15 +168,14 @@ class Resubmission:
         self, declared: Declared | None, redelivery: Redelivery, planned: Sequence[tuple[Copy, Prediction]]
     ) -> list[Result]:
         failures = await self._carry_out(self.audit, declared, redelivery, planned) if self.audit else {}
-        return [
-            Result(
-                copy.name,
-                Disposition.FAILED if copy.name in failures else _DISPOSITIONS[prediction.advice],
-                failures.get(copy.name, prediction.why),
-                diff(copy.original.delivery, copy.delivery) if self.edit else (),
-            )
-            for copy, prediction in planned
-        ]
+        results = []
+        for copy, prediction in planned:
+            changes = diff(copy.original.delivery, copy.delivery) if self.edit else ()
+            if copy.name in failures:
+                results.append(Result(copy.name, Disposition.FAILED, failures[copy.name], changes))
+            else:
+                results.append(Result.of(copy.name, prediction, changes))
+        return results
 
     async def _resubmit_once(self, batch: Sequence[OpenMessage]) -> list[Result]:
         """Resubmit messages that a `once` function has parked."""
@@ -188,7 +195,7 @@ class Resubmission:
                     if prediction.advice is Advice.SEND:
                         await once_resubmission.send(self.services, failed.consumer, copy, self.edit.new_id)
                     await message.remove(action)
-            results.append(Result(failed.name, _DISPOSITIONS[prediction.advice], prediction.why, changes))
+            results.append(Result.of(failed.name, prediction, changes))
         return results
 
     def _copy(self, declared: Declared, message: OpenMessage) -> Copy:
@@ -202,8 +209,10 @@ class Resubmission:
 
     async def _checked(self, redelivery: Redelivery, copy: Copy, prediction: Prediction) -> Prediction:
         if lost := [section for section in copy.original.lost if section != BODY or self.edit.body is None]:
-            remedy = "Replace it with --body, or discard the message" if lost == [BODY] else "Discard the message"
-            return Prediction(Advice.SKIP, f"Its {' and '.join(lost)} cannot be decoded. {remedy}.")
+            why = f"Its {' and '.join(lost)} cannot be decoded. Discard the message"
+            if lost == [BODY]:
+                return Prediction(Advice.SKIP, f"{why}, or replace the body.", arguments=("--body", "FILE"))
+            return Prediction(Advice.SKIP, f"{why}.")
         if prediction.is_ignored and self.edit:
             return Prediction(Advice.SKIP, f"{prediction.why} Check the edit, or discard the message.")
         if prediction.advice is Advice.SEND:

@@ -120,8 +120,8 @@ class SessionOrder:
             if at == 0:
                 del awaited[0]
             elif awaited and prediction.advice is Advice.SEND:
-                why = f"Blocked: its session waits for {awaited[0]['messageId']}. See `sessions list`."
-                return Prediction(Advice.SKIP, why)
+                why = f"Blocked: its session waits for {awaited[0]['messageId']}. Deal with that first."
+                return Prediction(Advice.SKIP, why, arguments=("sessions", "list"))
         return prediction
 
     def _locate(

@@ -2,7 +2,8 @@
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from itertools import chain
@@ -13,12 +14,12 @@ from ..idempotency.ordering.sessions import AWAITED
 from . import effects, outbox, sessions
 from .dead_letters import MAX_NAMED_SESSIONS, DeadLetters
 from .errors import Gaps, gather
-from .failed_messages import FailedMessage, FailedMessages, Selection, peek
-from .grouping import cause_key, pattern_of, shared_text
-from .live.problems import Inspection, Problem
+from .failed_messages import FailedMessage, FailedMessages, Selection
+from .grouping import cause_key, exact_filters, for_group, pattern_of, shared_text, step_key
+from .live.problems import FAILING, Inspection, Problem
 from .parked import ParkedEvents
 from .pending import Pending, Step
-from .remedies import next_step
+from .remedies import next_steps
 from .services import Services
 
 SOURCES: Mapping[str, Callable[[Services], FailedMessages]] = {"dead-letters": DeadLetters, "parked": ParkedEvents}
@@ -29,15 +30,19 @@ LIVE = "status"
 """The `command` of a failing or stalled consumer, which no other command lists."""
 _MAX_CAUSES = 10
 """The most groups for one consumer and reason. The messages with further causes share one more group."""
+MAX_EXAMINED = 1_000
+"""The most items with one cause whose present state is read. The others join the group of the newest of these."""
 
 type _Failed = Mapping[FailedMessages, Sequence[FailedMessage]]
+type _Pending = Mapping[str, Sequence[Pending]]
+type _Awaited = tuple[FailedMessages, FailedMessage]
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A summary of failed messages or stuck work with the same cause and the same consumer or outbox destination.
+    """A summary of failed messages or stuck work with the same cause, next step, and consumer or outbox destination.
 
-    `since`, `description` and `next_step` come from the oldest member of the group.
+    `since` and `description` come from the oldest member of the group.
     """
 
     command: str
@@ -68,7 +73,9 @@ async def report(services: Services, gaps: Gaps, folder: Path | None = None) -> 
 
     `folder` contains the app's host.json.
     """
-    live, stored = await asyncio.gather(Inspection(services, folder).live(), gaps.collect(status(services, gaps)))
+    live, (failed, pending) = await asyncio.gather(Inspection(services, folder).live(), _find(services, gaps))
+    retried = {(each.owner, each.message_id) for each in live.problems if each.reason == FAILING}
+    stored = await gaps.collect(_groups(services, failed, pending, gaps, retried))
     groups, relay = list(stored), []
     for problem in live.relay:  # The relay's error is the cause of the overdue messages, and not a second problem.
         own = [at for at, each in enumerate(groups) if each.command == "outbox" and problem.owner in ("", each.owner)]
@@ -92,38 +99,85 @@ async def status(services: Services, gaps: Gaps) -> list[Group]:
     Unfinished external calls and blocked Service Bus sessions come first, because an operator must resolve them before
     resubmitting the related messages. A session with a gap that the app did not record gets a group of its own.
     """
+    failed, pending = await _find(services, gaps)
+    return await _groups(services, failed, pending, gaps)
+
+
+async def _find(services: Services, gaps: Gaps) -> tuple[_Failed, _Pending]:
     failed, pending = await asyncio.gather(
         _failed(services, gaps), gather(gaps.collect(find(services)) for find in PENDING.values())
     )
-    blocked = dict(zip(PENDING, pending, strict=True))["sessions"]
+    return failed, dict(zip(PENDING, pending, strict=True))
+
+
+async def _groups(
+    services: Services, failed: _Failed, pending: _Pending, gaps: Gaps, retried: Collection[tuple[str, str]] = ()
+) -> list[Group]:
+    """`retried` has the consumer and id of each message that is listed as failing, and that the app still retries."""
+    blocked = pending["sessions"]
     left = {source: sessions.without_recorded_gaps(messages, blocked) for source, messages in failed.items()}
-    by_id = {
-        (each.consumer, id): each for each in chain(*left.values()) for id in (each.message_id, *each.aliases) if id
-    }
+    by_id = _by_id(failed)
 
     def cause_of(item: Pending) -> Hashable:
-        message = by_id.get((item.owner, item.message_id))
+        awaited = by_id.get((item.owner, item.message_id))
         refusal = pattern_of(item.description) if item.state in (outbox.PARKED, outbox.REFUSED) else None
-        return item.owner, item.state, refusal or (message and cause_key(message))
+        return item.owner, item.state, refusal or (awaited and cause_key(awaited[1]))
+
+    def is_retried(item: Pending) -> bool:
+        return item.state == effects.UNCOMMITTED and (item.owner, item.message_id) in retried
 
     groups = []
-    for command, items in zip(PENDING, pending, strict=True):
-        for members in _grouped(items, cause_of):
-            oldest, ids = members[0], {id for each in members for id in _message_ids(command, each)}
-            own = {
-                source: [
-                    each
-                    for each in messages
-                    if each.consumer == oldest.owner and ids & {each.message_id, *each.aliases}
-                ]
-                for source, messages in left.items()
-            }
-            taken = set(chain(*own.values()))
-            left = {source: [each for each in messages if each not in taken] for source, messages in left.items()}
-            step = await _step(services, command, oldest, failed, gaps)
-            summary = oldest.owner, oldest.state, len(members), oldest.since, oldest.description
-            groups.append(Group(command, *summary, step, oldest.message_id, await _message_groups(services, own)))
-    return groups + await _message_groups(services, left)
+    for command, items in pending.items():
+        for alike in _grouped((each for each in items if not is_retried(each)), cause_of):
+            steps = await _steps(services, command, alike[:MAX_EXAMINED], failed, gaps)
+            for members, own_steps in _by_step(alike, steps):
+                oldest, ids = members[0], {id for each in members for id in _message_ids(command, each)}
+                own = {
+                    source: [
+                        each
+                        for each in messages
+                        if each.consumer == oldest.owner and ids & {each.message_id, *each.aliases}
+                    ]
+                    for source, messages in left.items()
+                }
+                taken = set(chain(*own.values()))
+                left = {source: [each for each in messages if each not in taken] for source, messages in left.items()}
+                step = for_group(own_steps, len(members), _filters_for(members, by_id, failed))
+                summary = oldest.owner, oldest.state, len(members), oldest.since, oldest.description
+                related = await _message_groups(services, own, failed)
+                groups.append(Group(command, *summary, step, oldest.message_id, related))
+    return groups + await _message_groups(services, left, failed)
+
+
+def _by_id(failed: _Failed) -> Mapping[tuple[str, str], _Awaited]:
+    """Return the first failed message for each consumer and id."""
+    found: dict[tuple[str, str], _Awaited] = {}
+    for source, messages in failed.items():
+        for message in messages:
+            for id in (message.message_id or "", *message.aliases):
+                found.setdefault((message.consumer, id), (source, message))
+    return found
+
+
+def _filters_for(items: Sequence[Pending], by_id: Mapping[tuple[str, str], _Awaited], failed: _Failed) -> Sequence[str]:
+    """Return the options that select exactly the failed messages that `items` wait for, if there are such options."""
+    ids = [(each.owner, each.message_id) for each in items]
+    if not all(id in by_id for id in ids):
+        return ()
+    source, _ = by_id[ids[0]]
+    return exact_filters([by_id[id][1] for id in ids], failed[source])
+
+
+def _by_step[T](items: Sequence[T], steps: Sequence[Step]) -> Iterable[tuple[list[T], list[Step]]]:
+    """Split items by their next step. `steps` are those of the first items; the others follow the last of them."""
+    groups: dict[Hashable, tuple[list[T], list[Step]]] = defaultdict(lambda: ([], []))
+    for item, step in zip(items, steps, strict=False):
+        members, own_steps = groups[step_key(step)]
+        members.append(item)
+        own_steps.append(step)
+    last_members, _ = groups[step_key(steps[-1])]
+    last_members.extend(items[len(steps) :])
+    return groups.values()
 
 
 def _message_ids(command: str, item: Pending) -> set[str]:
@@ -133,7 +187,8 @@ def _message_ids(command: str, item: Pending) -> set[str]:
     return {item.message_id} if command == "effects" else set()
 
 
-async def _message_groups(services: Services, failed: _Failed) -> list[Group]:
+async def _message_groups(services: Services, failed: _Failed, everything: _Failed) -> list[Group]:
+    """Group the messages in `failed`. A group's command must not select any other message of `everything`."""
     named = _named_sessions(chain(*failed.values()))
     keys = {each: cause_key(each) for each in chain(*failed.values())}
     common: dict[tuple[str, str], set[str]] = defaultdict(set)
@@ -149,11 +204,17 @@ async def _message_groups(services: Services, failed: _Failed) -> list[Group]:
 
     def cause_of(message: FailedMessage) -> Hashable:
         cause = None if message.gap or is_rare(message) else keys[message]
-        return message.consumer, message.reason, cause, bool(message.gap), session_of(message)
+        return message.consumer, message.source, message.reason, cause, bool(message.gap), session_of(message)
 
-    async def group_of(source: FailedMessages, members: Sequence[FailedMessage]) -> Group:
+    async def groups_of(source: FailedMessages, alike: Sequence[FailedMessage]) -> list[Group]:
+        examined = alike[: 1 if alike[0].gap else MAX_EXAMINED]  # A gap is repaired in order, one message at a time.
+        steps = await next_steps(services, source, examined)
+        return [group_of(source, members, own_steps) for members, own_steps in _by_step(alike, steps)]
+
+    def group_of(source: FailedMessages, members: Sequence[FailedMessage], steps: Sequence[Step]) -> Group:
         first = members[0]
-        step, description, selector = await next_step(services, source, first), first.description, ""
+        step = for_group(steps, len(members), exact_filters(members, everything[source]) if members[1:] else ())
+        description, selector = step.present or first.description, ""
         if session := session_of(first):
             which = first.message_id or first.name
             description = f"Session {session} has a gap: it does not wait for {which}. {description}".rstrip()
@@ -167,9 +228,9 @@ async def _message_groups(services: Services, failed: _Failed) -> list[Group]:
         return Group(source.command, *summary, step, first.message_id or "", selector=selector)
 
     groups = await gather(
-        group_of(source, members) for source, messages in failed.items() for members in _grouped(messages, cause_of)
+        groups_of(source, alike) for source, messages in failed.items() for alike in _grouped(messages, cause_of)
     )
-    return sorted(groups, key=lambda group: group.since)
+    return sorted(chain(*groups), key=lambda group: group.since)
 
 
 async def with_next_steps(services: Services, command: str, items: Sequence[Pending], gaps: Gaps) -> list[Pending]:
@@ -180,8 +241,8 @@ async def with_next_steps(services: Services, command: str, items: Sequence[Pend
     """
     if not any(_awaits_message(command, item) for item in items):
         return list(items)
-    failed = await _failed(services, gaps)
-    return [replace(item, next_step=await _step(services, command, item, failed, gaps)) for item in items]
+    steps = await _steps(services, command, items, await _failed(services, gaps), gaps)
+    return [replace(item, next_step=step) for item, step in zip(items, steps, strict=True)]
 
 
 async def _failed(services: Services, gaps: Gaps) -> _Failed:
@@ -202,37 +263,47 @@ def _awaits_message(command: str, item: Pending) -> bool:
     return command == "sessions" or item.state == effects.UNCOMMITTED
 
 
-async def _step(services: Services, command: str, item: Pending, failed: _Failed, gaps: Gaps) -> Step:
-    """Choose what to advise the operator to do about `item`.
+async def _steps(services: Services, command: str, items: Sequence[Pending], failed: _Failed, gaps: Gaps) -> list[Step]:
+    """Choose what to advise the operator to do about each item.
 
     A blocked Service Bus session is waiting for a failed message. So are external calls whose handler did not commit.
     The default advice is to continue without that message. If the message is found in a dead-letter queue or among the
     saved failed events, the advice is to deal with the message instead, usually by resubmitting it.
     """
-    if not _awaits_message(command, item):
+    by_id = _by_id(failed)
+    awaited = [by_id.get((each.owner, each.message_id)) if _awaits_message(command, each) else None for each in items]
+    batches: dict[tuple[FailedMessages, str, str, str], list[FailedMessage]] = defaultdict(list)
+    for source, message in dict.fromkeys(filter(None, awaited)):
+        batches[source, message.consumer, message.source, message.reason].append(message)
+    steps: dict[FailedMessage, Step] = {}
+    out_of_order = set[str]()
+    for (source, *_), messages in batches.items():
+        advised = [replace(each, gap=None) for each in messages] if command == "sessions" else messages
+        steps.update(zip(messages, await next_steps(services, source, advised), strict=True))
+        if command == "sessions":
+            out_of_order |= await _refused_again(source, messages)
+
+    def step_for(item: Pending, message: FailedMessage | None) -> Step:
+        if message and message.name in out_of_order:
+            advice = "It was refused again. If it arrived out of order, unblock, then resubmit in business order."
+            return replace(item.next_step, advice=advice)
+        if message:
+            return steps[message]
+        if gaps.errors and _awaits_message(command, item):
+            return Step("Its message could not be looked up.", ("doctor",))
+        if command == "sessions":
+            absent = "The awaited message was not found in the dead-letter queue."
+            return replace(item.next_step, advice=f"{absent} {item.next_step.advice}")
         return item.next_step
-    for source, messages in failed.items():
-        for message in messages:
-            if message.consumer != item.owner or item.message_id not in (message.message_id or "", *message.aliases):
-                continue
-            if command == "sessions" and await _is_out_of_order(source, message):
-                advice = "It was refused again. If it arrived out of order, unblock, then resubmit in business order."
-                return replace(item.next_step, advice=advice)
-            return await next_step(services, source, replace(message, gap=None) if command == "sessions" else message)
-    if gaps.errors:
-        return Step("Its message could not be looked up.", ("doctor",))
-    if command == "sessions":
-        absent = "The awaited message was not found in the dead-letter queue."
-        return replace(item.next_step, advice=f"{absent} {item.next_step.advice}")
-    return item.next_step
+
+    return [step_for(item, found[1] if found else None) for item, found in zip(items, awaited, strict=True)]
 
 
-async def _is_out_of_order(source: FailedMessages, message: FailedMessage) -> bool:
-    """Whether the handler rejected the message again after a resubmission. If so, it may depend on a later message."""
-    if message.reason != Reason.REFUSED:
-        return False
-    opened = await peek(source, message)
-    return opened is not None and opened.was_resubmitted
+async def _refused_again(source: FailedMessages, messages: Sequence[FailedMessage]) -> set[str]:
+    """Name the messages that the handler rejected again after a resubmission. They may depend on a later message."""
+    refused = [each for each in messages if each.reason == Reason.REFUSED]
+    async with aclosing(source.open(refused, lock=False)) as batches:
+        return {each.failed.name async for batch in batches for each in batch if each.was_resubmitted}
 
 
 def _grouped[T: (Pending, FailedMessage)](items: Iterable[T], key: Callable[[T], Hashable]) -> list[list[T]]:

@@ -3,7 +3,7 @@
 import base64
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields, is_dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -19,6 +19,11 @@ def escaped(text: str, *, keep: str = "") -> str:
 def shell_words(words: Iterable[str]) -> str:
     """Join arguments into a command line for bash or zsh, quoting them and escaping unprintable characters."""
     return " ".join(shlex.quote(word) if word.isprintable() else _ansi_quoted(word) for word in words)
+
+
+def with_arguments(sentence: str, arguments: Sequence[str]) -> str:
+    """End a sentence with the command or options that do what it says, if there are any."""
+    return f"{sentence.removesuffix('.')}: `{shell_words(arguments)}`." if arguments else sentence
 
 
 def _ansi_quoted(word: str) -> str:

@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 
 import pytest
+from shared.console.wording import IN_CONSOLE
 
 from shared import operations
-from shared.console.wording import IN_CONSOLE
 from tests.console.test_console_recovery import console  # noqa: F401
 from tests.hotel import booking
 from tests.operations.test_history import reject

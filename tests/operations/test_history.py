@@ -106,7 +106,7 @@ async def test_a_refusal_that_the_handler_replaced_is_not_taken_for_an_operators
     lift = (await step_of(hotel, name))["arguments"][:3]
     assert lift[:2] == ["effects", "lift"]
     await hotel.cli.json(*lift, *WHY)
-    assert "Nothing stops it" in (await step_of(hotel, name))["advice"]
+    assert "Resubmit now" in (await step_of(hotel, name))["advice"]
 
 
 @pytest.mark.parametrize("answer", [("--done", '{"chargeId": "ch-9"}'), ("--not-done",)])
@@ -118,7 +118,7 @@ async def test_advice_follows_a_resolution(hotel, leases_ended, answer):
         out = (await hotel.cli(*command)).out
         assert not re.search("Resolve the in-doubt|effects resolve", out), out
     step = await step_of(hotel, name)
-    assert (step["advice"].startswith("Nothing stops it"), step["arguments"][1:3]) == (True, ["resubmit", name])
+    assert (step["advice"].startswith("Resubmit now"), step["arguments"][1:3]) == (True, ["resubmit", name])
     assert (await labels(hotel))[-3:] == ["not committed", "dead-lettered", "resolve"]
 
 
@@ -126,7 +126,7 @@ async def test_a_dead_letter_whose_copy_has_committed_says_so(hotel):
     name = await reject(hotel, body := booking("7", fault="Uncertain"))
     await resolve(hotel, "--done", '{"chargeId": "ch-9"}')
     await hotel.deliver(body, "m")
-    assert "only removes it" in (await step_of(hotel, name))["advice"]
+    assert "only clears the list" in (await step_of(hotel, name))["advice"]
     assert await labels(hotel) == ["effect charge", "dead-lettered", "resolve", "processed"]
     assert "according to an operator" in (await explained(hotel))[0]["summary"]
 
@@ -221,7 +221,7 @@ async def test_show_leads_with_the_cause_and_says_where_the_exception_is(hotel):
         "search for message id m",
         "IDEMPOTENCY_LOG_TRACEBACKS",
         TRACE_ID,
-        "--cause 'KeyError in f, line 3;'",
+        "resubmit bookings:1",
     ):
         assert expected in out
 

@@ -130,7 +130,7 @@ async def test_an_unknown_type_needs_a_handler_or_another_subject(hotel):
     assert (command_of(step), command_of(step["otherwise"])) == ("resubmit", "resubmit --subject SUBJECT")
 
 
-@pytest.mark.parametrize(("subject", "advice", "sent"), [("Planted", "has a handler", 1), ("Debug1", "ignores", 0)])
+@pytest.mark.parametrize(("subject", "advice", "sent"), [("Planted", "accepts", 1), ("Debug1", "ignores", 0)])
 async def test_a_type_that_the_app_now_takes_is_resubmitted_unchanged(hotel, subject, advice, sent):
     step = await malformed(hotel, subject=subject)
     assert advice in step["advice"]

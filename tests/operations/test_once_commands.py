@@ -193,7 +193,7 @@ async def test_a_finished_key_is_freed_only_as_a_correction(shop, name):
     key = re.search(r"key ([0-9a-f]{40})", json.dumps(await shop.cli.json("explain", "a")))[1]
     resolve = ("effects", "resolve", key, name, *WHY)
     for options in (["--not-done"], ["--done", "null", "--correct"]):
-        assert "pass --not-done --correct" in (await shop.cli(*resolve, *options)).err
+        assert "`--not-done --correct`" in (await shop.cli(*resolve, *options)).err
     assert (await shop.cli(*resolve, "--not-done", "--correct", "--dry-run")).code == 0
     await shop.deliver(name, id="a")
     assert len(shop.runs) == 1

@@ -30,7 +30,7 @@ async def test_a_claimed_key_is_running_until_its_lease_ends(shop, minutes, stat
 
 @pytest.mark.parametrize(
     ("answer", "after", "advice"),
-    [(("--done", "7"), ["resolved"], "only removes it"), (("--not-done",), [], "Its key is free now")],
+    [(("--done", "7"), ["resolved"], "only clears the list"), (("--not-done",), [], "The key is free now")],
 )
 async def test_a_stopped_key_is_resolved(shop, answer, after, advice):  # noqa: F811
     key, _ = await stop(shop, "mail")
@@ -39,3 +39,4 @@ async def test_a_stopped_key_is_resolved(shop, answer, after, advice):  # noqa: 
     assert list(await history(shop)) == ["parked", "resolve", *after]
     out = (await shop.cli("status")).out
     assert advice in out
+    assert "unknown whether" not in out

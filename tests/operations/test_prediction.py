@@ -18,6 +18,7 @@ from shared.idempotency import (
     open_claims,
 )
 from shared.operations.prediction import Advice, predict, read_only
+from shared.operations.text import with_arguments
 from shared.stores.memory import MemoryStore
 from tests import examples, hotel
 from tests.clock import ManualClock
@@ -47,7 +48,7 @@ def consumer(clock: ManualClock) -> IdempotentConsumer[Any]:
 
 async def advice(consumer: IdempotentConsumer[Any], *deliveries: Any, **given: Any) -> tuple[Advice, str]:
     [prediction] = await predict(consumer, [deliveries], **given)
-    return prediction.advice, prediction.why
+    return prediction.advice, with_arguments(prediction.why, prediction.arguments)
 
 
 async def test_the_advice_depends_on_the_marker(consumer, clock) -> None:

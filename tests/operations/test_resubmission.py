@@ -87,7 +87,7 @@ async def test_a_dry_run_finds_what_the_broker_would_refuse(hotel):
 async def test_a_new_id_that_the_consumer_would_ignore_is_refused(hotel):
     await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"), queue="agency")
     refused = await hotel.cli.json("dead-letters", "resubmit", "agency:1", "--new-id", "x", *WHY, code=2)
-    assert refused["error"].endswith("Use --property Reference=VALUE.")
+    assert refused["error"].endswith("`--property Reference=VALUE`.")
     assert hotel.counts("agency") == (0, 1)
 
 

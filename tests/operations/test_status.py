@@ -24,8 +24,8 @@ async def test_messages_without_a_consumer_are_listed(hotel):
     await hotel.dead_letter(ServiceBusMessage(b"1"), ServiceBusMessage(b"2"), queue="retired")
     name = await hotel.park(booking("1"), "e1", consumer="old-portal")
     groups = {each["owner"]: each for each in (await hotel.cli.json("needs-a-person", code=1))["groups"]}
-    assert {owner: (each["count"], each["next_step"]["arguments"][:-2]) for owner, each in groups.items()} == {
-        "retired": (2, ["dead-letters", "discard", "retired:1"]),
+    assert {owner: (each["count"], each["next_step"]["arguments"][:5]) for owner, each in groups.items()} == {
+        "retired": (2, ["dead-letters", "show", "retired:1"]),
         "old-portal": (1, ["parked", "resubmit", name, "--to", "portal"]),
     }
     await hotel.cli.json("parked", "resubmit", name, *WHY, code=1)
@@ -179,7 +179,7 @@ async def test_a_step_that_needs_a_body_says_how_to_get_it(hotel):
     source = DeadLetters(hotel.services)
     [message] = await source.find(Selection())
     step = await next_step(hotel.services, source, replace(message, reason="Malformed"))
-    assert "`dead-letters show NAME --save-body FILE`" in step.advice
+    assert step.preparation == ("dead-letters", "show", "bookings:1", "--save-body", "FILE")
 
 
 @pytest.mark.parametrize("missing", ["container", "database"])

@@ -1,0 +1,45 @@
+"""Renders the command of a next step as a button or a link."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import takewhile
+
+from ..operations.pending import Step
+from ..operations.status import PENDING, SOURCES
+
+_FIELDS = {"--consumer": "consumer", "--reason": "reason", "--cause": "text", "--to": "to"}
+"""The form field for each option of `resubmit` that a step for several messages can have."""
+
+
+@dataclass(frozen=True, slots=True)
+class Control:
+    label: str
+    path: str
+    fields: Sequence[tuple[str, str]] = ()
+    is_link: bool = False
+    """A link opens the page on which to take the step. A button previews the step itself."""
+
+
+def control_of(step: Step) -> Control | None:
+    """Return None if the console has no page for the step's command."""
+    section = step.arguments[0]
+    if section not in (*SOURCES, *PENDING):
+        return None
+    _, action, *words = step.arguments
+    if not step.takes_many and section in SOURCES:
+        return Control("Open the message", f"{section}/one", [("name", words[0])], is_link=True)
+    if not step.takes_many:
+        return Control(f"Open the {section.capitalize()} page", section, is_link=True)
+    names = list(takewhile(lambda word: not word.startswith("--"), words))
+    options = words[len(names) :]
+    if action == "resolve":
+        fields = [("effect", names.pop()), ("answer", "not-done"), ("correct", "yes" if "--correct" in options else "")]
+        label = "Resolve as not done…"
+    elif action == "lift":
+        fields, label = [], "Lift refusal…"
+    else:
+        pairs = zip(options[::2], options[1::2], strict=True)
+        fields = [(_FIELDS[option], value) for option, value in pairs if option in _FIELDS]
+        fields += [] if names else [("listed", "yes")]
+        label = "Resubmit…"
+    return Control(label, f"{section}/{action}", [*fields, *(("name", name) for name in names)])

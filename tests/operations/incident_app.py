@@ -1,0 +1,42 @@
+"""An app whose messages all fail for one cause, until a test removes it from `causes`."""
+
+from datetime import timedelta
+from functools import partial
+
+from pydantic import BaseModel, model_validator
+
+from shared.app import IdempotentApp
+from shared.idempotency import Effect, Holding, UnitOfWork
+from tests.docs.pages import load
+
+app = IdempotentApp(database="shop")
+accounts = app.container("accounts", partition_key="/account")
+guide = load("effects.md")
+"""The provider is called with the client from this guide."""
+causes = set[str]()
+
+
+class Order(BaseModel):
+    account: str
+    cents: int
+
+    @model_validator(mode="before")
+    @classmethod
+    def _accept_new_name(cls, fields: dict[str, object]) -> dict[str, object]:
+        return fields if "renamed field" in causes else {"cents": fields["amount"], **fields}
+
+
+@app.on_queue(
+    "orders",
+    container=accounts,
+    partition="account",
+    effects=[Effect(name="charge")],
+    holding=Holding(seconds=0, tries=1, longest=timedelta(microseconds=1)),
+)
+async def charge(order: Order, work: UnitOfWork) -> None:
+    if "handler bug" in causes:
+        raise KeyError("currency")
+    request = order.model_dump()
+    await work.effect("charge", partial(guide.transfer, request), request=request)
+    total = await work.get("total") or {"id": "total", "cents": 0}
+    work.upsert(total | {"cents": total["cents"] + order.cents})
