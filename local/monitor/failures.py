@@ -9,10 +9,10 @@ from typing import Any
 
 from .items import Line
 
-_LIST = r'\[(?:"(?:[^"\\]|\\.)*"(?:, )?)*\]'
+LIST = r'\[(?:"(?:[^"\\]|\\.)*"(?:, )?)*\]'
+SINCE = r"let since = datetime\((?P<since>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)\);\n"
 GIVEN = re.compile(
-    r"let since = datetime\((?P<since>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)\);\n"
-    + "".join(rf"let {name} = dynamic\((?P<{name}>{_LIST})\);\n" for name in ("consumers", "outcomes", "ids"))
+    SINCE + "".join(rf"let {name} = dynamic\((?P<{name}>{LIST})\);\n" for name in ("consumers", "outcomes", "ids"))
 )
 ANSWERED = """
 let records = traces

@@ -8,7 +8,7 @@ import re
 from datetime import datetime
 from typing import Any
 
-from . import deliveries, duplicates, failures
+from . import deliveries, duplicates, failures, message_ids
 from .items import Line, Sample
 
 
@@ -23,6 +23,7 @@ class Queries:
         self._deliveries = deliveries.Deliveries()
         self._duplicates = duplicates.Duplicates()
         self._failures = failures.Failures()
+        self._message_ids = message_ids.MessageIds()
 
     def add(self, told: Sample | Line) -> None:
         """Keep it, if it can be asked for."""
@@ -32,6 +33,7 @@ class Queries:
             case Line():
                 self._duplicates.add(told)
                 self._failures.add(told)
+                self._message_ids.add(told)
 
     def answer(self, body: str, now: datetime) -> dict[str, Any]:
         """The table for a request's body. Raises NotAnswered for every other query."""
@@ -49,10 +51,11 @@ class Queries:
         given = duplicates.GIVEN.match(query)
         if given and query[given.end() :] == _bare(duplicates.ANSWERED):
             return _table(duplicates.COLUMNS, self._duplicates.rows(**given.groupdict()))
-        given = failures.GIVEN.match(asked["query"])
-        if given and _bare(asked["query"][given.end() :]) == _bare(failures.ANSWERED):
-            return _table(failures.COLUMNS, self._failures.rows(**given.groupdict()))
-        raise NotAnswered("This stand-in answers three queries only: see local/monitor/query.py.")
+        for module, records in ((failures, self._failures), (message_ids, self._message_ids)):
+            given = module.GIVEN.match(asked["query"])
+            if given and _bare(asked["query"][given.end() :]) == _bare(module.ANSWERED):
+                return _table(module.COLUMNS, records.rows(**given.groupdict()))
+        raise NotAnswered("This stand-in answers four queries only: see local/monitor/query.py.")
 
 
 def _bare(query: str) -> str:

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import click
 
-from ..operations.audit import Action, find_actions, find_original
+from ..operations.audit import Action
 from ..operations.errors import Gaps, InvalidRequest
+from ..operations.resolver import actions_of, original_of
 from ..operations.text import escaped, labelled
-from .failed_messages import save, save_body_option
+from .failed_messages import listed_by, save, save_body_option
 from .operating import Operator, limit_option, limited, operator_command
 from .output import Output
 
@@ -26,9 +27,10 @@ _MAX_SHOWN = 2_000
 async def _list(operator: Operator, id: str | None, limit: int | None) -> None:
     """List operators' actions, newest first.
 
-    ID filters the list. It is the name that follows an action, a message id or a partition key value.
+    ID filters the list. It is the name that follows an action, any id of a message or a partition key value.
     """
-    gaps, actions = Gaps(), await find_actions(operator.services, {id} if id else None)
+    gaps = Gaps()
+    actions = await actions_of(operator.services, id, gaps)
     shown = limited(operator, actions[::-1], limit, gaps)
     for action in shown:
         _print(operator.out, action)
@@ -42,8 +44,13 @@ async def _list(operator: Operator, id: str | None, limit: int | None) -> None:
 @save_body_option
 @operator_command
 async def _show(operator: Operator, name: str, save_body: Path | None) -> None:
-    """Show the original of an edited or discarded message. It may contain personal data."""
-    action, original = await find_original(operator.services, name)
+    """Show the original of an edited or discarded message. It may contain personal data.
+
+    NAME is the name that follows the action in `audit list`, or any id of the message.
+    """
+    gaps = Gaps()
+    with listed_by("audit"):
+        action, original = await original_of(operator.services, name, gaps)
     if save_body and "body" not in original:
         raise InvalidRequest(f"{name} is a document, not a message body. Use --json to export it.")
     out, details = operator.out, {key: value for key, value in original.items() if not key.startswith("encoded_")}
@@ -62,7 +69,7 @@ async def _show(operator: Operator, name: str, save_body: Path | None) -> None:
         _excerpt(out, json.dumps(document, indent=2, ensure_ascii=False), "--json prints the whole document")
     if diff:
         _excerpt(out, "\n".join(map(escaped, diff)), "--json prints the whole diff")
-    operator.finish({"action": action, "original": original})
+    operator.finish({"action": action, "original": original}, gaps)
 
 
 def _print(out: Output, action: Action) -> None:

@@ -5,8 +5,8 @@ Two commands share them: `dead-letters` for Service Bus messages, and `parked` f
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -14,11 +14,10 @@ from typing import Any, BinaryIO
 import click
 
 from ..operations.causes import cause_of, where_to_look
-from ..operations.dead_letters import DeadLetters
 from ..operations.dev_tracebacks import read_tracebacks
 from ..operations.edits import Edit
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.failed_messages import FailedMessages, Selection, displayed, open_by_name
+from ..operations.failed_messages import FailedMessages, NotFound, Selection, displayed, open_by_name
 from ..operations.pending import Step
 from ..operations.remedies import next_step
 from ..operations.resubmission import Discard, Resubmission, Result
@@ -58,12 +57,10 @@ def _filters[F: Callable[..., Any]](command: F) -> F:
             "--younger-than", type=_duration, metavar="AGE", help="Select by maximum age, such as 90s or 36h."
         ),
         click.option("--older-than", type=_duration, metavar="AGE", help="Select by minimum age, such as 15m or 7d."),
-        click.option("--message-id", metavar="ID", help="Select by the producer's message id."),
+        click.option("--message-id", metavar="ID", help="Select by message id, identity or key."),
         click.option("--cause", metavar="TEXT", help="Select by text in the description, such as an exception's name."),
         click.option("--reason", help="Select by failure reason, such as Malformed."),
-        click.option(
-            "--consumer", help="Select by consumer, or by a queue or topic/subscription that has no consumer."
-        ),
+        click.option("--consumer", help="Select by consumer, function or source, or by a queue that has no consumer."),
         click.argument("names", nargs=-1, callback=lambda _, __, names: frozenset(names)),
     ):
         command = option(command)
@@ -81,6 +78,19 @@ def save(path: Path | None, body: bytes) -> None:
     if path:
         with path.open("xb") as file:
             file.write(body)
+
+
+@contextmanager
+def listed_by(command: str) -> Iterator[None]:
+    """Name the command that lists the valid names, if the enclosed code does not find one."""
+    try:
+        yield
+    except NotFound as error:
+        raise _with_hint(error, command) from error
+
+
+def _with_hint(error: InvalidRequest | ServiceUnavailable, command: str) -> InvalidRequest | ServiceUnavailable:
+    return InvalidRequest(f"{error} `{command} list` shows the names.") if isinstance(error, NotFound) else error
 
 
 def _source(operator: Operator) -> FailedMessages:
@@ -122,9 +132,10 @@ async def _list(operator: Operator, limit: int | None, **filters: Any) -> None:
 @save_body_option
 @operator_command
 async def _show(operator: Operator, name: str, body: bool, properties: bool, save_body: Path | None) -> None:
-    """Show one message and the recommended action."""
+    """Show one message and the recommended action. NAME may also be its message id, identity or key."""
     source, out = _source(operator), operator.out
-    message = await open_by_name(source, name)
+    with listed_by(source.command):
+        message = await open_by_name(source, name)
     save(save_body, message.delivery.body)
     result, values = message.details(), {**message.delivery.headers, **message.delivery.properties}
     failed = message.failed
@@ -238,11 +249,8 @@ def _selection(filters: dict[str, Any], *, everything: bool) -> Selection:
 async def _run(operator: Operator, work: Resubmission | Discard, selection: Selection) -> ExitCode:
     """Resubmit or discard the selected messages with a progress bar. Print the results even after an interruption."""
     results, gaps = list[Result](), Gaps()
-    if isinstance(work.source, DeadLetters):
-        selection = replace(selection, names=frozenset(map(work.source.canonical, selection.names)))
     messages = await find_selected(operator.services, work.source, selection, gaps)
-    if missing := ", ".join(sorted(selection.names - {message.name for message in messages})):
-        gaps.errors.append(InvalidRequest(f"Not found: {missing}. `{work.source.command} list` shows the names."))
+    gaps.errors = [_with_hint(each, work.source.command) for each in gaps.errors]
     try:
         with Bar(len(messages), transient=True) as bar:
 
@@ -250,7 +258,7 @@ async def _run(operator: Operator, work: Resubmission | Discard, selection: Sele
                 results.append(result)
                 bar.advance(1, 1)
 
-            if messages or not missing:
+            if messages or not gaps.errors:
                 await work.run(messages, report)
     except (InvalidRequest, ServiceUnavailable) as error:
         gaps.errors.insert(0, error)

@@ -54,6 +54,7 @@ async def command(
     """
     services, out = operator.services, operator.out
     declared = consumer_named(services, consumer)
+    consumer = declared.consumer.name
     out.note(f"Target: {services.target}")
     if dry_run:
         comparing(declared.consumer)

@@ -17,6 +17,7 @@ from azure.core.credentials_async import AsyncTokenCredential
 from ..app import Service
 from . import audit_log, originals
 from .errors import Gaps, InvalidRequest, ServiceUnavailable, first_line, gather
+from .message_ids import KEY, MessageIds
 from .services import Services
 from .text import escaped
 
@@ -69,6 +70,11 @@ class Action:
     parameters: Mapping[str, Any]
     terms: Collection[str] = field(repr=False)
     originals_key: str | None = field(repr=False)
+
+    @property
+    def identifiers(self) -> MessageIds:
+        keys = frozenset(filter(KEY.fullmatch, (self.subject, *self.terms)))
+        return MessageIds(self.subject.rpartition(":")[0], self.subject, frozenset({self.message_id}), keys)
 
     def concerns(self, terms: Collection[str]) -> bool:
         own = {self.subject, self.message_id, *self.terms}
@@ -170,22 +176,11 @@ async def find_actions(
         ):
             if read == max_rows:
                 if gaps:
-                    gaps.note(f"Only {read:,} recent rows of the audit trail were searched. `audit list` reads all.")
+                    gaps.note(f"Only {read:,} recent audit rows were searched. The command `audit list` reads all.")
                 return sorted(found, key=lambda action: action.at)
             read += 1
             found += [action for action in _actions(row) if terms is None or action.concerns(terms)]
     return sorted(found, key=lambda action: action.at)
-
-
-async def find_original(services: Services, name: str) -> tuple[Action, dict[str, Any]]:
-    """Return the last action that edited or removed `name`, such as a failed message, and the content it had before.
-
-    Raises `InvalidRequest` if the audit trail has no such content.
-    """
-    for action in reversed(await find_actions(services, {name})):
-        if action.originals_key and (original := await originals.load(services, action.originals_key, name)):
-            return action, original
-    raise InvalidRequest(f"The audit trail has no original of {name}. `audit list` shows the names.")
 
 
 def _actions(row: Mapping[str, Any]) -> Iterator[Action]:

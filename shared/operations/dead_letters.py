@@ -24,7 +24,7 @@ from . import once_queues
 from .encoded_messages import Content, content_of, keeping_content
 from .errors import Gaps, InvalidRequest, ServiceUnavailable, choices, gather
 from .failed_messages import FailedMessage, OpenMessage, Selection, SessionGap
-from .identification import aliases_of, deliveries_of
+from .identification import deliveries_of, ids_and_keys
 from .live.sources import Source, connected
 from .services import Services
 
@@ -107,20 +107,29 @@ class DeadLetters:
         reads = [self._find(each, selection) for each in sorted(consumers) if self._has_queue(each)]
         return list(chain(*await gather(gaps.collect(read) if gaps else read for read in reads)))
 
-    async def search(self, matches: Callable[[OpenMessage], bool], limit: int, gaps: Gaps) -> list[FailedMessage]:
-        """Search the first `limit` messages of each dead-letter queue."""
+    async def identified(self, messages: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
+        return messages
 
-        async def search(consumer: str) -> list[FailedMessage]:
-            found, read = list[FailedMessage](), 0
+    def is_name(self, text: str) -> bool:
+        consumer = text.rpartition(":")[0]
+        return bool(_sequence_number(text)) and (consumer in self._entities or consumer in self._other_names)
+
+    async def searchable[T](
+        self, terms: Callable[[OpenMessage], T], limit: int, gaps: Gaps
+    ) -> list[tuple[FailedMessage, T]]:
+        """Return the first `limit` messages of each dead-letter queue, with their search terms."""
+
+        async def read(consumer: str) -> list[tuple[FailedMessage, T]]:
+            found = list[tuple[FailedMessage, T]]()
             async with self._links, aclosing(self._queue(consumer)) as queue:
                 async for page in queue.peek():
-                    found += [each.failed for each in map(queue.opened, page) if matches(each)]
-                    if (read := read + len(page)) >= limit:
-                        gaps.note(f"Only the first {read:,} dead-lettered messages of {consumer} were searched.")
+                    found += [(each.failed, terms(each)) for each in map(queue.opened, page)]
+                    if len(found) >= limit:
+                        gaps.note(f"Only the first {len(found):,} dead-lettered messages of {consumer} were searched.")
                         break
             return found
 
-        return list(chain(*await gather(gaps.collect(search(each)) for each in self._entities)))
+        return list(chain(*await gather(gaps.collect(read(each)) for each in self._entities)))
 
     async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         """Yield the given messages with their content, in batches.
@@ -233,6 +242,9 @@ class _Queue:
             metadata = {"sequence_number": message.sequence_number, **broker_properties}
             delivery = replace(delivery, message_id=received.message_id)  # A plain function sees only this id.
             key = once_queues.key_of(self._services, source, delivery, **metadata)
+        aliases, keys = ids_and_keys(declared, delivery)
+        if key:
+            aliases, keys = frozenset({key.text, key.digest}), frozenset({key.digest})
         return OpenMessage(
             failed=FailedMessage(
                 name=f"{self._consumer}:{message.sequence_number}",
@@ -243,7 +255,8 @@ class _Queue:
                 message_id=delivery.message_id,
                 since=_utc(message.enqueued_time_utc),
                 body_bytes=len(delivery.body),
-                aliases=frozenset({key.text, key.digest}) if key else aliases_of(declared, delivery),
+                aliases=aliases,
+                keys=keys,
                 gap=_session_gap(declared, delivery, reason),
             ),
             delivery=delivery,

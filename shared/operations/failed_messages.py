@@ -1,15 +1,20 @@
 """Defines one interface for failed messages, whether they are dead-lettered or parked (saved in a storage table)."""
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, Protocol
 
 from ..idempotency import Delivery
 from .causes import has_cause
 from .errors import Gaps, InvalidRequest
+from .message_ids import MessageIds, prefix_in, require_one
 from .text import moment
+
+
+class NotFound(InvalidRequest):
+    """Nothing has the given name or id. The command line adds the command that lists the names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +53,16 @@ class FailedMessage:
 
     None if no operator has handled the event yet, and for dead-lettered messages.
     """
-    aliases: frozenset[str] = field(default=frozenset(), repr=False)
+    aliases: frozenset[str] = field(default=frozenset(), repr=False, compare=False)
     """Other ids of this message: those of the CloudEvents in it, or the result of a custom `identity` function."""
+    keys: frozenset[str] = field(default=frozenset(), repr=False, compare=False)
+    """The digests of its deduplication keys. A parked event has `aliases` and `keys` only after it was opened."""
     gap: SessionGap | None = field(default=None, repr=False)
     """Set if the message's session may have continued without it, because the app had no chance to record the gap."""
+
+    @property
+    def identifiers(self) -> MessageIds:
+        return MessageIds(self.consumer, self.name, self.aliases | {self.message_id or ""}, self.keys)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,6 +165,14 @@ class FailedMessages(Protocol):
         """
         ...
 
+    async def identified(self, messages: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
+        """Return the messages with their `aliases` and `keys`."""
+        ...
+
+    def is_name(self, text: str) -> bool:
+        """Whether `text` has the form of a message's name, and begins with a known consumer."""
+        ...
+
     def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         """Read the content of `messages`, which must belong to one consumer, and yield them in batches.
 
@@ -169,12 +188,44 @@ def displayed(message: FailedMessage, details: Mapping[str, Any]) -> dict[str, A
     return {time: f"{moment(message.since)} UTC", **shown}
 
 
+async def with_any_id(
+    source: FailedMessages, selection: Selection, ids: Collection[str], *, prefixes: bool, gaps: Gaps | None = None
+) -> dict[str, list[FailedMessage]]:
+    """For each of `ids`, find the messages that have it as their broker's id, identity, key or name.
+
+    The names in `selection` are ignored, and its other filters apply. With `prefixes`, the start of a key is enough.
+    """
+    messages = await source.identified(await source.find(replace(selection, names=frozenset()), gaps))
+    identifiers = [(each, each.identifiers) for each in messages]
+    found = {}
+    for id in ids:
+        found[id] = [message for message, own in identifiers if id in own.all]
+        prefix = prefix_in(id)
+        if prefixes and prefix and not found[id]:
+            found[id] = [message for message, own in identifiers if own.completions(prefix)]
+    return found
+
+
 async def open_by_name(source: FailedMessages, name: str) -> OpenMessage:
-    """Read one message without locking it. Raises `InvalidRequest` if it does not exist."""
-    for message in await source.find(Selection(names=frozenset({name}), settled=True)):
-        if opened := await peek(source, message):
+    """Read one message without locking it. `name` may be any of its identifiers, or the start of its key.
+
+    Raises `InvalidRequest` unless exactly one message is meant.
+    """
+    failure: InvalidRequest = NotFound(f"{name} was not found. It may have been resubmitted or discarded.")
+    found: Sequence[FailedMessage] = ()
+    try:
+        found = await source.find(Selection(names=frozenset({name}), settled=True))
+    except InvalidRequest as error:  # An id such as `order:7` looks like the name of a message in an unknown queue.
+        failure = error
+    if not found and not source.is_name(name):
+        found = (await with_any_id(source, Selection(settled=True), [name], prefixes=True))[name]
+        found = [each for each in found if not each.state] or found
+        require_one(name, {each.name for each in found})
+    for message in found:
+        opened = await peek(source, message)
+        if opened:
             return opened
-    raise InvalidRequest(f"{name} was not found. `{source.command} list` shows the names.")
+    raise failure
 
 
 async def peek(source: FailedMessages, message: FailedMessage) -> OpenMessage | None:

@@ -3,7 +3,7 @@
 import asyncio
 import json
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from itertools import chain
@@ -11,33 +11,21 @@ from itertools import chain
 from ..idempotency import Marker, Reason
 from ..idempotency.ordering.sessions import AWAITED
 from . import sessions
-from .audit import Action, find_actions
+from .audit import Action
 from .causes import cause_of
-from .dead_letters import DeadLetters
 from .duplicates import duplicate_deliveries
-from .errors import Gaps, InvalidRequest
-from .failed_messages import FailedMessage, OpenMessage
-from .identification import terms_of
+from .errors import Gaps
+from .failed_messages import FailedMessage
 from .insights import NoTelemetry
 from .live.message_state import attempts_of
 from .marker_events import MarkerEvents
-from .markers import MarkerSearch, Processing, published_id
-from .parked import ParkedEvents
+from .markers import published_id
+from .resolver import records_of
 from .services import Services
 from .timeline import Event as Event
 from .timeline import Link, in_causal_order
 
 UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
-_MAX_DEAD_LETTERS = 2_000
-"""The maximum number of messages to search in each dead-letter queue.
-
-Reading this many takes four seconds at the Service Bus rate limit.
-"""
-_MAX_ID = 2_048
-_MAX_PARKED = 10_000
-_MAX_AUDIT_ROWS = 1_000
-_MAX_RELATED = 10
-"""The number of failed messages whose markers are looked up if they were found by another value than their id."""
 _AFTER_CALLS = (Reason.UNCERTAIN, Reason.UNACCOUNTED, Reason.REFUSED)
 
 
@@ -51,46 +39,21 @@ class History:
     """The container and partition of each line in `documents`."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Records:
-    terms: set[str]
-    failures: Sequence[tuple[str, FailedMessage]]
-    """Each failed message, after the label of its event."""
-    actions: Sequence[Action]
-
-    @property
-    def message_ids(self) -> set[str]:
-        ids = {each.message_id for each in self.actions} | {each.message_id or "" for _, each in self.failures}
-        return ids - {""}
-
-
 async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
-    """Collect the history of the message or partition that `id` identifies.
-
-    `id` is a message id, an HTTP idempotency key, a partition key value, the key of a deduplication marker or the
-    correlation id of a failed message. If it is the id of a CloudEvent, `source` is that event's `source` attribute.
-    """
-    if not 0 < len(id) <= _MAX_ID or any("\ud800" <= each <= "\udfff" for each in id + (source or "")):
-        raise InvalidRequest(f"An id must be valid Unicode, with 1 to {_MAX_ID:,} characters.")
-    search = MarkerSearch(services, gaps)
-    found = await gaps.collect(search.find(id, source))
-    has_database = not gaps.errors
-    records = await _records(services, {id}, found, gaps)
-    # A marker has no correlation id, so it is found through the id of a failed message that has one.
-    if not found and not gaps.errors and (ids := sorted(records.message_ids - {id})):
-        if len(ids) > _MAX_RELATED:
-            gaps.note(f"Only {_MAX_RELATED} of {len(ids):,} failed messages were followed. Search for one message id.")
-        found = await gaps.collect(search.find_messages(ids[:_MAX_RELATED]))
-        records = await _records(services, {id, *ids[:_MAX_RELATED]}, found, gaps)
-    markers = [each.marker for each in found]
+    """Collect the history of the message or partition that `id` identifies. `records_of` describes the arguments."""
+    records = await records_of(services, id, source, gaps)
+    published = [published_id(out) for each in records.processed for out in each.published]
+    others = [other for each in records.messages for other in sorted(each.ids | each.keys) if other]
+    ids = list(dict.fromkeys((id, *published, *others)))
     blocked, duplicates, attempts = await asyncio.gather(
-        gaps.collect(_blocked(services, records.terms)) if has_database else asyncio.sleep(0, []),
-        _duplicates(services, markers, gaps),
-        attempts_of(services, records.terms, gaps),
+        gaps.collect(_blocked(services, set(ids))) if records.has_database else asyncio.sleep(0, []),
+        _duplicates(services, [each.marker for each in records.processed], gaps),
+        attempts_of(services, ids, gaps),
     )
-    processed = [MarkerEvents.of(each, records.actions) for each in found]
+    processed = [MarkerEvents.of(each, records.actions) for each in records.processed]
     actions = [(each, _action(each)) for each in records.actions]
-    failures = [(each, _failure(what, each, records.actions)) for what, each in records.failures]
+    failures = [(each, _failure("dead-lettered", each, records.actions)) for each in records.dead_letters]
+    failures += [(each, _failure("parked", each, records.actions)) for each in records.parked]
     events = [
         *chain.from_iterable(each.events for each in processed),
         *(event for _, event in (*failures, *actions)),
@@ -102,30 +65,7 @@ async def history(services: Services, id: str, source: str | None, gaps: Gaps) -
         ),
     ]
     ordered = in_causal_order(events, _links(events, processed, failures, actions))
-    return History(ordered, list(search.documents.values()), list(search.documents))
-
-
-async def _records(services: Services, ids: Collection[str], found: Sequence[Processing], gaps: Gaps) -> _Records:
-    terms = {
-        *ids,
-        *(each.marker.message_id for each in found),
-        *(published_id(out) for each in found for out in each.published),
-    }
-
-    def matches(message: OpenMessage) -> bool:
-        return not terms.isdisjoint(terms_of(services.consumers.get(message.failed.consumer), message))
-
-    async def actions() -> list[Action]:
-        return await find_actions(services, terms, max_rows=_MAX_AUDIT_ROWS, gaps=gaps) if services.has_storage else []
-
-    dead, parked, audited = await asyncio.gather(
-        DeadLetters(services).search(matches, _MAX_DEAD_LETTERS, gaps),
-        gaps.collect(ParkedEvents(services).search(terms, matches, _MAX_PARKED, gaps)),
-        gaps.collect(actions()),
-    )
-    return _Records(
-        terms, [*(("dead-lettered", each) for each in dead), *(("parked", each) for each in parked)], audited
-    )
+    return History(ordered, list(records.documents.values()), list(records.documents))
 
 
 def _links(
@@ -151,7 +91,7 @@ def _links(
         for sent in each.published:
             yield from ((sent, later) for later in of_message[sent.sends] if later not in each.events)
         for message, event in failures:
-            if message.consumer == marker.consumer and marker.message_id in (message.message_id, *message.aliases):
+            if message.consumer == marker.consumer and marker.message_id in message.identifiers.ids:
                 yield from ((cause, event) for cause in _causes(message, each))
         if each.end.what == "resolved":
             yield from ((event, each.end) for action, event in actions if action.subject == marker.key)

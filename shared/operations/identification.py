@@ -5,11 +5,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, fields
 from typing import Any
+from uuid import UUID
 
 from ..app import Declared
-from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Outgoing, Property
+from ..app.once.messages import KEY_PROPERTY
+from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Outgoing, Property, once
 from ..idempotency.errors import Unwanted
 from ..idempotency.identity.identification import partition_of
+from ..idempotency.identity.keys import KeyPart
 from ..idempotency.identity.resend import identified
 from ..idempotency.storage.partition_key import PartitionKey
 from ..transports.cloud_events import deliveries_in, in_binary
@@ -17,6 +20,7 @@ from ..transports.event_hubs import StreamConsumer
 from ..transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..transports.webhooks import WebhookConsumer, parked_deliveries
 from .failed_messages import OpenMessage
+from .services import Services
 
 
 def entity_of(declared: Declared) -> str | None:
@@ -99,27 +103,72 @@ def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str |
     return None
 
 
-def aliases_of(declared: Declared | None, message: Delivery) -> frozenset[str]:
-    """Return the message id and deduplication key of this message, and of each event in it if it is a batch.
+def possible_keys(services: Services, id: str, source: str | None, container: str | None = None) -> set[str]:
+    """Return the key that each consumer and `once` function would compute if `id` were a message's identity."""
+    keys = set[str]()
+    for name, function in services.runtime.declarations.once.items():
+        if container in (None, function.declaration.container.name):
+            keys |= {DeduplicationKey(name, once.SOURCE, parts).digest for parts in _identities(id)}
+    for consumer, delivery in possible_deliveries(services, id, source, container):
+        keyed = consumer.as_keyed(delivery)
+        keys |= {DeduplicationKey(consumer.name, keyed.source, parts).digest for parts in _identities(id)}
+    return keys
+
+
+def possible_deliveries(
+    services: Services, id: str, source: str | None, container: str | None
+) -> Iterator[tuple[IdempotentConsumer[Any], Delivery]]:
+    """Yield an empty delivery with this message id for each consumer that keeps markers, and each of its sources."""
+    for declared in services.consumers.values():
+        consumer = declared.consumer
+        if isinstance(consumer, IdempotentConsumer) and container in (None, services.runtime.container_of(declared)):
+            route = f"http/{getattr(declared, 'route', '')}"
+            entity = source or entity_of(declared)
+            for each in [entity] if entity else [route, f"{route}/anonymous"]:
+                yield consumer, Delivery(source=each, message_id=id, body=b"")
+
+
+def _identities(text: str) -> set[tuple[KeyPart, ...]]:
+    """Return the likely identities that read as `text`. A key also depends on the types of the parts."""
+    words = tuple(text.split(" "))
+    return {(text,), words, tuple(map(_typed, words))}
+
+
+def _typed(word: str) -> KeyPart:
+    if word.isascii() and word.isdecimal():
+        return int(word)
+    with suppress(ValueError):
+        if str(UUID(word)) == word:
+            return UUID(word)
+    return word
+
+
+def ids_and_keys(declared: Declared | None, message: Delivery) -> tuple[frozenset[str], frozenset[str]]:
+    """Return the ids and identities of a message, or of each event in it if it is a batch, and the digests of the keys.
 
     A marker, or the record of a session that is waiting for this message, may refer to it by any of them.
     """
-    if declared is None or not isinstance(consumer := declared.consumer, IdempotentConsumer):
-        return frozenset()
+    if declared is None:
+        stored = message.properties.get(KEY_PROPERTY) if message.source == once.SOURCE else None
+        return frozenset(), frozenset({str(stored)} if stored else ())
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer):
+        return frozenset(), frozenset()
     deliveries = deliveries_of(declared, message)
-    keys = (key.text for each in deliveries if (key := key_of(consumer, each)))
-    return frozenset({*keys, *(each.message_id or "" for each in deliveries)})
+    keys = list(filter(None, (key_of(consumer, each) for each in deliveries)))
+    ids = {*(key.text for key in keys), *(each.message_id or "" for each in deliveries)}
+    return frozenset(ids), frozenset(key.digest for key in keys)
 
 
 def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
     """Return the ids, keys and partition key values by which the `explain` command finds a failed message."""
     terms = {message.message_id, message.session_id, message.partition_key, message.correlation_id}
+    ids, keys = ids_and_keys(declared, message)
+    terms |= ids | keys
     for delivery in deliveries_of(declared, message) if declared else ():
         consumer, partition = declared and declared.consumer, None
         if isinstance(consumer, IdempotentConsumer):
             partition = partition_of(consumer, delivery)
-            if key := key_of(consumer, delivery):
-                terms |= {key.text, key.digest}
         if consumer and not partition:
             partition = _partition_in_body(consumer.store.partition_property, delivery.body)
         terms |= {delivery.message_id, partition}

@@ -7,10 +7,10 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain, product
+from itertools import chain
 
 from ..app import Declared
-from ..idempotency import DeduplicationKey, Delivery, IdempotentConsumer, InboxMarker, Marker, once
+from ..idempotency import IdempotentConsumer, InboxMarker, Marker
 from ..idempotency.config import message_id
 from ..idempotency.documents.ids import is_reserved
 from ..idempotency.markers.marker import MARKER_PREFIX
@@ -18,7 +18,8 @@ from ..idempotency.markers.tombstones import is_tombstone
 from ..idempotency.outbox.stored_messages import UNSENT, Unsent, field_of, message_id_of
 from .cosmos_queries import MESSAGE_ID_PATH, Stored
 from .errors import Gaps, gather
-from .identification import deliveries_when_sent, entity_of, key_of, marker_id_of
+from .identification import deliveries_when_sent, entity_of, key_of, marker_id_of, possible_deliveries, possible_keys
+from .message_ids import KnownMessages, MessageIds
 from .services import Services
 
 _MAX_DOCUMENTS = 100
@@ -27,9 +28,11 @@ _MAX_DOCUMENTS = 100
 The search also finds the markers of messages that a handler published. It looks up at most this many of them at a time.
 """
 _MAX_UNINDEXED = 1_000
+_MAX_SCANS = 10
 _MAX_DEPTH = 4
 """How many levels the search follows: a message, the messages that its handler published, and so on."""
 _SHOWN_DOCUMENTS = 20
+_SURROGATE = re.compile("[\ud800-\udfff]")
 _BOOKKEEPING_ID = re.compile(r"(line|version)-[0-9a-f]{40}$")
 """Matches the ids of the library's documents for sessions and versions.
 
@@ -44,6 +47,10 @@ class Processing:
     marker: Marker
     stored: Stored
     published: Sequence[Stored]
+
+    @property
+    def identifiers(self) -> MessageIds:
+        return _identifiers(self.marker)
 
 
 def published_id(stored: Stored) -> str:
@@ -67,19 +74,44 @@ class MarkerSearch:
 
     async def find(self, id: str, source: str | None) -> list[Processing]:
         found = await self._by_ids({id}, source)
-        elsewhere = sorted({(each.container, each.partition) for each in found if each.partition != id})
-        found += chain(*await gather(self._partition(name, id) for name in self._containers))
+        in_partition = list(chain(*await gather(self._partition(name, id) for name in self._containers)))
         if not source:
-            unkeyed = await self._from_any_source(id, scan=not found and not self.documents)
-            elsewhere += {(each.container, each.partition) for each in unkeyed if each.partition != id} - set(elsewhere)
-            found += unkeyed
-        for container, partition in elsewhere[:_SHOWN_DOCUMENTS]:
-            self._list_documents(await self._queries.newest(container, partition, _SHOWN_DOCUMENTS + 1))
+            found += await self._from_any_source(id, scan=not (found or in_partition or self.documents))
+        await self._list_partitions({(each.container, each.partition) for each in found})
+        found += in_partition
         return await self._followed(found)
 
-    async def find_messages(self, ids: Collection[str]) -> list[Processing]:
-        """Find the markers whose keys follow from these message ids, without searching partitions."""
-        return await self._followed(await self._by_ids(ids, None))
+    async def find_messages(self, messages: Sequence[MessageIds], known: Sequence[Processing]) -> list[Processing]:
+        """Find the markers of messages that other records mention, except those that are `known` already."""
+        known_keys = {each.marker.key for each in known}
+        missing = self._limited([each for each in messages if not each.keys or each.keys - known_keys])
+        keys = self._limited(sorted({key for each in missing for key in each.keys} - known_keys))
+        found = list[Stored]()
+        for name in self._containers if keys else ():
+            found += await self._queries.by_id(name, {MARKER_PREFIX + key for key in keys})
+        in_entities = [each for each in missing if self._has_markers_in_entities(each.consumer)]
+        ids = {id for each in missing if not each.keys or each in in_entities for id in _searchable(each)}
+        found += await self._by_ids(self._limited(sorted(ids)), None)
+        for id in sorted({id for each in in_entities for id in _searchable(each)})[:_MAX_SCANS]:
+            found += await self._from_any_source(id, scan=True)
+        wanted = KnownMessages(missing)
+        new = [each for each in found if each.marker and _identifiers(each.marker) in wanted]
+        places = {_place(each.stored) for each in known}
+        new = [each for each in new if _place(each) not in places]
+        await self._list_partitions({(each.container, each.partition) for each in new})
+        return [each for each in await self._followed(new) if _place(each.stored) not in places]
+
+    async def keys_beginning(self, prefix: str) -> list[str]:
+        reads = (self._queries.with_prefix(name, MARKER_PREFIX + prefix, _MAX_DOCUMENTS) for name in self._containers)
+        return [each.id.removeprefix(MARKER_PREFIX) for each in chain(*await gather(reads))]
+
+    def _has_markers_in_entities(self, name: str) -> bool:
+        consumer = getattr(self._services.consumers.get(name), "consumer", None)
+        return isinstance(consumer, IdempotentConsumer) and not isinstance(consumer.placement, InboxMarker)
+
+    async def _list_partitions(self, places: Collection[tuple[str, str]]) -> None:
+        for container, partition in sorted(set(places) - self.documents.keys())[:_SHOWN_DOCUMENTS]:
+            self._list_documents(await self._queries.newest(container, partition, _SHOWN_DOCUMENTS + 1))
 
     async def _followed(self, found: Sequence[Stored]) -> list[Processing]:
         """Add the markers of the messages that these markers' handlers published."""
@@ -135,6 +167,8 @@ class MarkerSearch:
             )
 
     async def _by_ids(self, ids: Collection[str], source: str | None) -> list[Stored]:
+        if not ids:
+            return []
         reads = (self._queries.by_id(name, set(self._marker_ids(name, ids, source))) for name in self._containers)
         return [
             each
@@ -145,25 +179,11 @@ class MarkerSearch:
 
     def _marker_ids(self, container: str, ids: Collection[str], source: str | None) -> Iterator[str]:
         """Yield the document ids that the markers of these message ids could have in this container."""
-        yield from (MARKER_PREFIX + id for id in ids)
-        for name, function in self._services.runtime.declarations.once.items():
-            if function.declaration.container.name == container:
-                yield from (MARKER_PREFIX + DeduplicationKey(name, once.SOURCE, (id,)).digest for id in ids)
-        for declared in self._services.consumers.values():
-            consumer = declared.consumer
-            if (
-                not isinstance(consumer, IdempotentConsumer)
-                or self._services.runtime.container_of(declared) != container
-            ):
-                continue
-            route = f"http/{getattr(declared, 'route', '')}"
-            entity = source or entity_of(declared)
-            for each_source, id in product([entity] if entity else [route, f"{route}/anonymous"], ids):
-                delivery = Delivery(source=each_source, message_id=id, body=b"")
-                # A consumer may identify messages by a body field or property, so also try `id` as that value.
-                yield MARKER_PREFIX + DeduplicationKey(consumer.name, consumer.as_keyed(delivery).source, (id,)).digest
-                if marker_id := marker_id_of(consumer, delivery):
-                    yield marker_id
+        for id in ids:
+            yield MARKER_PREFIX + id
+            yield from (MARKER_PREFIX + key for key in possible_keys(self._services, id, source, container))
+            for consumer, delivery in possible_deliveries(self._services, id, source, container):
+                yield from filter(None, [marker_id_of(consumer, delivery)])
 
     async def _from_any_source(self, id: str, *, scan: bool) -> list[Stored]:
         """Find markers by their message id field. With `scan`, also search containers that have no index on that field.
@@ -179,7 +199,7 @@ class MarkerSearch:
             if not found and (large := [n for n in others if await self._queries.holds_more_than(n, _MAX_UNINDEXED)]):
                 self._gaps.note(
                     f"HTTP keys and CloudEvent ids were searched in the newest {_MAX_UNINDEXED:,} documents of"
-                    f" {', '.join(large)}. For older ones, pass --source or index {MESSAGE_ID_PATH}."
+                    f" {', '.join(large)}. For older ones, give the source or index {MESSAGE_ID_PATH}."
                 )
         return found
 
@@ -219,6 +239,15 @@ class MarkerSearch:
         if len(items) > _MAX_DOCUMENTS:
             self._gaps.note(f"Only {_MAX_DOCUMENTS} related messages were followed.")
         return items[:_MAX_DOCUMENTS]
+
+
+def _identifiers(marker: Marker) -> MessageIds:
+    return MessageIds(marker.consumer, ids=frozenset({marker.message_id}), keys=frozenset({marker.key}))
+
+
+def _searchable(message: MessageIds) -> set[str]:
+    """An id that is not valid Unicode has no marker, and cannot be sent in a query."""
+    return {id for id in message.ids if id and not _SURROGATE.search(id)}
 
 
 def _is_found_by_message_id(declared: Declared) -> bool:

@@ -3,6 +3,7 @@
 Event hubs and webhooks need this table because they have no dead-letter queue.
 """
 
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -14,12 +15,14 @@ from ..transports.parking import Kept
 from ..transports.resubmission import producer_properties
 from .errors import Gaps, InvalidRequest, gather
 from .failed_messages import FailedMessage, OpenMessage, Selection
+from .identification import ids_and_keys
 from .services import Services
 
 _BATCH = 100
 """The number of events whose bodies are held in memory at once."""
 _NAME_DIGITS = 12
 """Operators refer to an event by a hash with this many digits, which is enough to tell a million events apart."""
+_NAME_HASH = re.compile(f"[0-9a-f]{{{_NAME_DIGITS}}}")
 _SEARCHED_BODIES = 200
 """The maximum number of event bodies that a search reads, because each needs its own request."""
 
@@ -49,12 +52,21 @@ class ParkedEvents:
             raise InvalidRequest(f"Unknown consumer {selection.consumer!r}. Use one of: {', '.join(sorted(known))}.")
         return [message for message in messages if selection.matches(message, now)]
 
-    async def search(
-        self, ids: Collection[str], matches: Callable[[OpenMessage], bool], limit: int, gaps: Gaps
-    ) -> list[FailedMessage]:
-        """Search the first `limit` rows for events that have a message id in `ids` or that satisfy `matches`.
+    async def identified(self, messages: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
+        return [each.failed async for batch in self.open(messages, lock=False) for each in batch]
 
-        `matches` needs an event's body, so it is tried only on the newest events that no operator has handled.
+    def is_name(self, text: str) -> bool:
+        consumer, _, digits = text.rpartition(":")
+        is_known = consumer in self._services.consumers or consumer in self._services.runtime.declarations.once
+        return is_known and bool(_NAME_HASH.fullmatch(digits))
+
+    async def searchable(
+        self, id: str, terms: Callable[[OpenMessage], Collection[str]], limit: int, gaps: Gaps
+    ) -> list[tuple[FailedMessage, Collection[str]]]:
+        """Return the first `limit` events with their search terms.
+
+        `terms` needs an event's body, so it is applied only to the newest events that no operator has handled, and to
+        those that have `id` as their name or message id. The only term of any other event is its message id.
         """
         rows = list[FailedMessage]()
         async for message in self._all():
@@ -62,12 +74,16 @@ class ParkedEvents:
                 gaps.note(f"Only the first {limit:,} parked events were searched.")
                 break
             rows.append(message)
-        found = [row for row in rows if row.message_id in ids]
-        others = sorted((row for row in rows if not row.state and row.message_id not in ids), key=lambda row: row.since)
-        if len(others) > _SEARCHED_BODIES:
-            gaps.note(f"Only the newest {_SEARCHED_BODIES} parked events were searched by partition.")
-        async for batch in self.open(others[-_SEARCHED_BODIES:], lock=False):
-            found += [each.failed for each in batch if matches(each)]
+        waiting = sorted((row for row in rows if not row.state), key=lambda row: row.since)
+        if len(waiting) > _SEARCHED_BODIES:
+            gaps.note(f"Only the newest {_SEARCHED_BODIES} parked events were searched by partition, identity and key.")
+        named = [row for row in rows if id in (row.name, row.message_id)]
+        wanted = dict.fromkeys((*named[:_SEARCHED_BODIES], *waiting[-_SEARCHED_BODIES:]))
+        found: list[tuple[FailedMessage, Collection[str]]] = [
+            (row, {row.message_id} if row.message_id else ()) for row in rows if row not in wanted
+        ]
+        async for batch in self.open(list(wanted), lock=False):
+            found += [(each.failed, {*terms(each), *filter(None, [each.failed.message_id])}) for each in batch]
         return found
 
     async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:  # noqa: ARG002
@@ -110,9 +126,11 @@ class ParkedEvents:
         async with self._services.calling(Service.STORAGE):
             delivery = await table.opened(row)
         properties = producer_properties(delivery.properties)
+        as_sent = replace(delivery, properties=properties)
+        aliases, keys = ids_and_keys(self._services.consumers.get(message.consumer), as_sent)
         return OpenMessage(
-            failed=message,
-            delivery=replace(delivery, properties=properties),
+            failed=replace(message, aliases=aliases, keys=keys),
+            delivery=as_sent,
             remove=remove,
             was_resubmitted=len(properties) < len(delivery.properties),
         )

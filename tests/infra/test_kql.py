@@ -10,6 +10,7 @@ FILES = {
 }
 PARAMETERS = {
     "came-again": "let since = datetime(2026-01-01); let keys = dynamic(['a']); ",
+    "message-ids": "let since = datetime(2026-01-01); let ids = dynamic(['a']); let prefix = ''; ",
     "failures": "let since = datetime(2026-01-01); let consumers = dynamic(['a']); "
     "let outcomes = dynamic(['failed']); let ids = dynamic([]); ",
 }

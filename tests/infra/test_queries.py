@@ -27,7 +27,14 @@ METRIC_QUERIES = {
     name: path
     for name, path in QUERIES.items()
     if path.parent.name in ("alerts", "workbook", "queries")
-    and name not in (LOG_QUERY, "failures (console)", "app-answers-5xx (alerts)", "requests-refused (alerts)")
+    and name
+    not in (
+        LOG_QUERY,
+        "failures (console)",
+        "message-ids (console)",
+        "app-answers-5xx (alerts)",
+        "requests-refused (alerts)",
+    )
 }
 WORKSPACE_QUERIES = {name: path for name, path in QUERIES.items() if path.parent.name == "workspace-alerts"}
 PAGE = (ROOT / "docs" / "reference" / "telemetry.md").read_text()

@@ -42,10 +42,9 @@ async def test_a_new_id_says_that_the_old_one_was_processed(hotel):
 async def test_a_wrong_consumer_or_reason_lists_the_valid_ones(hotel):
     for words, code, expected in (
         ("dead-letters list --consumer bookigns", 2, "Unknown consumer 'bookigns'. Use one of: agency, bookings,"),
-        ("dead-letters list --consumer billing", 2, "Its consumer is named 'news/billing'"),
-        ("parked discard --consumer doors --why x", 2, "Its consumer is named 'doors/$Default'"),
+        ("dead-letters list --consumer book", 2, "book is ambiguous. Use one of: agency, bookings, news/billing,"),
+        ("dead-letters list --consumer doors", 0, "doors/$Default are parked"),
         ("dead-letters list --consumer portal", 0, "`parked list` shows"),
-        ("parked list --reason malformed", 2, "Malformed, IdentityMismatch"),
         ("parked discard --reason OurOwn --why x", 0, "Malformed, IdentityMismatch"),
         ("dead-letters list --consumer retired", 0, "No messages."),
     ):

@@ -2,9 +2,10 @@
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from ..errors import Gaps, gather
+from ..resolver import LOG_HISTORY
 from ..services import Services
 from ..text import age
 from . import failures, queues
@@ -13,8 +14,7 @@ from .failures import Failure, Record
 from .problems import Inspection
 from .sources import Kind, Source
 
-_HISTORY = timedelta(days=7)
-_MAX_IDS = 200
+_MAX_IDS = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ async def attempts_of(services: Services, ids: Collection[str], gaps: Gaps) -> l
     """`ids` are message ids, correlation ids and the digests of keys. What cannot be checked is noted in `gaps`."""
     inspection = Inspection(services)
     sources, now = [each for each in inspection.sources if each.container], inspection.now
-    query = failures.logged(services, {each.owner for each in sources}, now - _HISTORY, sorted(ids)[:_MAX_IDS])
+    query = failures.logged(services, {each.owner for each in sources}, now - LOG_HISTORY, list(ids)[:_MAX_IDS])
     logs = await inspection.checked("failed attempts", query, [])
 
     async def of(source: Source) -> list[Attempts]:

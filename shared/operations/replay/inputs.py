@@ -9,6 +9,7 @@ from ...app.errors import SettingsError
 from ...app.names import resolve
 from ...transports.event_hubs import StreamConsumer
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
+from ..consumer_names import consumer_meant
 from ..errors import InvalidRequest
 from ..services import Services
 from .capture import SUFFIX as CAPTURE
@@ -31,6 +32,7 @@ def consumer_named(services: Services, name: str) -> Messages:
         for name, declared in services.consumers.items()
         if isinstance(declared, QueueConsumer | SubscriptionConsumer | StreamConsumer)
     }
+    name = consumer_meant(services, name, consumers)
     if name not in consumers:
         raise InvalidRequest(
             f"No queue, subscription or event hub consumer is named {name!r}. Use one of: {', '.join(consumers)}."
