@@ -68,7 +68,7 @@ class Actions:
         form, preview = await request.post(), await _preview_of(request)
         source, filters = status.SOURCES[preview.section](self._services), filters_of(form)
         if "listed" in form:
-            found = [message.name for message in await matching(source, filters)]
+            found = [message.name for message in await matching(self._services, source, filters)]
         else:
             found = list(map(str, form.getall("name", [])))
         if not found:

@@ -8,6 +8,8 @@ from typing import Self
 from ..operations.edits import Edit
 from ..operations.errors import Gaps, InvalidRequest
 from ..operations.failed_messages import FailedMessage, FailedMessages, Selection
+from ..operations.selection import find_selected
+from ..operations.services import Services
 
 MAX_BODY = 2**20
 """The largest body, in bytes, that a page shows in full and allows to be edited."""
@@ -19,12 +21,13 @@ def filters_of(values: Mapping[str, object]) -> dict[str, str]:
 
 
 async def matching(
-    source: FailedMessages, filters: Mapping[str, str], gaps: Gaps | None = None
+    services: Services, source: FailedMessages, filters: Mapping[str, str], gaps: Gaps | None = None
 ) -> Sequence[FailedMessage]:
-    """Find the messages that match the filters. Both the list page and its bulk actions use this function."""
+    """Find the messages that match the filters. The list page passes `gaps`, and its bulk actions do not."""
     consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
     cause = filters["text"].strip() or None
-    return await source.find(Selection(consumer=consumer, reason=reason, message_id=message_id, cause=cause), gaps)
+    selection = Selection(consumer=consumer, reason=reason, message_id=message_id, cause=cause)
+    return await find_selected(services, source, selection, gaps or Gaps(), partial=gaps is not None)
 
 
 def edit_of(form: Mapping[str, object]) -> Edit:

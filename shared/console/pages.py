@@ -14,7 +14,6 @@ from itertools import chain
 from aiohttp import web
 
 from ..operations import once_queues, originals, outbox, status, traffic
-from ..operations.audit import find_actions
 from ..operations.causes import where_to_look
 from ..operations.dev_tracebacks import read_tracebacks
 from ..operations.duplicates import duplicates
@@ -22,6 +21,7 @@ from ..operations.errors import Gaps, InvalidRequest
 from ..operations.failed_messages import FailedMessage, displayed, open_by_name
 from ..operations.history import UNKNOWN, History, history
 from ..operations.remedies import next_step
+from ..operations.resolver import actions_of
 from ..operations.services import Services
 from .chart import Chart
 from .diagram import Diagram
@@ -112,7 +112,7 @@ class Pages:
 
     async def _messages(self, request: web.Request) -> web.Response:
         filters, gaps = filters_of(request.query), Gaps()
-        found = await matching(status.SOURCES[section_of(request)](self._services), filters, gaps)
+        found = await matching(self._services, status.SOURCES[section_of(request)](self._services), filters, gaps)
         consumers = {
             *self._services.consumers,
             *self._once_names(request),
@@ -187,7 +187,7 @@ class Pages:
 
     async def _audit(self, request: web.Request) -> web.Response:
         id, gaps = request.query.get("id", "").strip(), Gaps()
-        actions = await find_actions(self._services, {id} if id else None, max_rows=_MAX_AUDIT_ROWS, gaps=gaps)
+        actions = await actions_of(self._services, id or None, gaps, max_rows=_MAX_AUDIT_ROWS)
         return self._render(request, "audit.html", {"gaps": gaps, "id": id, "page": Page.of(actions[::-1], request)})
 
     async def _original(self, request: web.Request) -> web.Response:

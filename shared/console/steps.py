@@ -32,6 +32,9 @@ def control_of(step: Step) -> Control | None:
         return Control(f"Open the {section.capitalize()} page", section, is_link=True)
     names = list(takewhile(lambda word: not word.startswith("--"), words))
     options = words[len(names) :]
+    if action == "resolve" and len(names) > 2:  # A button would leave the operator no choice of calls.
+        page = "parked" if "--correct" in options else section
+        return Control(f"Open the {page.capitalize()} page", page, is_link=True)
     if action == "resolve":
         fields = [("effect", names.pop()), ("answer", "not-done"), ("correct", "yes" if "--correct" in options else "")]
         label = "Resolve as not done…"

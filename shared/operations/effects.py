@@ -6,7 +6,7 @@ its claim, which is a deduplication marker that is written before the first call
 
 import json
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import aclosing
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -32,7 +32,8 @@ from .audit import Audit
 from .causes import cause_of
 from .cosmos_queries import Stored
 from .errors import Gaps, InvalidRequest
-from .pending import WHY, Pending, Step, changing, named
+from .pending import WHY, Pending, Step, changing, only
+from .resolver import keys_of
 from .services import Services
 
 IN_DOUBT, UNACCOUNTED, UNCOMMITTED = once_keys.IN_DOUBT, "unaccounted call", "uncommitted message"
@@ -72,11 +73,12 @@ async def resolve(
     """
     function = once_keys.once_name(services, effect)
     key = await once_keys.resolvable(services, function, name) if function else None
-    if key:
-        return await once_keys.resolve(services, key, audit, result, correct=correct)
+    item = key or await _by_name(services, name, function)
+    if item.owner in services.runtime.declarations.once:
+        return await once_keys.resolve(services, item, audit, result, correct=correct)
     parameters = {"effect": effect, "done": result is not None, **({"result": result.result} if result else {})}
     change = partial(resolve_effect, step=effect, answer=result, correct=correct)
-    return await _change(services, name, audit, "correct" if correct else "resolve", change, parameters)
+    return await _change(services, item, audit, "correct" if correct else "resolve", change, parameters)
 
 
 async def lift(services: Services, name: str, audit: Audit | None) -> Pending:
@@ -87,12 +89,12 @@ async def lift(services: Services, name: str, audit: Audit | None) -> Pending:
 
     You can pass up to 1,000 names. Nothing is changed unless all of them are valid.
     """
-    return await _change(services, name, audit, "lift", lift_refusal)
+    return await _change(services, await _by_name(services, name), audit, "lift", lift_refusal)
 
 
 async def close(services: Services, name: str, audit: Audit | None) -> Pending:
     """Record that you reversed or completed a message's external calls by hand. Later copies of it are rejected."""
-    return await _change(services, name, audit, "close", close_claim)
+    return await _change(services, await _by_name(services, name), audit, "close", close_claim)
 
 
 async def relist(services: Services, audit: Audit | None, gaps: Gaps) -> AsyncIterator[Pending]:
@@ -140,7 +142,7 @@ def unresolved(item: Pending) -> list[str]:
 
 async def _change(
     services: Services,
-    name: str,
+    item: Pending,
     audit: Audit | None,
     action: str,
     change: Callable[..., Awaitable[None]],
@@ -150,7 +152,6 @@ async def _change(
 
     The change is first tried as a dry run, so that an invalid request fails before an audit record is written.
     """
-    item = await _by_name(services, name)
     change = partial(change, _consumer(services, item), item.partition, item.stored.id)
     try:
         async with services.calling(Service.COSMOS):
@@ -163,23 +164,35 @@ async def _change(
     return item
 
 
-async def _by_name(services: Services, name: str) -> Pending:
-    """Find a message's record of external calls (its claim) by `KEY` or `KEY:PARTITION`.
+async def _by_name(services: Services, name: str, function: str | None = None) -> Pending:
+    """Find a message's record of external calls (its claim) by `KEY` or `KEY:PARTITION`, or else by any of its ids.
 
-    This also finds claims that `effects list` omits because the external service refused the call.
+    This also finds claims that `effects list` omits because the external service refused the call. An id also finds the
+    keys of the `once` function named `function`.
     """
     key, _, partition = name.partition(":")
-    found = [
+    found = await _claims(services, {key}, qualified=bool(partition))
+    if len(found) > 1 and not partition:
+        raise InvalidRequest(f"{key} exists in several partitions. Write {key}:PARTITION.")
+    for item in found:
+        if item.name == name:
+            return item
+    keys = await keys_of(services, name)
+    found = await _claims(services, keys, qualified=True) if keys else []
+    if function:
+        found += filter(None, [await once_keys.resolvable(services, function, each) for each in keys])
+    return only(found, name, "effects")
+
+
+async def _claims(services: Services, keys: Collection[str], *, qualified: bool) -> list[Pending]:
+    return [
         item
         for container in services.runtime.stores
         if container not in services.runtime.declarations.tables
-        for stored in await services.queries.by_id(container, {MARKER_PREFIX + key})
-        if (item := _pending(services, stored, qualified=bool(partition)))
+        for stored in await services.queries.by_id(container, {MARKER_PREFIX + key for key in keys})
+        if (item := _pending(services, stored, qualified=qualified))
         and item.owner not in services.runtime.declarations.once
     ]
-    if len(found) > 1 and not partition:
-        raise InvalidRequest(f"{key} exists in several partitions. Write {key}:PARTITION.")
-    return named(found, name, "effects")
 
 
 def _consumer(services: Services, item: Pending) -> IdempotentConsumer[Any]:

@@ -80,9 +80,7 @@ def for_group(steps: Sequence[Step], count: int, filters: Sequence[str] = ()) ->
         return replace(first, advice=advice, arguments=(command, "show", oldest), preparation=())
     if not first.takes_many:
         preparation = ("effects", "list") if command == "effects" else first.preparation
-        return replace(
-            first, advice=f"{first.advice} This is for the oldest of the {count:,}.", preparation=preparation
-        )
+        return replace(first, advice=f"{first.advice} The command covers only the oldest.", preparation=preparation)
     if filters and action == "resubmit":
         return replace(first, arguments=(command, action, *filters, *options), facts="")
     names = list(dict.fromkeys(each.arguments[2] for each in steps))
@@ -90,5 +88,5 @@ def for_group(steps: Sequence[Step], count: int, filters: Sequence[str] = ()) ->
     if action == "resolve" and len(names) > 1:
         advice += " Leave out each one for which this is not true."
     if len(names) > MAX_NAMES_SHOWN:
-        advice += f" This is for the oldest {MAX_NAMES_SHOWN} of the {count:,}."
+        advice += f" The command covers the oldest {MAX_NAMES_SHOWN}."
     return replace(first, advice=advice, arguments=(command, action, *names[:MAX_NAMES_SHOWN], *options), facts="")

@@ -11,6 +11,7 @@ from ..idempotency import CommitConflict, Store
 from .audit import Audit, Subject
 from .cosmos_queries import Stored
 from .errors import InvalidRequest, first_line
+from .message_ids import require_one
 from .services import Services
 
 WHY = ("--why", "REASON")
@@ -87,12 +88,15 @@ If the `Audit` argument is None, the call is a dry run: it checks the request an
 
 def named(items: Sequence[Pending], name: str, command: str) -> Pending:
     """Return the item with this name. Raises `InvalidRequest` if there is none."""
-    for item in items:
-        if item.name == name:
-            return item
-    raise InvalidRequest(
-        f"{name} was not found, or no longer needs attention. The list has the names.", (command, "list")
-    )
+    return only([item for item in items if item.name == name][:1], name, command)
+
+
+def only(matches: Sequence[Pending], id: str, command: str) -> Pending:
+    """Return the item that `id` has matched. Raises `InvalidRequest` if there is none, or if there are several."""
+    require_one(id, [item.name for item in matches])
+    if not matches:
+        raise InvalidRequest(f"{id} was not found, or no longer needs attention. See the list.", (command, "list"))
+    return matches[0]
 
 
 async def change_each(
@@ -104,15 +108,15 @@ async def change_each(
     if len(names) == 1:
         yield await change(services, names[0], audit)
         return
-    checked: dict[tuple[str, str, str], tuple[str, Pending]] = {}
+    checked: dict[tuple[str, str, str], Pending] = {}
     for name in names:
         try:
             item = await change(services, name, None)
         except InvalidRequest as error:
             raise InvalidRequest(f"Nothing was changed, because of {name}. {error.problem}", error.arguments) from error
-        checked[item.stored.container, item.partition, item.stored.id] = name, item
-    for name, item in checked.values():
-        yield await change(services, name, audit) if audit else item
+        checked[item.stored.container, item.partition, item.stored.id] = item
+    for item in checked.values():
+        yield await change(services, item.name, audit) if audit else item
 
 
 @asynccontextmanager

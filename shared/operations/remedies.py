@@ -42,14 +42,14 @@ from .text import age, moment
 
 _BODY, _NEW_ID = ("--body", "FILE"), ("--new-id", "ID")
 REMEDIES: Mapping[str, Step] = {
-    "Malformed": Step("Fix the producer, and correct the body.", ("resubmit", *_BODY)),
+    "Malformed": Step("Change the code to accept it, or fix the producer and correct the body.", ("resubmit", *_BODY)),
     "NoStableKey": Step("Ask the producer for the missing id or partition.", ("resubmit", *_NEW_ID)),
     "IdentityMismatch": Step("Ask the producer whether the id or the body is right.", ("resubmit", *_BODY)),
     "FingerprintMismatch": Step("If it is a different message, give it its own id.", ("resubmit", *_NEW_ID)),
     "AlreadyExists": Step("Decide which of the two messages is right.", ("resubmit", *_BODY)),
     "TooLarge": Step("Ask the producer to send it in smaller parts.", ("discard",)),
     "Refused": Step("Remove the cause of the refusal.", ("resubmit",)),
-    "Failed": Step("Fix the code and deploy it.", ("resubmit",)),
+    "Failed": Step("Deploy a fix, or restore the service that the handler calls.", ("resubmit",)),
     "Uncertain": Step("Resolve the in-doubt call first.", ("resubmit",)),
     "Unaccounted": Step("Close the calls or lift the refusal first.", ("resubmit",)),
     "Blocked": Step("Resubmit the message that blocks the session first.", ("resubmit",)),

@@ -19,6 +19,7 @@ from ..idempotency.markers.marker import Marker
 from ..idempotency.ordering.sessions import REPLACES
 from . import once_keys, once_queues, once_resubmission
 from .audit import Audit, Subject
+from .consumer_names import consumer_meant
 from .edits import Edit, diff, processed_before_edit
 from .encoded_messages import BODY
 from .errors import InvalidRequest, choices, first_line, gather
@@ -101,6 +102,10 @@ class Resubmission:
 
     async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
         """Resubmit each consumer's messages in order. Raises `InvalidRequest` or `ServiceUnavailable`."""
+        successor = self.to and consumer_meant(self.services, self.to, self.services.consumers)
+        if successor != self.to:
+            await replace(self, to=successor).run(messages, report)
+            return
         queues = once_queues.by_name(self.services) if self.source.command == "dead-letters" else {}
         self._validate(messages, queues)
         for consumer, group in groupby(messages, key=lambda message: message.consumer):

@@ -14,8 +14,9 @@ from ..idempotency.storage.store import MOST_PLACES, read_across
 from .audit import Audit
 from .failed_messages import FailedMessage
 from .identification import key_of
-from .pending import WHY, Pending, Step, changing, named
+from .pending import WHY, Pending, Step, changing, only
 from .prediction import Advice, Prediction
+from .resolver import keys_of
 from .services import Services
 
 
@@ -71,11 +72,25 @@ def without_recorded_gaps(messages: Iterable[FailedMessage], blocked: Iterable[P
 
 async def unblock(services: Services, name: str, audit: Audit | None) -> Pending:
     """Let a Service Bus session continue without the failed messages that block it. They stay dead-lettered."""
-    session = named(await find(services), name, "sessions")
+    session = await _by_name(services, name)
     if audit:
         async with changing(services, audit, "unblock", session) as store:
             await unblock_line(store, session.partition, session.owner)
     return session
+
+
+async def _by_name(services: Services, name: str) -> Pending:
+    """Find a blocked session by its name, or else by any id of a message that it waits for."""
+    blocked = await find(services)
+    for session in blocked:
+        if session.name == name:
+            return session
+    keys = await keys_of(services, name) if blocked else set()
+
+    def awaits(session: Pending) -> bool:
+        return any(entry["key"] in keys or entry["messageId"] == name for entry in session.stored.body[AWAITED])
+
+    return only(list(filter(awaits, blocked)), name, "sessions")
 
 
 class SessionOrder:

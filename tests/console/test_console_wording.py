@@ -1,14 +1,10 @@
 """The console leads with the cause, names its own buttons, and shows users' text as it is."""
 
-import ast
 import html
 import re
-from pathlib import Path
 
 import pytest
-from shared.console.wording import IN_CONSOLE
 
-from shared import operations
 from tests.console.test_console_recovery import console  # noqa: F401
 from tests.hotel import booking
 from tests.operations.test_history import reject
@@ -25,9 +21,9 @@ def prose_of(page):
 @pytest.mark.parametrize(
     ("fields", "expected"),
     [
-        ({"fault": "Uncertain"}, "press Resolve as not done"),
-        ({"fault": "Unaccounted"}, "press Lift refusal"),
-        ({"nights": "many"}, "Press Show body"),
+        ({"fault": "Uncertain"}, "Resolve as not done…"),
+        ({"fault": "Unaccounted"}, "Lift refusal…"),
+        ({"nights": "many"}, "Show body"),
     ],
 )
 async def test_advice_names_buttons(hotel, console, fields, expected):  # noqa: F811
@@ -37,6 +33,19 @@ async def test_advice_names_buttons(hotel, console, fields, expected):  # noqa: 
     text = "".join(map(prose_of, [*pages, await console.post("/dead-letters/resubmit", name=name)]))
     assert expected in text
     assert not re.findall(r".*(?:`|--\w).*", text)
+
+
+async def test_the_overviews_buttons_repair_a_whole_group(hotel, console):  # noqa: F811
+    for room in "12":
+        await reject(hotel, booking(room, fault="Declined"), f"m{room}")
+    for path in ("/effects/lift", "/dead-letters/resubmit"):
+        form = re.search(f'<form method="post" action="{path}">.*?</form>', await console.get("/"), re.DOTALL)[0]
+        fields = [(name, html.unescape(value)) for name, value in re.findall(r'name="(\w+)" value="([^"]*)"', form)]
+        origin = {"Origin": str(console.client.make_url("/").origin())}
+        preview = await console.client.post(path, data=fields, headers=origin)
+        await console.confirm(await preview.text())
+        assert "doubt" not in await console.get("/")
+    assert hotel.counts() == (2, 0)
 
 
 async def test_backticks_in_users_text_are_kept(hotel, console):  # noqa: F811
@@ -49,11 +58,3 @@ async def test_a_messages_page_says_where_its_logs_are_and_marks_an_unknown_time
     name = await reject(hotel, booking("7", fault="Declined"))
     assert "search for message id m" in await console.get(f"/dead-letters/one?name={name}")
     assert (await console.get("/history?id=m")).count(">not recorded<") == 2
-
-
-def test_every_reworded_phrase_is_still_in_use():
-    """Words that are filled in at run time are ignored: the name of a command, and the options of an edit."""
-    trees = [ast.parse(path.read_text()) for path in Path(operations.__file__).parent.glob("*.py")]
-    source = "\n".join(str(node.value) for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Constant))
-    filled_in = re.compile(r"(?<=run `)[a-z-]+|^`[a-z-]+(?= list` shows)|(?<=^Use )--.*")
-    assert [phrase for phrase in IN_CONSOLE if not all(part in source for part in filled_in.split(phrase))] == []

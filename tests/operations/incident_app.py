@@ -1,15 +1,14 @@
 """An app whose messages all fail for one cause, until a test removes it from `causes`."""
 
-from datetime import timedelta
 from functools import partial
 
 from pydantic import BaseModel, model_validator
 
-from shared.app import IdempotentApp
+from shared.app import IdempotentApp, Topology
 from shared.idempotency import Effect, Holding, UnitOfWork
 from tests.docs.pages import load
 
-app = IdempotentApp(database="shop")
+app = IdempotentApp(database="shop", topology=Topology.from_json({"queues": {"orders": {"maxDeliveryCount": 2}}}))
 accounts = app.container("accounts", partition_key="/account")
 guide = load("effects.md")
 """The provider is called with the client from this guide."""
@@ -31,7 +30,7 @@ class Order(BaseModel):
     container=accounts,
     partition="account",
     effects=[Effect(name="charge")],
-    holding=Holding(seconds=0, tries=1, longest=timedelta(microseconds=1)),
+    holding=Holding(seconds=0, tries=1),
 )
 async def charge(order: Order, work: UnitOfWork) -> None:
     if "handler bug" in causes:

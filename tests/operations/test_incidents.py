@@ -6,6 +6,8 @@ import re
 import shlex
 import socket
 from contextlib import AsyncExitStack
+from dataclasses import replace
+from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
@@ -26,12 +28,16 @@ class Incident:
 
     def __init__(self, hotel, exits):
         self.hotel, self.charged, self._exits = hotel, [], exits
+        self._consumer = hotel.services.consumers["orders"].consumer
         self._socket = exits.enter_context(socket.socket())
         self._socket.bind(("127.0.0.1", 0))  # It refuses connections until the provider listens.
         guide.payments_url = SimpleNamespace(value=f"http://127.0.0.1:{self._socket.getsockname()[1]}")
 
     async def begin(self, cause):
         causes.add(cause)
+        if cause == "handler bug":  # Skip the hour for which a bug that affects every message is retried.
+            holding = replace(self._consumer.holding, longest=timedelta(microseconds=1))
+            self._consumer = replace(self._consumer, holding=holding)
         if cause != "outage":
             await self._start_provider()
         bodies = {each: json.dumps({"account": each, "amount": 5}) for each in ACCOUNTS}
@@ -58,9 +64,7 @@ class Incident:
             source="orders", message_id=message.message_id, body=body, attempt=attempt, properties=properties
         )
         try:
-            outcome = await self.hotel.services.consumers["orders"].consumer.consume(
-                as_first_sent(delivery), patience=0
-            )
+            outcome = await self._consumer.consume(as_first_sent(delivery), patience=0)
         except (TransientFailure, KeyError):
             return await receiver.abandon_message(message)
         if isinstance(outcome, Rejected):
@@ -93,7 +97,7 @@ async def incident(hotel):
     ("cause", "reason", "expected"),
     [
         ("renamed field", "Malformed", ["resubmit"]),
-        ("outage", "Failed", ["resubmit"]),
+        ("outage", "MaxDeliveryCountExceeded", ["resubmit"]),
         ("declined call", "Refused", ["lift", "resubmit"]),
         ("handler bug", "Failed", ["resubmit"]),
     ],

@@ -21,9 +21,12 @@ from local.cosmos.service import Cosmos
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp, Runtime
 from shared.idempotency import Claims
-from tests.terminal import WHY, Terminal
+from tests.terminal import WHY, Terminal, with_reason
 
 TOPOLOGY = {"database": "shop", "queues": {"refunds": {}}, "containers": {"keys": {"partitionKeyPath": "/owner"}}}
+
+
+ID_FIELD = "id"
 
 
 class Crash(BaseException):
@@ -31,7 +34,7 @@ class Crash(BaseException):
 
 
 def invoice_id(message):
-    return json.loads(message.get_body())["id"]
+    return json.loads(message.get_body())[ID_FIELD]
 
 
 def declare(runs):
@@ -55,7 +58,7 @@ def declare(runs):
         work(json.loads(message.get_body()))
 
     @app.once("item", identity=lambda item: item["id"], in_doubt="stop")
-    def item(item):
+    def ship(item):
         work(item)
         return "first"
 
@@ -66,7 +69,7 @@ def declare(runs):
         work(message.get_json())
         return bytes(300_000)
 
-    return app, {"mail": mail, "refund": refund, "item": item, "pay": pay}
+    return app, {"mail": mail, "refund": refund, "item": ship, "pay": pay}
 
 
 @pytest.fixture
@@ -198,7 +201,7 @@ async def test_a_finished_key_is_freed_only_as_a_correction(shop, name):
     await shop.deliver(name, id="a")
     assert len(shop.runs) == 1
 
-    assert (await shop.cli(*resolve, "--not-done", "--correct")).code == 0
+    assert "Send the message again" in (await shop.cli(*resolve, "--not-done", "--correct")).out
     await shop.deliver(name, id="a")
     assert len(shop.runs) == 2
     assert "correct" in {each["what"] for each in (await shop.cli.json("explain", "a"))["events"]}
@@ -232,3 +235,33 @@ async def test_an_item_of_a_batch_stays_parked_until_it_is_discarded(shop):
     await shop.deliver("item", cents=5)
     assert "send it as its producer does" in (await shop.cli("parked", "resubmit", "--consumer", "item", *WHY)).out
     assert "parked discard" in (await shop.cli("status")).out
+
+
+@pytest.mark.parametrize("name", ["mail", "refund"])
+async def test_messages_whose_id_the_code_now_finds_are_resubmitted_together(shop, name, monkeypatch):
+    for number in (1, 2):
+        await shop.deliver(name, number=number)
+    monkeypatch.setattr(f"{__name__}.ID_FIELD", "number")
+    [group] = (await shop.cli.json("status", code=1))["groups"]
+    await shop.cli.json(*with_reason(group["next_step"]["arguments"]))
+    assert sorted(each["number"] for each in await shop.queued(name)) == [1, 2]
+
+
+async def test_payments_that_need_different_steps_are_different_groups(shop):
+    for id in "abcd":
+        with pytest.raises(TimeoutError):
+            await shop.deliver("pay", id=id, fail=True)
+    [stopped] = (await shop.cli.json("status", code=1))["groups"]
+    keys = stopped["next_step"]["otherwise"]["arguments"][2:6]
+    await shop.cli.json("effects", "resolve", *keys[:2], "pay", "--not-done", *WHY)
+    await shop.cli.json("effects", "resolve", keys[2], "pay", "--done", "null", *WHY)
+
+    stopped, free, done = (await shop.cli.json("status", code=1))["groups"]
+    assert [each["count"] for each in (stopped, free, done)] == [1, 2, 1]
+    await shop.cli.json(*with_reason(free["next_step"]["arguments"]))
+    assert sorted(each["id"] for each in await shop.queued("mail")) == ["a", "b"]
+
+
+async def test_a_key_is_resolved_by_its_identity_and_its_functions_name(shop):
+    key, _ = await stop(shop, "item")
+    assert (await shop.cli.json("effects", "resolve", "a", "ship", "--not-done", *WHY))["name"] == key
