@@ -14,7 +14,7 @@ import pytest
 from aiohttp import web
 from azure.servicebus import ServiceBusMessage
 
-from shared.idempotency import Delivery, Rejected, TransientFailure
+from shared.idempotency import Busy, Delivery, Rejected, TransientFailure
 from shared.transports.resubmission import as_first_sent
 from tests.operations.incident_app import causes, guide
 from tests.terminal import run, with_reason
@@ -66,6 +66,8 @@ class Incident:
         try:
             outcome = await self._consumer.consume(as_first_sent(delivery), patience=0)
         except (TransientFailure, KeyError):
+            return await receiver.abandon_message(message)
+        if isinstance(outcome, Busy):
             return await receiver.abandon_message(message)
         if isinstance(outcome, Rejected):
             return await receiver.dead_letter_message(message, outcome.reason.value, outcome.description)

@@ -103,7 +103,7 @@ async def test_undecodable_messages_are_reported_one_by_one_and_can_be_removed(h
 
     done = await hotel.cli.json("dead-letters", "resubmit", "--consumer", "bookings", *WHY, code=1)
     assert outcomes(done) == ["skipped", "skipped", "resubmitted", "resubmitted"]
-    assert "Replace it with --body" in done["results"][0]["detail"]
+    assert "replace the body: `--body FILE`" in done["results"][0]["detail"]
     assert "system properties cannot be decoded" in done["results"][1]["detail"]
     (body := tmp_path / "body").write_bytes(booking("2"))
     await hotel.cli.json("dead-letters", "resubmit", "bookings:1", "--body", body, *WHY)
