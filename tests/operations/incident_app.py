@@ -1,11 +1,12 @@
 """An app whose messages all fail for one cause, until a test removes it from `causes`."""
 
+from datetime import timedelta
 from functools import partial
 
 from pydantic import BaseModel, model_validator
 
 from shared.app import IdempotentApp, Topology
-from shared.idempotency import Effect, Holding, UnitOfWork
+from shared.idempotency import Claims, Effect, Holding, UnitOfWork
 from tests.docs.pages import load
 
 app = IdempotentApp(database="shop", topology=Topology.from_json({"queues": {"orders": {"maxDeliveryCount": 2}}}))
@@ -31,6 +32,7 @@ class Order(BaseModel):
     partition="account",
     effects=[Effect(name="charge")],
     holding=Holding(seconds=0, tries=1),
+    claims=Claims(lease=timedelta(minutes=10)),  # `status` regroups a message when its lease ends.
 )
 async def charge(order: Order, work: UnitOfWork) -> None:
     if "handler bug" in causes:
