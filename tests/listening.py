@@ -118,6 +118,13 @@ def ended(outcome: Outcome | None = None, error: Exception | None = None, **chan
     return DeliveryEnded(**parts | changes)
 
 
+def raised(text: str) -> KeyError:
+    try:
+        raise KeyError(text)
+    except KeyError as error:
+        return error
+
+
 def retrying(delivery: Delivery | None = None) -> Retrying:
     """Return the telemetry event for a delivery that is retried after a transient failure."""
     delivery = delivery or examples.delivery(b"secret body", attempt=2, correlation_id="c-9")
@@ -159,7 +166,7 @@ def held(*, others_got_through: bool = False) -> Held:
         consumer="place_order",
         delivery=examples.delivery(b"secret body", attempt=2, correlation_id="c-9"),
         key=KEY,
-        error=KeyError("secret"),
+        error=raised("secret"),
         calls=2,
         seconds=65.0,
         others_got_through=others_got_through,
@@ -264,10 +271,11 @@ def everything() -> list[Event]:
         ended(Ignored("unwanted")),
         ended(Busy("claimed by another worker")),
         *(ended(Rejected(reason, "why")) for reason in Reason),
-        ended(error=KeyError("secret")),
+        ended(error=raised("secret")),
         *(store_call(operation) for operation in ("read", "read_many", "commit", "unsent", "claimedUntil")),
         retrying(),
         replace(retrying(), released=True),
+        replace(retrying(), cause=raised("secret")),
         replace(retrying(), waited=0.0),
         settlement_failed(),
         parked(),

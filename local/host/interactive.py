@@ -12,7 +12,15 @@ STOP_GRACE = timedelta(seconds=1)
 _LIBRARY_LOGGER = re.compile(r"(idempotency|idempotent_consumers|shared\.transports)\b")
 _AUTH_LEVEL_WARNING = "Auth level is not applied to non http function app."
 """The SDK logs this for every `FunctionApp` without an HTTP function, even if the app has set no level."""
-_FAILED_DELIVERY = re.compile(r'.+?: failed .+: "(?P<kind>\w+)"')
+_FAILED_DELIVERY = re.compile(r'.+?: failed .+: "(?P<kind>\w+)"( in .+)?')
+_QUOTED = r'"(?:[^"\\]|\\.)*"'
+_KEY = re.compile(r"(?<= \()key \w+, (?=attempt \d+\))")
+_RETRIED = re.compile(
+    rf"(?P<consumer>[^\"]+?): (?:retrying |released |failed )?(?P<id>{_QUOTED}|a message)"
+    rf" \((?P<key>key \w+, )?attempt \d+\)[^\"]*: (?P<cause>{_QUOTED}.*)"
+)
+"""The library's line about a failed attempt. A rejection does not match, so it is always shown."""
+_REPEAT_SECONDS = 60
 _MAX_FAILURES = 1_000
 
 
@@ -21,17 +29,34 @@ class _Formatter(logging.Formatter):
         super().__init__()
         self._faults = Faults()
         self._reported: deque[tuple[str, str]] = deque(maxlen=_MAX_FAILURES)
+        self._quiet_until: dict[tuple[str, ...], float] = {}
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Leave out the host's line about a known fault if the library has just logged it, with the message's id."""
         log = getattr(record, "app_log", None)
         if log and _LIBRARY_LOGGER.match(log.logger) and (found := _FAILED_DELIVERY.fullmatch(log.message)):
             self._reported.append((log.invocation_id, found["kind"]))
+        if log and _LIBRARY_LOGGER.match(log.logger):
+            return not self._is_repeat(log.message, record.created)
         if failed := getattr(record, "failed_invocation", None):
             _, result = failed
             kind = result.error.partition(":")[0].rpartition(".")[2]
             return not ((result.invocation_id, kind) in self._reported and self._faults.is_known(result.stack_trace))
         return True
+
+    def _is_repeat(self, text: str, now: float) -> bool:
+        """Whether the same cause was shown for the same message in the last minute."""
+        found = _RETRIED.fullmatch(text)
+        if not found:
+            return False
+        failure = found.groups("")
+        if now < self._quiet_until.get(failure, 0):
+            return True
+        self._quiet_until.pop(failure, None)
+        self._quiet_until[failure] = now + _REPEAT_SECONDS
+        if len(self._quiet_until) > _MAX_FAILURES:
+            del self._quiet_until[next(iter(self._quiet_until))]
+        return False
 
     def format(self, record: logging.LogRecord) -> str:
         level = "" if record.levelno == logging.INFO else f"{record.levelname} "
@@ -40,7 +65,9 @@ class _Formatter(logging.Formatter):
     def _text(self, record: logging.LogRecord) -> str:
         """A traceback that the app itself logs is left as it is."""
         if log := getattr(record, "app_log", None):
-            return self._faults.shortened(log.message) if _LIBRARY_LOGGER.match(log.logger) else str(log.message)
+            if not _LIBRARY_LOGGER.match(log.logger):
+                return str(log.message)
+            return self._faults.shortened(_KEY.sub("", log.message, count=1))
         if failed := getattr(record, "failed_invocation", None):
             name, result = failed
             if "Traceback (most recent call last):" not in result.stack_trace:

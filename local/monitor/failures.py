@@ -33,16 +33,16 @@ records
     on consumer, messageId
 | where array_length(ids) > 0 or isnull(endedAt) or timestamp > endedAt
 | extend error = coalesce(tostring(customDimensions.error), tostring(customDimensions.waitingAt),
-    tostring(customDimensions.description))
+    tostring(customDimensions.description)), failedAt = tostring(customDimensions.failedAt)
 | summarize began = min(timestamp), lastAt = max(timestamp), endedAt = max(endedAt), times = count(),
     key = take_anyif(key, isnotempty(key)), attempt = max(toint(customDimensions.attempt)),
     seconds = max(coalesce(todouble(customDimensions.delay), todouble(customDimensions.seconds), 0.0))
-    by consumer, messageId, event, error
+    by consumer, messageId, event, error, failedAt
 | top 1000 by lastAt
 """
 """A copy, so that a change to the query fails until `rows` is changed too."""
 COLUMNS = {
-    **dict.fromkeys(("consumer", "messageId", "event", "error"), "string"),
+    **dict.fromkeys(("consumer", "messageId", "event", "error", "failedAt"), "string"),
     **dict.fromkeys(("began", "lastAt", "endedAt"), "datetime"),
     **{"times": "long", "key": "string", "attempt": "int", "seconds": "real"},
 }
@@ -66,7 +66,7 @@ class Failures:
         after = datetime.fromisoformat(since)
         names, failing, wanted = (set(json.loads(each)) for each in (consumers, outcomes, ids))
         ended: dict[tuple[str, str], datetime] = {}
-        groups: dict[tuple[str, str, str, str], list[_Record]] = defaultdict(list)
+        groups: dict[tuple[str, ...], list[_Record]] = defaultdict(list)
         for at, fields in self._records:
             event = fields["event"]
             columns = ("container", "destination") if event == "RelayRetrying" else ("consumer", "messageId")
@@ -78,10 +78,10 @@ class Failures:
                 ended[consumer, id] = max(at, ended.get((consumer, id), at))
             else:
                 error = fields.get("error") or fields.get("waitingAt") or fields.get("description", "")
-                groups[consumer, id, event, error].append((at, fields))
+                groups[consumer, id, event, error, fields.get("failedAt", "")].append((at, fields))
         rows = []
         for group, records in groups.items():
-            end = ended.get(group[:2])
+            end = ended.get((group[0], group[1]))
             if kept := [each for each in records if wanted or end is None or each[0] > end]:
                 rows.append([*group, *_summary(kept, end)])
         return sorted(rows, key=lambda row: row[list(COLUMNS).index("lastAt")], reverse=True)[:_MAX_ROWS]

@@ -1,5 +1,6 @@
 """Defines the outcome names and other attribute values that metrics, logs and traces share."""
 
+import traceback
 from enum import StrEnum
 
 from ..idempotency import (
@@ -18,7 +19,9 @@ from ..idempotency import (
     Stale,
     TransientFailure,
 )
+from ..idempotency.diagnostics.code_locations import innermost_own_line, is_own
 from ..idempotency.errors import HandlerTimeout
+from .bounded import bounded_text
 
 
 class End(StrEnum):
@@ -89,6 +92,15 @@ def waits_for(event: ClaimLeft) -> str:
 def those_behind(event: LineBroken) -> str:
     """Return `wait` if a rejected message blocks the later messages of its session, or `goOn` if they continue."""
     return "wait" if event.stopped else "goOn"
+
+
+def failed_at(error: BaseException) -> str | None:
+    """Name the module, function and line at which the app's code raised an unexpected exception."""
+    if not isinstance(error, Exception) or isinstance(error, TransientFailure | HandlerTimeout):
+        return None
+    stack = list(traceback.walk_tb(error.__traceback__))
+    line = innermost_own_line([each for each in stack if is_own(each[0])] or stack)
+    return line and bounded_text(line)
 
 
 def text_of(error: Exception) -> str:

@@ -1,8 +1,8 @@
 """Writes the library's telemetry events to the log. docs/reference/telemetry.md lists the fields of each record.
 
 The fields are attributes of the log record, which Application Insights shows as `customDimensions`. They never contain
-message bodies, and long text is truncated. An exception that propagates to the Functions host is logged here only by
-its class name, because the host logs it in full.
+message bodies, and long text is truncated. An unexpected exception is logged by its class name and by the line that
+raised it, because its text may quote the message.
 """
 
 import json
@@ -25,7 +25,7 @@ from ..idempotency import (
 )
 from . import effect_lines, outbox_lines
 from .bounded import Fields, bounded_id, bounded_text
-from .ends import cause_of, end_in, fault_in, text_of, those_behind
+from .ends import cause_of, end_in, failed_at, fault_in, text_of, those_behind
 from .underway import Underway, underway
 
 _logger = logging.getLogger("idempotency")
@@ -77,6 +77,8 @@ def _message(event: Event, fields: Fields) -> str:
     id = fields.get("messageId")
     which = ("a message" if id is None else json.dumps(id)) + (f" ({marks})" if marks else "")
     why = json.dumps(fields.get("description") or fields.get("error"))
+    if fields.get("failedAt"):
+        why += f" in {fields['failedAt']}"
     match event:
         case DeliveryEnded(outcome=Rejected()) | DeliveryEnded(error=BaseException()):
             return f"{event.consumer}: {fields['outcome']} {which}: {why}"
@@ -129,6 +131,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
                 "delay": round(event.delay, 4),
                 "released": True if event.released else None,
                 "error": bounded_text(text_of(event.cause)),
+                "failedAt": failed_at(event.cause),
             }
         case StillRunning():
             return {
@@ -145,6 +148,7 @@ def _fields(event: Event, invocation: Underway | None) -> Fields:
                 "calls": event.calls,
                 "seconds": round(event.seconds, 4),
                 "error": bounded_text(text_of(event.error)),
+                "failedAt": failed_at(event.error),
             }
         case LineBroken():
             return {
@@ -207,7 +211,7 @@ def _delivery_fields(delivery: Delivery, key: str | None, identity: str | None =
 def _explanation(event: DeliveryEnded) -> Fields:
     match event:
         case DeliveryEnded(error=BaseException() as error):
-            return {"error": type(error).__name__}
+            return {"error": type(error).__name__, "failedAt": failed_at(error)}
         case DeliveryEnded(outcome=Rejected(reason=reason, description=description)):
             return {"reason": reason.value, "description": bounded_text(description)}
     return {}

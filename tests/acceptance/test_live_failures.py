@@ -1,6 +1,7 @@
 """Under `dev`, `status`, `explain`, `doctor` and the console show an app that is not making progress."""
 
 import json
+import re
 import shutil
 import urllib.parse
 import urllib.request
@@ -51,11 +52,13 @@ def test_a_missing_setting_and_a_failing_event_are_visible(dev, tmp_path):
 
     run(tmp_path, "send", "pings", "--id", "bad", "--wait", "0", body={"owner": "a"})
     [group] = wait_until(lambda: run(tmp_path, "status")["groups"])
-    assert (group["owner"], group["reason"], group["description"]) == ("pings", "failing", "KeyError. Message bad.")
+    cause, _, which = group["description"].rpartition(". ")
+    assert (group["owner"], group["reason"], which) == ("pings", "failing", "Message bad.")
+    assert re.fullmatch(r"KeyError in function_app\.\w+, line \d+", cause)
     [event] = run(tmp_path, *group["next_step"]["arguments"])["events"]
-    assert (event["what"], event["text"].partition(";")[0]) == ("failing", "KeyError")
+    assert (event["what"], event["text"].partition(";")[0]) == ("failing", cause)
     address = (tmp_path / "dev.log").read_text().rpartition("Console ")[2].split()[0]
     browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
     browser.open(address, timeout=TIMEOUT_SECONDS).close()
     with browser.open(urllib.parse.urljoin(address, "/"), timeout=TIMEOUT_SECONDS) as response:
-        assert "KeyError. Message bad." in response.read().decode()
+        assert group["description"] in response.read().decode()

@@ -177,10 +177,12 @@ def test_an_app_with_only_a_once_function_at_the_warning_level(tmp_path):
         terminal.run(f"""echo '{{"id": "m1", "to": "ann"}}' | {CLI} send mail""")
         dev.until("WARNING a warning line")
         terminal.run(f"""echo '{{"id": "m2"}}' | {CLI} send mail || true""")
-        dev.until(r'ERROR mail: failed "m2" .*attempt 3')
+        dev.until(r'ERROR mail: failed "m2" \(attempt 1\): "KeyError" in function_app.mail, line \d+')
+        browser.until("/history?id=m2", "logged 5 times")
         browser.until("/history?id=m2", "KeyError: &#39;to&#39;")
         output = dev.log.read_text()
         assert re.findall(r'File ".*/(.+)", line \d+, in (.+)', output) == [("function_app.py", "mail")]
+        assert output.count('failed "m2"') == 1
         assert "mail failed" not in output, "the host repeats what the library has logged"
         assert [each for each in ("an info line", "processed", "succeeded", "Auth level") if each in output] == []
         terminal.run(f"echo '{{}}' | {CLI} send mail --times 2 || true")

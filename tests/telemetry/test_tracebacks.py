@@ -11,14 +11,7 @@ from shared.operations.failed_messages import FailedMessage
 from shared.operations.target import Target
 from shared.telemetry import tracebacks
 from tests import examples
-from tests.listening import NOON, Listener, ended, retrying
-
-
-def raised(text):
-    try:
-        raise KeyError(text)
-    except KeyError as error:
-        return error
+from tests.listening import NOON, Listener, ended, raised, retrying
 
 
 @pytest.mark.parametrize("is_on", [False, True])

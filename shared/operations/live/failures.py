@@ -1,7 +1,6 @@
 """Finds in Application Insights which messages have failed, and decides which of them are still failing."""
 
 import json
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from itertools import batched
 from ...idempotency import IdempotentConsumer, InboxMarker
 from ...idempotency.markers.marker import MARKER_PREFIX
 from ..insights import ask
+from ..message_ids import KEY
 from ..services import Services
 from .backlog import NEVER, STALLED_AFTER, has_committed
 from .sources import Kind, Source
@@ -21,7 +21,6 @@ CRASHED = "Unresolved: Earlier runs that did not finish"
 """The start of the cause that a message logs when it finds the attempt records of workers that have ended."""
 _INGESTION = timedelta(minutes=5)
 """The time after which a log record can be expected in query results."""
-_KEY = re.compile(r"[0-9a-f]{40}")
 _IDS_IN_A_QUERY, _MAX_ENTITIES, _NEWEST_DOCUMENTS = 100, 20, 1_000
 
 
@@ -42,14 +41,22 @@ class Record:
     attempt: int
     seconds: float
     """The longest retry delay, or the longest time for which the handler ran."""
+    failed_at: str = ""
+    """The function and line that raised an unexpected exception. Releases up to 0.3.0 did not log it."""
 
     @property
     def cause(self) -> str:
-        return f"The handler is still running, in {self.error}" if self.event == "StillRunning" else self.error
+        if self.event == "StillRunning":
+            return f"The handler is still running, in {self.error}"
+        return f"{self.error} in {self.failed_at}" if self.failed_at else self.error
+
+    @property
+    def past_cause(self) -> str:
+        return f"The handler was still running, in {self.error}" if self.event == "StillRunning" else self.cause
 
     @property
     def is_detailed(self) -> bool:
-        """`DeliveryEnded` has only the exception's class, and is also logged for the events behind a failing one."""
+        """`DeliveryEnded` lacks a transient failure's text, and is also logged for the events behind a failing one."""
         return self.event != "DeliveryEnded"
 
 
@@ -101,7 +108,8 @@ async def logged(
             datetime.fromisoformat(row[name]) if row[name] else NEVER for name in ("began", "lastAt", "endedAt")
         )
         names = row["consumer"], row["messageId"], row["event"], row["error"]
-        record = Record(*names, began, last, ended, row["times"], row["key"] or "", row["attempt"] or 1, row["seconds"])
+        counts = row["times"], row["key"] or "", row["attempt"] or 1, row["seconds"]
+        record = Record(*names, began, last, ended, *counts, failed_at=row["failedAt"] or "")
         messages[record.consumer, record.message_id].append(record)
     return list(map(Failure, messages.values()))
 
@@ -138,7 +146,7 @@ def _is_open(failure: Failure, source: Source, cleared_until: datetime, now: dat
 
 
 async def _finished_keys(services: Services, source: Source, failures: Sequence[Failure]) -> set[str]:
-    keyed, found = [each for each in failures if _KEY.fullmatch(each.key)], []
+    keyed, found = [each for each in failures if KEY.fullmatch(each.key)], []
     consumer = getattr(services.consumers.get(source.owner), "consumer", None)
     if source.container is None:
         return set()

@@ -66,6 +66,7 @@ def _described(failure: Failure, now: datetime, *, is_current: bool) -> Iterator
         same = Failure(records)
         told, is_open = same.telling, is_current and failure.latest in records
         times = sum(each.times for each in records if each.event == told.event)
-        text = f"{told.cause.rstrip('.')}; logged {counted(times, 'time')}, last {age(same.latest.last, now)} ago"
+        cause = told.cause if is_open else told.past_cause
+        text = f"{cause.rstrip('.')}; logged {counted(times, 'time')}, last {age(same.latest.last, now)} ago"
         what = "failing" if is_open else "ran slowly" if told.event == "StillRunning" else "attempt failed"
         yield Attempts(same.began, told.consumer, what, text, told.message_id, is_open)
