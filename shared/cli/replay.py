@@ -10,6 +10,7 @@ import click
 from ..app import Service
 from ..operations.audit import Subject
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.pending import WHY
 from ..operations.prediction import retention_of
 from ..operations.replay.files import File
 from ..operations.replay.inputs import consumer_named, files_in, reader_of
@@ -18,6 +19,8 @@ from ..operations.replay.replay import Replay, Stopped, comparing
 from .invocation import ExitCode
 from .operating import Operator, operator_command, why_option
 from .progress import Bar
+
+_LISTED_SESSIONS = 20
 
 
 def _encoding(name: str) -> str:
@@ -109,5 +112,22 @@ def _report(operator: Operator, replay: Replay, gaps: Gaps) -> None:
         operator.out.note(str(failure))
     if failures.omitted:
         operator.out.note(f"{failures.omitted:,} more with the same reasons are not listed.")
+    _report_sessions(operator, replay)
     operator.out.text(json.dumps(counts, indent=2))
-    operator.finish({**counts, "failures": failures.listed}, gaps)
+    operator.finish({**counts, "failures": failures.listed, "blocked_sessions": sorted(replay.blocked_sessions)}, gaps)
+
+
+def _report_sessions(operator: Operator, replay: Replay) -> None:
+    sessions, out = sorted(replay.blocked_sessions), operator.out
+    if not sessions:
+        return
+    if replay.dry_run:
+        out.note(f"Sessions that this replay would block: {len(sessions):,}. Their live messages would be rejected.")
+        out.note("Correct or remove the rejected entries first, or afterwards run:")
+    else:
+        out.note(f"Sessions that this replay has blocked: {len(sessions):,}. Their live messages are now rejected.")
+        out.note("To let them continue without the rejected entries, run:")
+    for name in sessions[:_LISTED_SESSIONS]:
+        out.note(f"  {operator.invocation.command_line(('sessions', 'unblock', name, *WHY))}")
+    if len(sessions) > _LISTED_SESSIONS:
+        out.note(f"{len(sessions) - _LISTED_SESSIONS:,} more are not listed. --json names them all.")

@@ -15,6 +15,7 @@ from typing import Any
 
 from ...app import SettingsError
 from ...idempotency import (
+    AfterRejection,
     Busy,
     Delivery,
     DeliveryEnded,
@@ -28,6 +29,7 @@ from ...idempotency import (
     Stale,
     TransientFailure,
 )
+from ...idempotency.identity.identification import partition_of
 from ..errors import InvalidRequest
 from ..prediction import raised, read_only, retention_of
 from .files import File
@@ -72,6 +74,8 @@ class Replay:
     If `run` raises, the caller can still read the results up to that point from this field and `failures`.
     """
     failures: Failures = field(default_factory=Failures)
+    blocked_sessions: set[str] = field(default_factory=set)
+    """The names of the sessions that a rejected message has blocked or, in a dry run, would block."""
 
     async def run(self, files: Sequence[File], progress: Progress) -> Report:
         """Replay the files in order and return the totals.
@@ -168,7 +172,17 @@ class Replay:
             report.count(end, dry_run=self.dry_run)
             if problem := self._problem(delivery, end):
                 self.failures.add(Failure(file.name, record.line, delivery.message_id, *problem))
+            if isinstance(end, Rejected) and end.reason is not Reason.BLOCKED:
+                self._note_blocked_session(delivery)
         return report
+
+    def _note_blocked_session(self, rejected: Delivery) -> None:
+        consumer = self.consumer
+        if not isinstance(consumer, IdempotentConsumer) or not consumer.line:
+            return
+        partition = partition_of(consumer, rejected)
+        if partition is not None and consumer.line.after_rejection is AfterRejection.STOP:
+            self.blocked_sessions.add(f"{consumer.name}:{partition}")
 
     def _problem(self, delivery: Delivery, end: _End) -> tuple[str, str] | None:
         """Return a failure's reason code and description, or None if the message needs no attention."""
