@@ -18,9 +18,9 @@ from .operating import Operator, operator_command
 async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
     """Show the history of a message and of the messages that it caused. Exit code 1 if nothing is found.
 
-    ID is a message id, an HTTP Idempotency-Key, a partition key value such as an order id, the key of a
-    deduplication marker, or the correlation id of a message that has failed. --json adds keys, attempt ids and whole
-    results.
+    ID is a message id, an identity, a key or its first eight digits, the name of a dead letter or parked message, an
+    HTTP Idempotency-Key, a partition key value such as an order id, or the correlation id of a message that has failed.
+    --json adds keys, attempt ids and whole results.
     """
     gaps, out = Gaps(), operator.out
     found = await history(operator.services, id, source, gaps)
@@ -32,6 +32,8 @@ async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
         out.table(("time (UTC)", "who", "event", "details"), rows)
     elif not gaps.errors:
         out.line(UNKNOWN)
+    for marker in found.once_keys:
+        out.paragraph("Key: ", f"{marker.key} ({marker.consumer}, message {marker.message_id})")
     steps = []
     for documents, place in zip(found.documents, found.partitions, strict=True):
         out.line(f"Documents in {documents}")

@@ -17,7 +17,8 @@ from ..operations.causes import cause_of, where_to_look
 from ..operations.dev_tracebacks import read_tracebacks
 from ..operations.edits import Edit
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.failed_messages import FailedMessages, NotFound, Selection, displayed, open_by_name
+from ..operations.failed_messages import FailedMessage, FailedMessages, NotFound, Selection, displayed, open_by_name
+from ..operations.message_ids import shortened
 from ..operations.pending import Step
 from ..operations.remedies import next_step
 from ..operations.resubmission import Discard, Resubmission, Result
@@ -105,24 +106,31 @@ def _source(operator: Operator) -> FailedMessages:
 @operator_command
 async def _list(operator: Operator, limit: int | None, **filters: Any) -> None:
     """List messages, oldest first."""
-    gaps = Gaps()
-    found = await find_selected(operator.services, _source(operator), Selection(**filters), gaps, partial=True)
+    gaps, source = Gaps(), _source(operator)
+    found = await find_selected(operator.services, source, Selection(**filters), gaps, partial=True)
     messages = sorted(found, key=lambda each: each.since)
     shown, reasons = limited(operator, messages, limit, gaps), Counter(each.reason for each in messages)
     if messages:
-        operator.out.table(
-            ("name", "reason", "message id", "age", "", "cause"),
-            [
-                (each.name, each.reason, each.message_id or "-", age(each.since), each.state or "", cause)
-                for each in shown
-                for cause in [cause_of(each.description)]
-            ],
-        )
+        if not operator.out.as_json:
+            await _print_list(operator, source, shown, gaps)
         operator.out.line()
         operator.out.line(f"{len(messages):,} in total: {tally(reasons)}")
     elif not gaps.errors:
         operator.out.line("No messages.")
     operator.finish({"count": len(messages), "reasons": reasons, "messages": shown}, gaps)
+
+
+async def _print_list(
+    operator: Operator, source: FailedMessages, messages: Sequence[FailedMessage], gaps: Gaps
+) -> None:
+    without_id = await gaps.collect(source.identified([each for each in messages if not each.message_id]))
+    identities = {each.name: each.identity for each in without_id}
+    rows = []
+    for each in messages:
+        id = each.message_id or identities.get(each.name) or "-"
+        id = shortened(id) if operator.out.fits_width else id
+        rows.append((each.name, each.reason, id, age(each.since), each.state or "", cause_of(each.description)))
+    operator.out.table(("name", "reason", "message id", "age", "", "cause"), rows)
 
 
 @click.command("show")

@@ -70,6 +70,11 @@ class Output:
         self.note(f"Error: {message}")
         self.json({"error": message})
 
+    @property
+    def fits_width(self) -> bool:
+        """Whether text is fitted to a terminal's width. In a pipe it is not."""
+        return self._width() is not None
+
     def _width(self) -> int | None:
         if (width := os.environ.get(_COLUMNS, "")).isdecimal():
             return int(width)

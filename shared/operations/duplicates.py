@@ -1,17 +1,15 @@
 """Finds duplicate deliveries in Application Insights. They leave no trace in the database, so it is not searched."""
 
 import json
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 from ..idempotency import Marker
 from .insights import NoTelemetry, ask
+from .message_ids import KEY
 from .services import Services
 
-_KEY = re.compile(r"[0-9a-f]{40}")
-"""The format of a marker's key. Only keys in this format are inserted into a query, which prevents KQL injection."""
 _MAX_CLOCK_SKEW = timedelta(minutes=1)
 """The allowed clock skew between the instance that wrote a marker and the instance that logged the duplicate."""
 
@@ -48,7 +46,8 @@ async def duplicate_deliveries(services: Services, markers: Sequence[Marker]) ->
 
     Raises `NoTelemetry` if Application Insights cannot be queried.
     """
-    known = {marker.key: marker for marker in markers if _KEY.fullmatch(marker.key)}
+    # Only well-formed keys are inserted into the query, which prevents KQL injection.
+    known = {marker.key: marker for marker in markers if KEY.fullmatch(marker.key)}
     if not known:
         return []
     since = min(marker.processed_at for marker in known.values()).astimezone(UTC) - _MAX_CLOCK_SKEW

@@ -61,6 +61,12 @@ class FailedMessage:
     """Set if the message's session may have continued without it, because the app had no chance to record the gap."""
 
     @property
+    def identity(self) -> str | None:
+        """The value of `identity=` or the id of a CloudEvent, if the message has exactly one besides `message_id`."""
+        others = self.aliases - self.keys - {self.message_id, ""}
+        return min(others) if len(others) == 1 else None
+
+    @property
     def identifiers(self) -> MessageIds:
         return MessageIds(self.consumer, self.name, self.aliases | {self.message_id or ""}, self.keys)
 
@@ -105,6 +111,7 @@ class OpenMessage:
             "state": failed.state,
             "source": delivery.source,
             "message_id": delivery.message_id,
+            "identity": failed.identity,
             "since": failed.since.isoformat(),
             "subject": delivery.subject,
             "session_id": delivery.session_id,

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from itertools import chain
 
-from ..idempotency import Marker, Reason
+from ..idempotency import Marker, Reason, once
 from ..idempotency.ordering.sessions import AWAITED
 from . import sessions
 from .audit import Action
@@ -37,6 +37,8 @@ class History:
     """One line of text for each partition found, listing the newest documents that handlers wrote there."""
     partitions: Sequence[tuple[str, str]] = field(default=(), repr=False)
     """The container and partition of each line in `documents`."""
+    once_keys: Sequence[Marker] = field(default=(), repr=False)
+    """The markers of `once` functions, whose keys an operator may have to resolve."""
 
 
 async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
@@ -65,7 +67,8 @@ async def history(services: Services, id: str, source: str | None, gaps: Gaps) -
         ),
     ]
     ordered = in_causal_order(events, _links(events, processed, failures, actions))
-    return History(ordered, list(records.documents.values()), list(records.documents))
+    once_keys = [each.marker for each in records.processed if each.marker.source == once.SOURCE]
+    return History(ordered, list(records.documents.values()), list(records.documents), once_keys)
 
 
 def _links(

@@ -13,7 +13,7 @@ from .errors import InvalidRequest
 KEY = re.compile(r"[0-9a-f]{40}")
 _PREFIX = re.compile(r"([0-9a-f]{8,63})…?")
 """The start of a key or of a generated message id. Tables print these with an ellipsis, which may be pasted too."""
-_HASH = re.compile(r"[0-9a-f]{32,64}")
+_HASH = re.compile(r"\b([0-9a-f]{8})[0-9a-f]{24,56}\b")
 _MAX_LISTED = 10
 
 
@@ -66,6 +66,11 @@ class KnownMessages:
             return True
         ids = self._ids_without_key if record.keys else self._ids
         return not ids.isdisjoint(_scoped_ids(record))
+
+
+def shortened(text: str) -> str:
+    """Cut each key and generated id in `text` to the eight digits that a command which only reads needs."""
+    return _HASH.sub(r"\1…", text)
 
 
 def prefix_in(id: str) -> str | None:

@@ -111,7 +111,8 @@ async def original_of(services: Services, id: str, gaps: Gaps) -> tuple[Action, 
     Raises `InvalidRequest` if the audit trail has no such content, or has it under several names.
     """
     kept = [each for each in await actions_of(services, id, gaps) if each.originals_key]
-    kept = [each for each in kept if each.subject == id] or kept
+    named = [each for each in kept if each.subject == id]
+    kept = named or [each for each in kept if each.concerns({id})] or kept
     require_one(id, {each.subject for each in kept})
     for action in reversed(kept):
         original = await originals.load(services, action.originals_key or "", action.subject)

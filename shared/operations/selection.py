@@ -41,6 +41,10 @@ async def find_selected(
     """
     if isinstance(source, DeadLetters):
         selection = replace(selection, names=frozenset(map(source.canonical, selection.names)))
+    if selection.consumer and selection.names and all(map(source.is_name, selection.names)):
+        # Only the named messages are read, so a wrong consumer would find nothing and raise no error.
+        named = {name.rpartition(":")[0] for name in selection.names}
+        selection = replace(selection, consumer=consumer_meant(services, selection.consumer, named))
     unknown_name = None
     try:
         found = await _find(services, source, selection, gaps, partial=partial)

@@ -1,13 +1,12 @@
 """Defines the events of a message's history, and puts them in causal order."""
 
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from heapq import heapify, heappop, heappush
 
-_HASH = re.compile(r"\b([0-9a-f]{8})[0-9a-f]{24,56}\b")
+from .message_ids import shortened
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -31,7 +30,7 @@ class Event:
     """If false, nothing recorded when the event happened, and `at` only places it among the others."""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "summary", _HASH.sub(r"\1…", self.summary or self.text))
+        object.__setattr__(self, "summary", shortened(self.summary or self.text))
 
 
 type Link = tuple[Event, Event]

@@ -15,6 +15,11 @@ def test_cells_that_do_not_fit_follow_on_one_indented_line():
     ]
 
 
+def test_the_cells_on_a_second_line_stay_under_their_headings():
+    rows = [["name", "message id", "age", "cause"], ["orders:17", "m" * 28, "12 min", "The card was declined, twice."]]
+    assert list(lay_out(rows, 40))[1::2] == ["    age     cause", "    12 min  The card was declined,"]
+
+
 def test_a_wide_last_column_wraps_in_place():
     assert list(lay_out([["reason", "The card was declined."], ["id", "m1"]], 20)) == [
         "reason  The card was",
