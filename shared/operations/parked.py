@@ -53,7 +53,11 @@ class ParkedEvents:
         return [message for message in messages if selection.matches(message, now)]
 
     async def identified(self, messages: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
-        return [each.failed async for batch in self.open(messages, lock=False) for each in batch]
+        """Rows are kept after an operator has handled them, so only the newest of those are opened."""
+        settled = sorted((each for each in messages if each.state), key=lambda each: each.since)
+        wanted = [*(each for each in messages if not each.state), *settled[-_SEARCHED_BODIES:]]
+        opened = {each.failed.name: each.failed async for batch in self.open(wanted, lock=False) for each in batch}
+        return [opened.get(each.name, each) for each in messages]
 
     def is_name(self, text: str) -> bool:
         consumer, _, digits = text.rpartition(":")

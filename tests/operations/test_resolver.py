@@ -176,6 +176,14 @@ async def test_every_identifier_works_in_every_command(
         assert [each["action"] for each in actions[::-1]] == [each for each in repaired if each[0] in "rR"], id
 
 
+@pytest.mark.parametrize(("consumer", "identity"), [("scale", 41), ("refunding", "r1")])
+async def test_a_marker_alone_is_found_by_the_start_of_its_key(depot, consumer, identity):
+    await depot.succeed(consumer, "m", identity)
+    key = DeduplicationKey(consumer, SOURCES.get(consumer, once.SOURCE), (identity,)).digest
+    assert await depot.history(key[:8]) == [("processed", str(identity))]
+    assert (await depot.hotel.cli("explain", key[:7])).code == 1
+
+
 async def test_the_log_links_the_ids_of_a_message_that_was_never_rejected(depot):
     key = DeduplicationKey("scale", "weights", (41,)).digest
     delivery = Delivery(source="weights", message_id="m", body=b"")
