@@ -7,6 +7,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -161,20 +162,16 @@ async def _show(operator: Operator, name: str, body: bool, properties: bool, sav
         out.line(f"Saved the body to {save_body}.")
     if not message.failed.state:
         step = await next_step(operator.services, source, message.failed)
-        result["next_step"] = operator.show_step(_after_saving(step, source.command) if save_body else step)
+        result["next_step"] = operator.show_step(_after_saving(step) if save_body else step)
     if body:
         result["body"] = message.delivery.body
         out.text(message.delivery.body.decode(errors="backslashreplace"))
     operator.finish(result)
 
 
-def _after_saving(step: Step, command: str) -> Step:
-    """Leave out the advice to save the body."""
-    saving = f"`{command} show NAME --save-body FILE`"
-    advice = step.advice.replace(f" To get a file to edit, run {saving}.", "").replace(
-        f"save it with {saving} and ", ""
-    )
-    return Step(advice, step.arguments, step.otherwise and _after_saving(step.otherwise, command))
+def _after_saving(step: Step) -> Step:
+    """Leave out the command that saves the body."""
+    return replace(step, preparation=(), otherwise=step.otherwise and _after_saving(step.otherwise))
 
 
 @click.command("resubmit")

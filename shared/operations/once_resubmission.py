@@ -10,21 +10,18 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-from azure.identity.aio import DefaultAzureCredential
-from azure.storage.queue.aio import QueueClient
-
 from ..app import Connections, Declarations, Service
 from ..app.clients import AzureClients
-from ..app.names import resolve
 from ..app.once.messages import KEY_PROPERTY
 from ..app.once.protected import Protected
-from ..host_rules.app_settings import connection_name, connection_settings
+from ..host_rules.app_settings import connection_name
 from ..host_rules.host_json import read_host_settings
 from ..idempotency import Delivery, Destination, DestinationKind, Outgoing, Reason
 from ..relay.sender import Sender
 from . import once_keys
-from .errors import InvalidRequest
 from .failed_messages import OpenMessage
+from .live.queues import queue_client
+from .live.sources import Kind, Source, connected
 from .pending import WHY
 from .prediction import Advice, Prediction
 from .services import Services
@@ -90,7 +87,8 @@ async def _sender(services: Services, function: Protected) -> AsyncIterator[Send
     connection = connection_name(settings, connection or ("Storage" if service is Service.STORAGE else "ServiceBus"))
     async with services.calling(service, queue, connection=connection), AsyncExitStack() as opened:
         if service is Service.STORAGE:
-            client = await _queue_client(opened, settings, connection, resolve(queue, settings).lower())
+            source = Source(function.declaration.name, Kind.STORAGE_QUEUE, connection=connection)
+            client = queue_client(await opened.enter_async_context(connected(services, source)), queue)
             sender: Sender = StorageQueueSender(client, uses_base64=_uses_base64(function, settings))
         else:
             declarations = Declarations(connections=Connections(service_bus=connection))
@@ -105,15 +103,3 @@ def _uses_base64(function: Protected, settings: Mapping[str, str]) -> bool:
     folders = Path(inspect.getfile(function.wrapper)).parents
     folder = next((each for each in folders if (each / "host.json").exists()), None)
     return (read_host_settings(settings, folder) or {}).get("extensions:queues:messageencoding", "").lower() != "none"
-
-
-async def _queue_client(opened: AsyncExitStack, settings: Mapping[str, str], name: str, queue: str) -> QueueClient:
-    values = connection_settings(settings, name)
-    try:
-        if text := values.get(""):
-            return QueueClient.from_connection_string(text, queue, retry_total=0)
-        url = values.get("__queueserviceuri")
-        url = url or f"https://{values['__accountname']}.queue.core.windows.net"
-        return QueueClient(url, queue, await opened.enter_async_context(DefaultAzureCredential()), retry_total=0)
-    except (KeyError, ValueError):
-        raise InvalidRequest(f"The setting {name}, which names the queue's account, is missing or invalid.") from None

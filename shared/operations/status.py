@@ -74,7 +74,8 @@ async def report(services: Services, gaps: Gaps, folder: Path | None = None) -> 
     `folder` contains the app's host.json.
     """
     live, (failed, pending) = await asyncio.gather(Inspection(services, folder).live(), _find(services, gaps))
-    retried = {(each.owner, each.message_id) for each in live.problems if each.reason == FAILING}
+    failing = [each for each in live.problems if each.reason == FAILING]
+    retried = {(each.owner, id) for each in failing for id in (each.message_id, *each.other_ids)}
     stored = await gaps.collect(_groups(services, failed, pending, gaps, retried))
     groups, relay = list(stored), []
     for problem in live.relay:  # The relay's error is the cause of the overdue messages, and not a second problem.

@@ -144,14 +144,14 @@ async def test_a_successor_is_found_by_its_function(hotel):
 
 
 async def test_an_uncommitted_message_is_not_listed_while_it_is_listed_as_failing(hotel, monkeypatch):
-    for id in ("m1", "m2"):
+    for id in ("m1", "m2", "m3"):
         await hotel.deliver(booking(id, fault="Uncertain"), id)
-    await hotel.cli.json("effects", "resolve", "m1", "m2", "charge", "--not-done", *WHY)
-    failing = Problem("bookings", FAILING, 1, datetime.now(UTC), "Down.", Step("Wait.", ("doctor",)), "m1")
+    await hotel.cli.json("effects", "resolve", "m1", "m2", "m3", "charge", "--not-done", *WHY)
+    failing = Problem("bookings", FAILING, 2, datetime.now(UTC), "Down.", Step("Wait.", ("doctor",)), "m1", ["m3"])
     monkeypatch.setattr(Inspection, "live", AsyncMock(return_value=Live([failing])))
     monkeypatch.setattr("shared.operations.effects.datetime", Mock(now=lambda zone: datetime.now(zone) + timedelta(1)))
     listed = [(each["reason"], each["count"], each["message_id"]) for each in await groups(hotel)]
-    assert listed == [("failing", 1, "m1"), ("uncommitted message", 1, "m2")]
+    assert listed == [("failing", 2, "m1"), ("uncommitted message", 1, "m2")]
 
 
 async def test_without_any_connection_status_prints_one_error(tmp_path, monkeypatch):

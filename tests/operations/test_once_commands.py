@@ -21,6 +21,10 @@ from local.cosmos.service import Cosmos
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp, Runtime
 from shared.idempotency import Claims
+from shared.operations.live.queues import queue_client
+from shared.operations.live.sources import Kind, Source, connected
+from shared.operations.services import Services
+from shared.operations.target import Target
 from tests.terminal import WHY, Terminal, with_reason
 
 TOPOLOGY = {"database": "shop", "queues": {"refunds": {}}, "containers": {"keys": {"partitionKeyPath": "/owner"}}}
@@ -265,3 +269,11 @@ async def test_payments_that_need_different_steps_are_different_groups(shop):
 async def test_a_key_is_resolved_by_its_identity_and_its_functions_name(shop):
     key, _ = await stop(shop, "item")
     assert (await shop.cli.json("effects", "resolve", "a", "ship", "--not-done", *WHY))["name"] == key
+
+
+async def test_a_triggers_connection_may_name_only_the_queue_endpoint():
+    services = Services.of(declare([])[0], Target("the test", {"Mail__queueServiceUri": "https://127.0.0.1/account"}))
+    source = Source("mail", Kind.STORAGE_QUEUE, connection="Mail")
+    async with connected(services, source) as broker, queue_client(broker, "Invoices") as client:
+        assert client.url == "https://127.0.0.1/account/invoices"
+    await services.close()

@@ -44,6 +44,8 @@ class Problem:
     description: str
     next_step: Step
     message_id: str = ""
+    other_ids: Sequence[str] = ()
+    """The other messages that are failing for the same cause."""
 
 
 @dataclass(slots=True)
@@ -237,7 +239,8 @@ def _by_cause(source: Source, failing: Sequence[Failure]) -> Iterator[Problem]:
         reason = CRASHING if cause.startswith(CRASHED) else FAILING
         which = f"{'The oldest is message' if others else 'Message'} {id}." if id else ""
         text = f"{_CRASH if reason == CRASHING else _sentence(cause)} {which}".rstrip()
-        yield Problem(source.owner, reason, len(others) + 1, first.began, text, _step(reason, id), id)
+        other_ids = [each.latest.message_id for each in others]
+        yield Problem(source.owner, reason, len(others) + 1, first.began, text, _step(reason, id), id, other_ids)
 
 
 def _with_events_behind(problem: Problem, count: int) -> Problem:

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from azure.core.exceptions import ResourceNotFoundError
+from azure.identity.aio import DefaultAzureCredential
 from azure.servicebus import ServiceBusMessageState, ServiceBusReceivedMessage
 from azure.servicebus._common import mgmt_handlers
 from azure.servicebus._common.constants import REQUEST_RESPONSE_PEEK_OPERATION
@@ -16,6 +17,8 @@ from azure.storage.queue.aio import QueueClient
 
 from ...app import Service
 from ...app.settings import StorageSettings
+from ...host_rules.app_settings import connection_settings
+from ...idempotency import TransientFailure
 from ..encoded_messages import keeping_content
 from ..errors import InvalidRequest
 from ..services import Services, causes
@@ -160,7 +163,7 @@ async def _peeking(
 
 async def _storage_queue(broker: Services, name: str) -> tuple[list[Queued], int]:
     """Return the first visible messages, and the number of all messages. The host creates a queue on first use."""
-    async with broker.calling(Service.STORAGE, name), _queue_client(broker, name) as queue:
+    async with broker.calling(Service.STORAGE, name), queue_client(broker, name) as queue:
         with suppress(ResourceNotFoundError):
             count = (await queue.get_queue_properties()).approximate_message_count or 0
             messages = await queue.peek_messages(_PAGE)
@@ -168,12 +171,20 @@ async def _storage_queue(broker: Services, name: str) -> tuple[list[Queued], int
     return [], 0
 
 
-def _queue_client(broker: Services, name: str) -> QueueClient:
+def queue_client(broker: Services, name: str) -> QueueClient:
     clients = broker.runtime.clients
-    name, settings = clients.resolve(name).lower(), clients.settings(StorageSettings)
+    name = clients.resolve(name).lower()
+    connection = connection_settings(broker.target.settings, broker.runtime.declarations.connections.storage)
+    url = connection.get("__queueserviceuri")
+    try:
+        settings = clients.settings(StorageSettings)
+    except TransientFailure:
+        if not url:
+            raise
+        credential = DefaultAzureCredential()  # A trigger's connection may name only the queue endpoint.
+        broker.runtime.on_close(credential.close)
+        return QueueClient(url, name, credential, retry_total=0)
     if settings.connection_string:
         return QueueClient.from_connection_string(settings.connection_string.get_secret_value(), name, retry_total=0)
-    connection = broker.runtime.declarations.connections.storage
-    url = broker.target.settings.get(f"{connection}__queueServiceUri")
     url = url or broker.storage.table.url.replace(".table.", ".queue.", 1)
     return QueueClient(url, name, broker.credential, retry_total=0)
