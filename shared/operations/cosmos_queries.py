@@ -74,112 +74,109 @@ class Stored:
 
 
 class CosmosQueries:
-    """Queries on the app's containers. Methods raise `InvalidRequest` or `ServiceUnavailable`."""
+    """Queries on one container. Methods raise `InvalidRequest` or `ServiceUnavailable`."""
 
-    def __init__(self, runtime: Runtime, calling: Callable[[], AbstractAsyncContextManager[None]]) -> None:
+    def __init__(self, runtime: Runtime, name: str, calling: Callable[[], AbstractAsyncContextManager[None]]) -> None:
+        self._name = name
         self._runtime = runtime
         self._calling = calling
 
-    async def by_id(self, container: str, ids: Collection[str]) -> list[Stored]:
+    async def by_id(self, ids: Collection[str]) -> list[Stored]:
         """Find the documents that have one of these ids, in any partition."""
         values = {f"id{position}": id for position, id in enumerate(sorted(ids))}
-        return await self._select(container, f"c.id IN ({', '.join('@' + name for name in values)})", values)
+        return await self._select(f"c.id IN ({', '.join('@' + name for name in values)})", values)
 
-    def indexes_message_ids(self, container: str) -> bool:
-        return MESSAGE_ID_PATH in self._runtime.topology.container(container).indexed_paths
+    def indexes_message_ids(self) -> bool:
+        return MESSAGE_ID_PATH in self._runtime.topology.container(self._name).indexed_paths
 
-    async def by_message_id(self, container: str, message_id: str, limit: int) -> list[Stored]:
+    async def by_message_id(self, message_id: str, limit: int) -> list[Stored]:
         """Find the markers for a message id, whichever source the message came from.
 
         If the container does not index message ids, only its newest `limit` documents are searched.
         """
-        if self.indexes_message_ids(container):
-            return await self._select(container, "c.marker.messageId = @id", {"id": message_id}, limit=limit)
-        newest = await self._select(container, "true ORDER BY c._ts DESC", {}, fields=("marker", "ttl"), limit=limit)
+        if self.indexes_message_ids():
+            return await self._select("c.marker.messageId = @id", {"id": message_id}, limit=limit)
+        newest = await self._select("true ORDER BY c._ts DESC", {}, fields=("marker", "ttl"), limit=limit)
         markers = (each for stored in newest for each in stored.by_marker())
         return [each for each in markers if (marker := each.marker) and marker.message_id == message_id]
 
-    async def holds_more_than(self, container: str, count: int) -> bool:
-        return len(await self._rows(container, "c.id", "true", {}, count + 1)) > count
+    async def holds_more_than(self, count: int) -> bool:
+        return len(await self._rows("c.id", "true", {}, count + 1)) > count
 
-    async def newest(self, container: str, partition: str, limit: int) -> list[Stored]:
+    async def newest(self, partition: str, limit: int) -> list[Stored]:
         """Read the id, type, marker and TTL of a partition's newest documents.
 
         Returns an empty list if `partition` is not a valid partition key value for this container.
         """
         try:
-            self._key(container).value(partition)
+            self._key().value(partition)
         except ValueError:
             return []
         fields = ("type", "marker", "ttl")
-        return await self._select(
-            container, "true ORDER BY c._ts DESC", {}, partition=partition, fields=fields, limit=limit
-        )
+        return await self._select("true ORDER BY c._ts DESC", {}, partition=partition, fields=fields, limit=limit)
 
-    async def published(self, container: str, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
+    async def published(self, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
         """Find the outbox documents that handlers wrote while processing the messages with these deduplication keys."""
         values = {f"key{position}": key for position, key in enumerate(sorted(keys))}
         listed = ", ".join("@" + name for name in values)
         where = f"STARTSWITH(c.id, '{OUTBOX_PREFIX}') AND (c.key IN ({listed}) OR c.outboxKey IN ({listed}))"
-        return await self._select(container, where, values, partition=partition, limit=limit)
+        return await self._select(where, values, partition=partition, limit=limit)
 
-    async def unsent(self, container: str, before: datetime, limit: int = MAX_RESULTS) -> list[Stored]:
+    async def unsent(self, before: datetime, limit: int = MAX_RESULTS) -> list[Stored]:
         """Find the unsent outbox documents queued by the time `before`, oldest first, without their bodies."""
         where = "c.type = 'outbox' AND c.unsent <= @before ORDER BY c.unsent"
-        return await self._select(container, where, {"before": before.timestamp()}, fields=_OUTBOX_FIELDS, limit=limit)
+        return await self._select(where, {"before": before.timestamp()}, fields=_OUTBOX_FIELDS, limit=limit)
 
-    async def parked_outbox(self, container: str) -> list[Stored]:
+    async def parked_outbox(self) -> list[Stored]:
         """Find the outbox messages that are no longer retried and need an operator. Their bodies are not read."""
-        return await self._select(container, "c.type = 'outbox' AND c.parked.at > ''", {}, fields=_OUTBOX_FIELDS)
+        return await self._select("c.type = 'outbox' AND c.parked.at > ''", {}, fields=_OUTBOX_FIELDS)
 
-    async def idle_claims(self, container: str, now: datetime) -> list[Stored]:
+    async def idle_claims(self, now: datetime) -> list[Stored]:
         """Find the markers of unfinished messages whose handler started an external call, such as a payment.
 
         Messages that a worker is still processing are left out.
         """
         idle = "c.claimedUntil <= @now OR IS_DEFINED(c.marker.claim.refusal.reason)"
-        return await self._select(
-            container, f"c.type = 'marker' AND c.claimedUntil > 0 AND ({idle})", {"now": now.timestamp()}
-        )
+        return await self._select(f"c.type = 'marker' AND c.claimedUntil > 0 AND ({idle})", {"now": now.timestamp()})
 
-    async def markers_of_schema(self, container: str, schema: int) -> AsyncGenerator[Stored]:
+    async def markers_of_schema(self, schema: int) -> AsyncGenerator[Stored]:
         """Yield the id and partition of each marker with this schema version. The timeout applies to each page.
 
         The version is not indexed, so all markers are read and then filtered in Python. Filtering in the query would
         produce many empty pages. The SDK keeps fetching until a page has results, so on a large container that one
         call would time out.
         """
-        key = self._key(container)
+        key = self._key()
         names = ", ".join(f"c[{json.dumps(name)}]" for name in {"id", *(level.names[0] for level in key.levels)})
         text = f"SELECT {names}, c.marker.schema AS _schema FROM c WHERE STARTSWITH(c.id, @prefix)"  # noqa: S608
-        async with aclosing(self._stream(container, text, {"prefix": MARKER_PREFIX}, page_size=_PAGE)) as rows:
+        async with aclosing(self._stream(text, {"prefix": MARKER_PREFIX}, page_size=_PAGE)) as rows:
             async for row in rows:
                 if row.get("_schema") == schema:
-                    yield Stored(container, key.of(row), row)
+                    yield Stored(self._name, key.of(row), row)
 
-    async def scan(self, container: str, partition: str | None) -> AsyncGenerator[Stored]:
+    async def scan(self, partition: str | None) -> AsyncGenerator[Stored]:
         """Yield the documents of a partition or a whole container. Most of the library's own are left out."""
-        scope = None if partition is None else self._key(container).value(partition)
-        query = self._stream(container, *cosmos_sql.by_fields({}), partition_key=scope, page_size=_SCAN_PAGE)
+        scope = None if partition is None else self._key().value(partition)
+        query = self._stream(*cosmos_sql.by_fields({}), partition_key=scope, page_size=_SCAN_PAGE)
         async with aclosing(query) as rows:
             async for row in rows:
-                found = self._located(container, row)
+                found = self._located(row)
                 if found and not has_expired(row, row["_ts"], datetime.now(UTC).timestamp()):
                     yield found
 
-    async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
+    async def blocked_sessions(self, id: str) -> list[Stored]:
         """Find the state documents of Service Bus sessions that are blocked by a failed message.
 
         `id` is the document id to look for. It is the same for all of them, as each is in a different partition.
         """
-        return await self._select(container, "c.id = @id AND ARRAY_LENGTH(c.awaited) > 0", {"id": id})
+        return await self._select("c.id = @id AND ARRAY_LENGTH(c.awaited) > 0", {"id": id})
 
-    async def with_prefix(self, container: str, prefix: str, limit: int) -> list[Stored]:
+    async def with_prefix(self, prefix: str, limit: int) -> list[Stored]:
         """Find the documents whose id begins with `prefix`, in any partition."""
-        return await self._select(container, "STARTSWITH(c.id, @prefix)", {"prefix": prefix}, limit=limit)
+        return await self._select("STARTSWITH(c.id, @prefix)", {"prefix": prefix}, limit=limit)
 
     async def processed_since(
-        self, container: str, since: datetime, limit: int, consumer: str | None = None
+        self, since: datetime, limit: int, consumer: str | None = None
     ) -> list[tuple[str, datetime]]:
         """Return the consumer name and processing time of the newest messages committed since `since`."""
         where = "c._ts >= @second AND c.marker.processedAt >= @since AND NOT IS_DEFINED(c.marker.claim.until)"
@@ -187,16 +184,15 @@ class CosmosQueries:
         if consumer:
             where, values = f"{where} AND c.marker.consumer = @consumer", values | {"consumer": consumer}
         where += " ORDER BY c._ts DESC"
-        rows = await self._rows(container, "c.marker.consumer, c.marker.processedAt", where, values, limit)
+        rows = await self._rows("c.marker.consumer, c.marker.processedAt", where, values, limit)
         return [(row["consumer"], datetime.fromisoformat(row["processedAt"])) for row in rows]
 
-    async def properties(self, container: str) -> Mapping[str, Any]:
+    async def properties(self) -> Mapping[str, Any]:
         """Read a container's definition. SDK exceptions are not caught."""
-        return await (await self._container(container)).read()
+        return await (await self._container()).read()
 
     async def _select(
         self,
-        container: str,
         where: str,
         values: Mapping[str, Any],
         *,
@@ -204,28 +200,28 @@ class CosmosQueries:
         fields: Collection[str] = (),
         limit: int = MAX_RESULTS,
     ) -> list[Stored]:
-        key = self._key(container)
+        key = self._key()
         names = dict.fromkeys(("id", "_ts", *(level.names[0] for level in key.levels), *fields))
         selected = ", ".join(f"c[{json.dumps(name)}]" for name in names) if fields else "*"
         scope = {} if partition is None else {"partition_key": key.value(partition)}
-        rows = await self._rows(container, selected, where, values, limit, **scope)
-        return [found for row in rows if (found := self._located(container, row))]
+        rows = await self._rows(selected, where, values, limit, **scope)
+        return [found for row in rows if (found := self._located(row))]
 
-    def _located(self, container: str, row: Mapping[str, Any]) -> Stored | None:
+    def _located(self, row: Mapping[str, Any]) -> Stored | None:
         """Return None for a document that other code wrote without a valid partition key. No handler can read it."""
         with suppress(ValueError):
-            return Stored(container, self._key(container).of(row), row)
+            return Stored(self._name, self._key().of(row), row)
         return None
 
     async def _rows(
-        self, container: str, selected: str, where: str, values: Mapping[str, Any], limit: int, **scope: Any
+        self, selected: str, where: str, values: Mapping[str, Any], limit: int, **scope: Any
     ) -> list[Mapping[str, Any]]:
         text = f"SELECT {selected} FROM c WHERE {where}"  # noqa: S608 - user input is passed only as query parameters
         if "ORDER BY" in where:  # Without LIMIT, the SDK would fetch all results of a sorted query at once.
             text += f" OFFSET 0 LIMIT {limit}"
         rows = []
-        async with self._calling(), self._reporting_missing(container):
-            query = Query(await self._container(container), text, values, page_size=min(limit, _PAGE), **scope)
+        async with self._calling(), self._reporting_missing():
+            query = Query(await self._container(), text, values, page_size=min(limit, _PAGE), **scope)
             async with aclosing(query.items()) as items:
                 async for row in items:
                     rows.append(row)
@@ -233,22 +229,20 @@ class CosmosQueries:
                         break
         return rows
 
-    async def _stream(
-        self, container: str, text: str, values: Mapping[str, Any], **options: Any
-    ) -> AsyncGenerator[Mapping[str, Any]]:
+    async def _stream(self, text: str, values: Mapping[str, Any], **options: Any) -> AsyncGenerator[Mapping[str, Any]]:
         """Yield a query's results. The timeout applies to each page."""
         async with self._calling():
-            query = Query(await self._container(container), text, values, **options)
+            query = Query(await self._container(), text, values, **options)
         async with aclosing(query.items()) as rows:
             while True:
-                async with self._calling(), self._reporting_missing(container):
+                async with self._calling(), self._reporting_missing():
                     row = await anext(rows, None)
                 if row is None:
                     return
                 yield row
 
     @asynccontextmanager
-    async def _reporting_missing(self, container: str) -> AsyncIterator[None]:
+    async def _reporting_missing(self) -> AsyncIterator[None]:
         try:
             yield
         except TransientFailure as error:
@@ -256,13 +250,13 @@ class CosmosQueries:
             if not isinstance(cause, CosmosResourceNotFoundError) or cause.sub_status == lagging_replica:
                 raise
             raise InvalidRequest(
-                f"Cosmos DB container {container!r} or its database {self._runtime.topology.database!r} does not exist."
-                " Correct the name in the app, or create it: run `idempotent-consumers topology` and `azd provision`,"
-                " or locally `idempotent-consumers dev`."
+                f"Cosmos DB container {self._name!r} or its database {self._runtime.topology.database!r} does not"
+                " exist. Correct the name in the app, or create it: run `idempotent-consumers topology` and"
+                " `azd provision`, or locally `idempotent-consumers dev`."
             ) from error
 
-    async def _container(self, name: str) -> ContainerProxy:
-        return await self._runtime.clients.container(name)
+    async def _container(self) -> ContainerProxy:
+        return await self._runtime.clients.container(self._name)
 
-    def _key(self, container: str) -> PartitionKey:
-        return PartitionKey.parse(self._runtime.stores[container].partition_property)
+    def _key(self) -> PartitionKey:
+        return PartitionKey.parse(self._runtime.stores[self._name].partition_property)

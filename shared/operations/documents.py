@@ -101,7 +101,7 @@ async def list_documents(services: Services, container: str, partition: str | No
     """Return the first `limit` documents that the database finds in a partition, or in the whole container."""
     found: list[Listed] = []
     try:
-        async with asyncio.timeout(_SEARCH_SECONDS), aclosing(services.queries.scan(container, partition)) as scan:
+        async with asyncio.timeout(_SEARCH_SECONDS), aclosing(services.queries(container).scan(partition)) as scan:
             async for stored in scan:
                 if document := _as_handler_sees(document_of(stored.body, etag="")):
                     found.append(Listed(stored.partition, stored.id, document))

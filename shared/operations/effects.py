@@ -50,7 +50,7 @@ async def find(services: Services) -> list[Pending]:
     """
     found: list[Stored] = []
     for name in _containers_with_claims(services):
-        found += await services.queries.idle_claims(name, datetime.now(UTC))
+        found += await services.queries(name).idle_claims(datetime.now(UTC))
     copies = Counter(each.id for each in found)
     items = [item for each in found if (item := _pending(services, each, qualified=copies[each.id] > 1))]
     return items + await once_keys.find(services)
@@ -105,7 +105,7 @@ async def relist(services: Services, audit: Audit | None, gaps: Gaps) -> AsyncIt
     skipped, and a warning about it is added to `gaps`.
     """
     for container in _containers_with_claims(services):
-        async with aclosing(services.queries.markers_of_schema(container, EXPIRING_SCHEMA)) as markers:
+        async with aclosing(services.queries(container).markers_of_schema(EXPIRING_SCHEMA)) as markers:
             async for found in markers:
                 if item := await _relist_one(services, found, audit, gaps):
                     yield item
@@ -189,7 +189,7 @@ async def _claims(services: Services, keys: Collection[str], *, qualified: bool)
         item
         for container in services.runtime.stores
         if container not in services.runtime.declarations.tables
-        for stored in await services.queries.by_id(container, {MARKER_PREFIX + key for key in keys})
+        for stored in await services.queries(container).by_id({MARKER_PREFIX + key for key in keys})
         if (item := _pending(services, stored, qualified=qualified))
         and item.owner not in services.runtime.declarations.once
     ]

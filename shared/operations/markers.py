@@ -88,7 +88,7 @@ class MarkerSearch:
         keys = self._limited(sorted({key for each in missing for key in each.keys} - known_keys))
         found = list[Stored]()
         for name in self._containers if keys else ():
-            found += await self._queries.by_id(name, {MARKER_PREFIX + key for key in keys})
+            found += await self._queries(name).by_id({MARKER_PREFIX + key for key in keys})
         in_entities = [each for each in missing if self._has_markers_in_entities(each.consumer)]
         ids = {id for each in missing if not each.keys or each in in_entities for id in _searchable(each)}
         found += await self._by_ids(self._limited(sorted(ids)), None)
@@ -102,7 +102,7 @@ class MarkerSearch:
         return [each for each in await self._followed(new) if _place(each.stored) not in places]
 
     async def keys_beginning(self, prefix: str) -> list[str]:
-        reads = (self._queries.with_prefix(name, MARKER_PREFIX + prefix, _MAX_DOCUMENTS) for name in self._containers)
+        reads = (self._queries(name).with_prefix(MARKER_PREFIX + prefix, _MAX_DOCUMENTS) for name in self._containers)
         return [each.id.removeprefix(MARKER_PREFIX) for each in chain(*await gather(reads))]
 
     def _has_markers_in_entities(self, name: str) -> bool:
@@ -111,7 +111,7 @@ class MarkerSearch:
 
     async def _list_partitions(self, places: Collection[tuple[str, str]]) -> None:
         for container, partition in sorted(set(places) - self.documents.keys())[:_SHOWN_DOCUMENTS]:
-            self._list_documents(await self._queries.newest(container, partition, _SHOWN_DOCUMENTS + 1))
+            self._list_documents(await self._queries(container).newest(partition, _SHOWN_DOCUMENTS + 1))
 
     async def _followed(self, found: Sequence[Stored]) -> list[Processing]:
         """Add the markers of the messages that these markers' handlers published."""
@@ -144,7 +144,7 @@ class MarkerSearch:
                     if (key := key_of(consumer, delivery)) and (id := marker_id_of(consumer, delivery)):
                         ids[self._services.runtime.container_of(declared)].add(id)
                         digests.add(key.digest)
-        reads = await gather(self._queries.by_id(name, self._limited(sorted(each))) for name, each in ids.items())
+        reads = await gather(self._queries(name).by_id(self._limited(sorted(each))) for name, each in ids.items())
         markers = (each for stored in chain(*reads) for each in stored.by_marker())
         return [each for each in markers if (marker := each.marker) and marker.key in digests]
 
@@ -169,7 +169,7 @@ class MarkerSearch:
     async def _by_ids(self, ids: Collection[str], source: str | None) -> list[Stored]:
         if not ids:
             return []
-        reads = (self._queries.by_id(name, set(self._marker_ids(name, ids, source))) for name in self._containers)
+        reads = (self._queries(name).by_id(set(self._marker_ids(name, ids, source))) for name in self._containers)
         return [
             each
             for stored in chain(*await gather(reads))
@@ -191,12 +191,12 @@ class MarkerSearch:
         This query is needed because a marker's key cannot always be computed from the message id alone. The key of an
         HTTP request also includes the caller, and the key of a CloudEvent also includes the event's source.
         """
-        indexed = [name for name in self._containers if self._queries.indexes_message_ids(name)]
+        indexed = [name for name in self._containers if self._queries(name).indexes_message_ids()]
         others = [name for name in self._containers if name not in indexed]
-        found = list(chain(*await gather(self._queries.by_message_id(name, id, _MAX_DOCUMENTS) for name in indexed)))
+        found = list(chain(*await gather(self._queries(name).by_message_id(id, _MAX_DOCUMENTS) for name in indexed)))
         if scan and others and not found:
-            found += chain(*await gather(self._queries.by_message_id(name, id, _MAX_UNINDEXED) for name in others))
-            if not found and (large := [n for n in others if await self._queries.holds_more_than(n, _MAX_UNINDEXED)]):
+            found += chain(*await gather(self._queries(name).by_message_id(id, _MAX_UNINDEXED) for name in others))
+            if not found and (large := [n for n in others if await self._queries(n).holds_more_than(_MAX_UNINDEXED)]):
                 self._gaps.note(
                     f"HTTP keys and CloudEvent ids were searched in the newest {_MAX_UNINDEXED:,} documents of"
                     f" {', '.join(large)}. For older ones, give the source or index {MESSAGE_ID_PATH}."
@@ -204,7 +204,7 @@ class MarkerSearch:
         return found
 
     async def _partition(self, container: str, partition: str) -> list[Stored]:
-        newest = await self._queries.newest(container, partition, _MAX_DOCUMENTS + 1)
+        newest = await self._queries(container).newest(partition, _MAX_DOCUMENTS + 1)
         if len(newest) > _MAX_DOCUMENTS:
             self._gaps.note(f"Only the newest {_MAX_DOCUMENTS} documents of {container} {partition} were read.")
         self._list_documents(newest)
@@ -228,7 +228,7 @@ class MarkerSearch:
                 partitions[stored.container, stored.partition][marker.key] = marker, stored
         processed = []
         for (container, partition), markers in partitions.items():
-            outbox = self._limited(await self._queries.published(container, partition, markers, _MAX_DOCUMENTS + 1))
+            outbox = self._limited(await self._queries(container).published(partition, markers, _MAX_DOCUMENTS + 1))
             for key, (marker, stored) in markers.items():
                 processed.append(
                     Processing(marker, stored, [each for each in outbox if field_of(each.body, "key") == key])

@@ -38,15 +38,15 @@ async def find(services: Services) -> list[Pending]:
     found: list[Stored] = []
     for name in services.runtime.stores:
         if services.topology.indexes(name, "/unsent/?"):
-            found += await services.queries.unsent(name, datetime.now(UTC) - _LATE_AFTER)
-            found += await services.queries.parked_outbox(name)
+            found += await services.queries(name).unsent(datetime.now(UTC) - _LATE_AFTER)
+            found += await services.queries(name).parked_outbox()
     return [_pending(each, foreign_owner(services, each)) for each in found]
 
 
 async def oldest_unsent(services: Services) -> datetime | None:
     """When this deployment's oldest unsent message was committed; None if all were sent."""
     now = datetime.now(UTC)
-    found = [each for name in services.runtime.relays for each in await services.queries.unsent(name, now)]
+    found = [each for name in services.runtime.relays for each in await services.queries(name).unsent(now)]
     own = [each for each in found if not foreign_owner(services, each)]
     return min((datetime.fromtimestamp(each.body["unsent"], UTC) for each in own), default=None)
 

@@ -29,9 +29,10 @@ from ..relay.sender import SendingRefused
 from ..relay.service_bus import condition_of
 from ..stores.cosmos_account import ContainerUnusable
 from ..stores.errors import TableError
+from .cosmos_queries import CosmosQueries
 from .errors import InvalidRequest, ServiceUnavailable, first_line
 from .handler_settings import how_to_supply, require_settings, unknown_settings
-from .table_queries import Queries
+from .table_queries import TableQueries
 from .target import Target
 from .throttle import Throttle
 
@@ -56,7 +57,6 @@ class Services:
         self.target = target
         self.consumers = runtime.consumers
         self.topology = runtime.topology
-        self.queries = Queries(runtime, lambda: self.calling(Service.COSMOS))
         self.throttle = Throttle()
         self.insights = target.settings.get("APPLICATIONINSIGHTS_CONNECTION_STRING")
         self.unknown_settings = unknown_settings(runtime.declarations, target)
@@ -69,6 +69,11 @@ class Services:
         hidden = dict.fromkeys(unknown_settings(declarations_of(app), target), "")
         adapters = Adapters(settings_advice=how_to_supply(target))
         return cls(Runtime(app, {**target.settings, **hidden}, adapters), target, app)
+
+    def queries(self, container: str) -> CosmosQueries:
+        """Return the queries on a Cosmos DB container or a storage table."""
+        kind = TableQueries if container in self.runtime.declarations.tables else CosmosQueries
+        return kind(self.runtime, container, lambda: self.calling(Service.COSMOS))
 
     def require_settings(self, consumer: str) -> None:
         """Raise `InvalidRequest` if this process lacks a deployed setting that the consumer needs before it starts."""

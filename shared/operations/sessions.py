@@ -29,7 +29,7 @@ async def find(services: Services) -> list[Pending]:
     for name, declared in services.consumers.items():
         if not getattr(declared.consumer, "line", None):
             continue
-        for stored in await services.queries.blocked_sessions(services.runtime.container_of(declared), line_id(name)):
+        for stored in await services.queries(services.runtime.container_of(declared)).blocked_sessions(line_id(name)):
             first, *behind = stored.body[AWAITED]
             session = f"{name}:{stored.partition}"
             found.append(

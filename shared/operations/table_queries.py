@@ -22,88 +22,66 @@ _RATE_SECONDS = 5.0
 """The timeout in seconds for the table scan that measures throughput for the console's overview page."""
 
 
-class Queries(CosmosQueries):
-    """Queries a storage table or a Cosmos DB container, depending on which of them the `container` argument names.
+class TableQueries(CosmosQueries):
+    """Queries on one table. The timeout applies to each page of a scan.
 
-    When a table is scanned, the timeout applies to each page of results separately.
+    The queries for the outbox and for external calls are not replaced, because a table supports neither feature.
     """
 
-    async def by_id(self, container: str, ids: Collection[str]) -> list[Stored]:
-        if not self._is_table(container):
-            return await super().by_id(container, ids)
+    async def by_id(self, ids: Collection[str]) -> list[Stored]:
         found = []
         for some in batched(sorted(ids), _IDS_IN_A_FILTER):
-            found += await self._newest(container, " or ".join(f"RowKey eq '{row_key(id)}'" for id in some))
+            found += await self._newest(" or ".join(f"RowKey eq '{row_key(id)}'" for id in some))
         return found
 
-    def indexes_message_ids(self, container: str) -> bool:
-        """Whether `by_message_id` can search all markers, not only recent ones. For a table it can, by scanning."""
-        return self._is_table(container) or super().indexes_message_ids(container)
+    def indexes_message_ids(self) -> bool:
+        """`by_message_id` searches all markers of a table, by scanning."""
+        return True
 
-    async def by_message_id(self, container: str, message_id: str, limit: int) -> list[Stored]:
-        if not self._is_table(container):
-            return await super().by_message_id(container, message_id, limit)
-        return await self._newest(container, f"{MESSAGE_ID} eq '{encode_key(message_id)}'", limit)
+    async def by_message_id(self, message_id: str, limit: int) -> list[Stored]:
+        return await self._newest(f"{MESSAGE_ID} eq '{encode_key(message_id)}'", limit)
 
-    async def newest(self, container: str, partition: str, limit: int) -> list[Stored]:
-        if not self._is_table(container):
-            return await super().newest(container, partition, limit)
+    async def newest(self, partition: str, limit: int) -> list[Stored]:
         try:
-            key = encode_key(self._key(container).text(partition))
+            key = encode_key(self._key().text(partition))
         except ValueError:
             return []
-        return await self._newest(container, f"PartitionKey eq '{key}'", limit)
+        return await self._newest(f"PartitionKey eq '{key}'", limit)
 
-    async def published(self, container: str, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
-        return [] if self._is_table(container) else await super().published(container, partition, keys, limit)
+    async def published(self, partition: str, keys: Collection[str], limit: int) -> list[Stored]:  # noqa: ARG002
+        return []
 
-    async def scan(self, container: str, partition: str | None) -> AsyncGenerator[Stored]:
-        if not self._is_table(container):
-            async with aclosing(super().scan(container, partition)) as documents:
-                async for each in documents:
-                    yield each
-            return
+    async def scan(self, partition: str | None) -> AsyncGenerator[Stored]:
         where = f"RowKey lt '{FIRST_MARKER}'"
         if partition is not None:
-            where += f" and PartitionKey eq '{encode_key(self._key(container).text(partition))}'"
-        async with aclosing(self._scan(container, where)) as pages:
+            where += f" and PartitionKey eq '{encode_key(self._key().text(partition))}'"
+        async with aclosing(self._scan(where)) as pages:
             async for page in pages:
                 for each in page:
                     yield each
 
-    async def blocked_sessions(self, container: str, id: str) -> list[Stored]:
-        if not self._is_table(container):
-            return await super().blocked_sessions(container, id)
-        pages = self._scan(container, f"RowKey eq '{row_key(id)}'")
+    async def blocked_sessions(self, id: str) -> list[Stored]:
+        pages = self._scan(f"RowKey eq '{row_key(id)}'")
         return [each async for page in pages for each in page if each.body.get(AWAITED)][:MAX_RESULTS]
 
-    async def with_prefix(self, container: str, prefix: str, limit: int) -> list[Stored]:
-        if not self._is_table(container):
-            return await super().with_prefix(container, prefix, limit)
-        return await self._newest(container, f"RowKey ge '{row_key(prefix)}' and RowKey lt '{row_key(prefix)}~'", limit)
+    async def with_prefix(self, prefix: str, limit: int) -> list[Stored]:
+        return await self._newest(f"RowKey ge '{row_key(prefix)}' and RowKey lt '{row_key(prefix)}~'", limit)
 
     async def processed_since(
-        self, container: str, since: datetime, limit: int, consumer: str | None = None
+        self, since: datetime, limit: int, consumer: str | None = None
     ) -> list[tuple[str, datetime]]:
-        if not self._is_table(container):
-            return await super().processed_since(container, since, limit, consumer)
         try:
             async with asyncio.timeout(_RATE_SECONDS):
-                where = "Timestamp ge @since"
-                written = await self._newest(container, where, limit, markers=True, consumer=consumer, since=since)
+                written = await self._newest("Timestamp ge @since", limit, markers=True, consumer=consumer, since=since)
         except TimeoutError:
             raise ServiceUnavailable(
-                f"Scanning table {container} took more than {_RATE_SECONDS:g} s. See the workbook for its rates."
+                f"Scanning table {self._name} took more than {_RATE_SECONDS:g} s. See the workbook for its rates."
             ) from None
         markers = filter(None, (each.marker for each in written))
         return [(marker.consumer, marker.processed_at) for marker in markers if marker.processed_at >= since]
 
-    def _is_table(self, name: str) -> bool:
-        return name in self._runtime.declarations.tables
-
     async def _newest(
         self,
-        table: str,
         where: str,
         limit: int = MAX_RESULTS,
         *,
@@ -116,16 +94,16 @@ class Queries(CosmosQueries):
         If `markers` is true, only documents with a deduplication marker are returned: those of `consumer`, if given.
         """
         found: list[Stored] = []
-        async for page in self._scan(table, where, **values):
+        async for page in self._scan(where, **values):
             found += (
                 each for each in page if not markers or (each.marker and consumer in (None, each.marker.consumer))
             )
             found = sorted(found, key=lambda each: each.written_at, reverse=True)[:limit]
         return found
 
-    async def _scan(self, table: str, where: str, **values: Any) -> AsyncGenerator[list[Stored]]:
+    async def _scan(self, where: str, **values: Any) -> AsyncGenerator[list[Stored]]:
         async with self._calling():
-            store = self._runtime.table(table)
+            store = self._runtime.table(self._name)
         query = store.requests.pages("scan", f"{SCHEMA} eq {VERSION} and ( {where} )", parameters=values)
         async with aclosing(query) as pages:
             while True:
@@ -136,6 +114,6 @@ class Queries(CosmosQueries):
                         for row in rows
                         if (document := row.document(store.clock.now()))
                     ]
-                yield [found for body in bodies if (found := self._located(table, body))]
+                yield [found for body in bodies if (found := self._located(body))]
                 if not following:
                     return

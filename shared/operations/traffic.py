@@ -59,7 +59,7 @@ async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic
     backlogs: dict[str, tuple[str, bool]] = {}
 
     async def read_markers(container: str) -> None:
-        markers[container] = await services.queries.processed_since(container, now - _WINDOW, _MAX_MARKERS)
+        markers[container] = await services.queries(container).processed_since(now - _WINDOW, _MAX_MARKERS)
 
     async def read_backlog(source: Source) -> None:
         backlogs[source.owner] = await _backlog(services, source, now)

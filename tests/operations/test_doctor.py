@@ -300,7 +300,7 @@ async def test_the_lease_container_must_exist_be_partitioned_by_id_and_have_no_t
         return answer
 
     app = services_with()
-    app.queries.properties = read
+    app.queries = lambda name: SimpleNamespace(properties=lambda: read(name))
     [line] = await lines(database, app, "container leases")
     assert line.startswith(output)
 
@@ -348,6 +348,6 @@ async def test_a_default_ttl_that_provisioning_would_change_is_reported(found, t
         return {"defaultTtl": found}
 
     services = Services.of(app_on(expiring(60)), Target("none", {}))
-    services.queries.properties = read
+    services.queries = lambda name: SimpleNamespace(properties=lambda: read(name))
     [line] = await lines(database, services, "container box has a default")
     assert told in line

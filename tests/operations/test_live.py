@@ -343,8 +343,10 @@ async def test_busy_consumers_scheduled_messages_and_unlogged_successes_are_not_
     busy = world.services.consumers["queue"].consumer
     clock = SimpleNamespace(now=problems.clock, monotonic=busy.clock.monotonic, sleep=busy.clock.sleep)
     await replace(busy, clock=clock).consume(delivery("other"))
-    processed = world.services.queries.processed_since  # The store stamps documents with the real time.
-    world.services.queries.processed_since = lambda name, since, *rest: processed(name, since - LATER, *rest)
+    rooms = world.services.queries("rooms")
+    processed, queries = rooms.processed_since, world.services.queries
+    rooms.processed_since = lambda since, *rest: processed(since - LATER, *rest)  # The store stamps the real time.
+    world.services.queries = lambda name: rooms if name == "rooms" else queries(name)
     assert await world.listed() == {}
 
 

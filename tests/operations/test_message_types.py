@@ -230,7 +230,7 @@ async def test_send_names_each_event(tmp_path, capsys):
 async def test_explain_follows_a_consumers_own_key_or_says_that_it_cannot(hotel):
     body, store = json.dumps(JOB | {"reading_id": "r1"}).encode(), hotel.services.runtime.stores["beds"]
     await hotel.deliver(body, "m", "uploads")
-    [outbox] = await hotel.services.queries.with_prefix("beds", "outbox-", 10)
+    [outbox] = await hotel.services.queries("beds").with_prefix("outbox-", 10)
     await hotel.deliver(body, outbox.id.removeprefix("outbox-"), "readings")
     found = await hotel.cli.json("explain", "m")
     assert ("readings", "processed") in [(each["who"], each["what"]) for each in found["events"]]

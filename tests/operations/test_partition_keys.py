@@ -22,7 +22,7 @@ async def listed(hotel, command):
 async def test_an_outbox_message_is_given_up_sent_and_discarded(hotel, kind):
     await hotel.deliver(booking("0", confirm=True), "m", kind)
     store = hotel.services.runtime.stores[kind]
-    [stored] = await hotel.services.queries.unsent(kind, datetime.now(UTC))
+    [stored] = await hotel.services.queries(kind).unsent(datetime.now(UTC))
     name = stored.id.removeprefix("outbox-")
 
     async def give_up():

@@ -30,9 +30,11 @@ async def test_explain_finds_a_message_by_id_and_by_partition(hotel):
 async def test_rates_count_recent_markers(hotel):
     for id in "abc":
         await hotel.deliver(booking(id), id)
-    recent, now = hotel.services.queries.processed_since, datetime.now(UTC)
-    assert [name for name, _ in await recent("rooms", now - timedelta(minutes=1), 2)] == ["bookings"] * 2
-    assert await recent("rooms", now + timedelta(minutes=1), 2) == []
+    queries, now = hotel.services.queries, datetime.now(UTC)
+    assert [name for name, _ in await queries("rooms").processed_since(now - timedelta(minutes=1), 2)] == [
+        "bookings"
+    ] * 2
+    assert await queries("rooms").processed_since(now + timedelta(minutes=1), 2) == []
 
 
 async def test_only_unprocessed_messages_are_resubmitted(hotel):

@@ -29,7 +29,7 @@ class FakeServices(Services):
 
     def __init__(self) -> None:
         super().__init__(Runtime(hotel_app, SETTINGS), Target("none", SETTINGS))
-        self.queries.processed_since = self._processed
+        self.queries = lambda name: SimpleNamespace(processed_since=lambda *args: self._processed(name, *args))
         self.service_bus = lambda: self
         self.runtime.clients.brokers.event_hubs = lambda: SimpleNamespace(client=lambda hub: nullcontext(self))
         self.runtime.clients.storage = self._storage

@@ -58,7 +58,7 @@ async def _check_settings(store: Store) -> None:
 
 async def _check_default_ttl(services: Services, container: str, described: int) -> str:
     try:
-        found = (await services.queries.properties(container)).get("defaultTtl") or -1
+        found = (await services.queries(container).properties()).get("defaultTtl") or -1
     except CosmosResourceNotFoundError:
         raise CheckFailed("It does not exist. Deploy the infrastructure.") from None
     if found != described:
@@ -75,7 +75,7 @@ async def _check_commits(services: Services, container: str) -> None:
     first, second = ({"id": id, "type": "probe"} for id in (one, two))
     [etag] = await store.commit(partition, [Create(one, first, ttl=60)])
     try:
-        for document in await services.queries.newest(container, partition, 1):
+        for document in await services.queries(container).newest(partition, 1):
             if abs(skew := (document.written_at - now).total_seconds()) > _SKEW_SECONDS:
                 raise CheckFailed(f"The database is {skew:.0f} s ahead of this machine. Synchronize the clock.")
         try:
@@ -98,7 +98,7 @@ async def _check_commits(services: Services, container: str) -> None:
 async def _check_lease_container(services: Services) -> None:
     """Check the change feed lease container. The Functions host can create it only when using an account key."""
     try:
-        properties = await services.queries.properties(services.topology.lease_container)
+        properties = await services.queries(services.topology.lease_container).properties()
     except CosmosResourceNotFoundError:
         raise CheckFailed("It does not exist, so the outbox relay cannot run. Deploy the infrastructure.") from None
     if (paths := properties["partitionKey"]["paths"]) != ["/id"]:

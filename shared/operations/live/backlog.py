@@ -55,7 +55,7 @@ class Backlog:
 async def has_committed(services: Services, source: Source, since: datetime) -> bool:
     """Whether the source's owner has written a marker since this time."""
     container = source.container
-    return bool(container and await services.queries.processed_since(container, since, 1, source.owner))
+    return bool(container and await services.queries(container).processed_since(since, 1, source.owner))
 
 
 async def pause() -> None:

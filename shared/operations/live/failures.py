@@ -152,8 +152,8 @@ async def _finished_keys(services: Services, source: Source, failures: Sequence[
         return set()
     if isinstance(consumer, IdempotentConsumer) and not isinstance(consumer.placement, InboxMarker):
         for each in keyed[:_MAX_ENTITIES]:  # The marker is inside an entity, whose id is not logged.
-            found += await services.queries.by_message_id(source.container, each.latest.message_id, _NEWEST_DOCUMENTS)
+            found += await services.queries(source.container).by_message_id(each.latest.message_id, _NEWEST_DOCUMENTS)
     else:
         for some in batched(keyed, _IDS_IN_A_QUERY):
-            found += await services.queries.by_id(source.container, {MARKER_PREFIX + each.key for each in some})
+            found += await services.queries(source.container).by_id({MARKER_PREFIX + each.key for each in some})
     return {marker.key for each in found if (marker := each.marker) and not marker.claim}

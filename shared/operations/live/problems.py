@@ -190,7 +190,7 @@ class Inspection:
         if not (is_waiting and source.container and source.owner in self._services.consumers):
             return None
         times = []
-        for each in await self._services.queries.with_prefix(source.container, attempt_records.PREFIX, _MAX_RECORDS):
+        for each in await self._services.queries(source.container).with_prefix(attempt_records.PREFIX, _MAX_RECORDS):
             consumer, runs = (field_at(each.body, ("attemptRecords", name)) for name in ("consumer", "runs"))
             has_ended = each.written_at < self.now - _NO_HEARTBEAT or (isinstance(runs, dict) and len(runs) > 2)
             is_new = each.written_at + timedelta(seconds=1) > backlog.cleared_until
@@ -218,7 +218,7 @@ class Inspection:
         for each in logs:
             latest = each.latest
             if latest.event == "RelayRetrying" and latest.last > self.now - RECENT:
-                unsent = await self._services.queries.unsent(latest.consumer, latest.last, _MAX_RECORDS)
+                unsent = await self._services.queries(latest.consumer).unsent(latest.last, _MAX_RECORDS)
                 unsent = [one for one in unsent if not foreign_owner(self._services, one)]
                 own = [one for one in unsent if latest.message_id in ("", field_of(one.body, "destination"))]
                 if own:
