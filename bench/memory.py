@@ -2,7 +2,7 @@
 
     python -m bench.memory [--messages 100000]
 
-The consumer has the same marker cache as in `shared/app/consumers.py`. Its store keeps nothing, so all growth comes
+The consumer has the same marker cache as in a real app. Its store keeps nothing, so all growth comes
 from the library. Each result size runs in its own process, and the table shows peak resident memory in MiB.
 
 The last row has troubled traffic: 16 messages at a time, half of them for one key, and 2% fail and are released.
@@ -44,7 +44,7 @@ RESULTS = (0, 1_000, 10_000)
 STOPS = (0, 1_000, 10_000, 30_000, 100_000, 300_000, 1_000_000)
 """The message counts at which memory is measured."""
 _CACHE_SIZE = 10_000
-"""The capacity of the marker cache. It is the same as in a real app (`shared/app/consumers.py`)."""
+"""The capacity of the marker cache. It is the same as in a real app (`shared/app/wiring/consumers.py`)."""
 _MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
 """One MiB in the unit of `ru_maxrss`, which is bytes on macOS and KiB on Linux."""
 _QUEUE = QueueLimits(max_deliveries=100, lock=timedelta(minutes=1))

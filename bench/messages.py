@@ -34,7 +34,7 @@ from opentelemetry.sdk.trace.sampling import ALWAYS_ON, Sampler
 
 from local.stack import Stack
 from shared.app import Adapters, IdempotentApp, Runtime
-from shared.app.triggers import functions_for
+from shared.app.wiring.triggers import functions_for
 from shared.idempotency import (
     DeduplicationKey,
     Delivery,

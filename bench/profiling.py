@@ -18,7 +18,7 @@ _BASELINE = "Cosmos DB SDK, HTTP, event loop"
 _COMPONENTS = {
     "azure.cosmos": _BASELINE,
     "shared.retail": "parsing and handler",
-    "shared.app.json_reader": "parsing and handler",
+    "shared.app.messages.json_reader": "parsing and handler",
     "shared.telemetry.metrics": "metrics",
     "shared.telemetry": "spans and logs",
     "shared.idempotency.identity": "key and fingerprint",

@@ -27,7 +27,7 @@ from azure.servicebus import ServiceBusMessage, ServiceBusReceiveMode
 from azure.servicebus.aio import ServiceBusClient
 
 from local.stack import EMULATOR_KEY, Stack
-from shared.app.triggers import FEED_POLL_MILLISECONDS
+from shared.app.wiring.triggers import FEED_POLL_MILLISECONDS
 
 from .relay_app.function_app import PATHS, app
 

@@ -1,7 +1,7 @@
 """Re-exports names that have moved, so that imports written for earlier releases keep working."""
 
 from .app import SettingsError
-from .app.settings import (
+from .app.configuration.settings import (
     ConnectionString,
     CosmosSettings,
     Endpoint,

@@ -7,7 +7,7 @@ from functools import wraps
 from typing import Any
 
 from shared.idempotency import ClaimLeft, Done, Effect, Outcome, Rejected, StoredClaim, open_claims, reconcile
-from shared.testing.loop import Loop
+from shared.testing.fakes.loop import Loop
 from tests.counter import Bench
 
 START = datetime(2026, 1, 31, 12, tzinfo=UTC)

@@ -9,7 +9,7 @@ from pydantic import BaseModel, Field
 from pydantic.alias_generators import to_camel
 
 from shared.app import IdempotentBlueprint, created
-from shared.app.parsing import body_parser
+from shared.app.messages.parsing import body_parser
 from shared.idempotency import DeduplicationKey, Delivery, IdentityMismatch, NoStableKey, UnitOfWork
 
 app = IdempotentBlueprint(database="shop")

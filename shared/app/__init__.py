@@ -5,15 +5,15 @@ from ..transports.http_answers import Answer, created
 from ..transports.signatures import GitHubSignature, SlackSignature, StripeSignature
 from ..transports.timer import Every
 from .application import IdempotentApp, IdempotentBlueprint
-from .consumers import Declared
+from .configuration.settings import Connections, Service
 from .declarations import ConsumerDeclaration, Declarations, Trigger
-from .discovery import declarations_of
 from .errors import DeclarationError, SettingsError
 from .handles import Container, Dependency, Entity, Setting, Table
-from .openapi import openapi_document
-from .runtime import Adapters, Runtime
-from .settings import Connections, Service
-from .topology import Topology
+from .http.openapi import openapi_document
+from .infrastructure.topology import Topology
+from .wiring.consumers import Declared
+from .wiring.discovery import declarations_of
+from .wiring.runtime import Adapters, Runtime
 
 __all__ = [
     "Adapters",

@@ -13,21 +13,21 @@ from azure.functions.decorators.function_app import DecoratorApi, Function, Func
 
 from ..host_rules.app_settings import connection_settings
 from ..telemetry import quiet_sdks
-from .classic_worker import supply_settlement
+from .checks.routes_and_schedules import host_problems
+from .checks.validation import SDK_DECORATOR, check_distinct
+from .configuration.settings import Connections, Service
 from .declarations import Declarations
 from .decorators import ConsumerApi
-from .discovery import BESIDE_ONCE, GENERATED, default_topology_file, given_topology_file, read_topology
 from .errors import DeclarationError, SettingsError
-from .host_rules import host_problems
-from .old_topology import old_file_conflict
+from .infrastructure.guarantees import report_topology
+from .infrastructure.old_topology import old_file_conflict
+from .infrastructure.topology import Topology
 from .once.bindings import connect
 from .once.runner import BackgroundRunner, Runner
-from .runtime import Runtime
-from .settings import Connections, Service
-from .topology import Topology
-from .topology_guarantees import report_topology
-from .triggers import functions_for
-from .validation import SDK_DECORATOR, check_distinct
+from .wiring.classic_worker import supply_settlement
+from .wiring.discovery import BESIDE_ONCE, GENERATED, default_topology_file, given_topology_file, read_topology
+from .wiring.runtime import Runtime
+from .wiring.triggers import functions_for
 
 _logger = logging.getLogger("idempotency.app")
 _STARTING = threading.Lock()

@@ -11,14 +11,14 @@ from typing import Any, Self
 import azure.functions as func
 
 from ..idempotency import Body, Destination, DestinationKind, Effect, Json
+from .checks.shared_sources import function_name_for, shared_options, subjects_in
+from .configuration.settings import Connections, Service
 from .errors import DeclarationError, require
 from .handles import Container, Setting, Table
+from .infrastructure.merge import TopologyMerge
+from .infrastructure.topology import Topology
 from .once.declaration import DEFAULT_TABLE
 from .once.protected import Protected
-from .settings import Connections, Service
-from .shared_sources import function_name_for, shared_options, subjects_in
-from .topology import Topology
-from .topology_merge import TopologyMerge
 
 OUTBOX_PATHS = ("/unsent/?", "/parked/at/?")
 """The Cosmos DB index paths that are needed to query for outgoing messages that have not been sent."""

@@ -12,15 +12,15 @@ from pydantic import BaseModel
 
 from ..idempotency import Body, DestinationKind, WhenRefused
 from ..idempotency.storage.partition_key import PartitionKey
+from .checks.validation import declare
 from .declarations import ROUTE_PARAMETER, Declarations, Endpoint, ResourceDeclaration, Trigger
 from .errors import DeclarationError, require
 from .handles import Container, Dependency, Entity, Setting, Table
+from .http.resources import document_reader, is_document_id, projection
 from .once.declaration import DEFAULT_TABLE, OnceDeclaration
 from .once.protected import ATTRIBUTE, Protected
 from .once.runner import Runner
 from .options import EventHubOptions, HttpOptions, QueueOptions, SubscriptionOptions, TimerOptions, WebhookOptions
-from .resources import document_reader, is_document_id, projection
-from .validation import declare
 
 _TWICE = "A consumer's handler is already idempotent. Remove @app.once."
 

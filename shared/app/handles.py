@@ -9,10 +9,10 @@ from typing import Any, TypedDict, Unpack
 
 from ..idempotency import Destination, OutboxMessage, Property, TransientFailure
 from ..stores.late import SearchedStore
-from .context import current_scope
+from .configuration.settings import refuse_reference
 from .errors import SettingsError
-from .parsing import encode_body
-from .settings import refuse_reference
+from .messages.parsing import encode_body
+from .wiring.context import current_scope
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import json
 from typing import Any
 
 from ..app import DeclarationError, Declarations, declarations_of
-from ..app.discovery import BESIDE_ONCE, GENERATED
+from ..app.wiring.discovery import BESIDE_ONCE, GENERATED
 
 
 def declaring(app: object) -> object:

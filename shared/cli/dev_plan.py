@@ -10,9 +10,9 @@ from contextlib import redirect_stdout
 from pathlib import Path
 
 from ..app import DeclarationError, Runtime, SettingsError, declarations_of
-from ..app.discovery import connect_once
-from ..app.host_rules import host_problems
-from ..app.names import name_settings, resolved_topology
+from ..app.checks.routes_and_schedules import host_problems
+from ..app.configuration.names import name_settings, resolved_topology
+from ..app.wiring.discovery import connect_once
 from ..operations.errors import InvalidRequest
 from ..operations.key_changes import compare_keys
 from .dev_functions import declaring, plain_function_plan

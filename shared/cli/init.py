@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 from ..app import DeclarationError, declarations_of
-from ..app.discovery import connect_once
+from ..app.wiring.discovery import connect_once
 from ..operations import scaffold
 from ..operations.errors import InvalidRequest
 from ..operations.launch_configuration import LAUNCH_FILE, has_configuration, launch_file, launch_step

@@ -6,7 +6,7 @@ from dataclasses import asdict
 import click
 
 from ..app import declarations_of
-from ..app.host_rules import host_problems
+from ..app.checks.routes_and_schedules import host_problems
 from ..operations.errors import InvalidRequest
 from ..operations.readiness import deployment_errors, deployment_warnings
 from ..operations.settings_file import read_settings

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from aiohttp import ClientError, ClientSession, ClientTimeout
 
 from ..app import SettingsError
-from ..app.names import resolved_topology
+from ..app.configuration.names import resolved_topology
 from .dev_loading import is_loading
 from .services import Services
 from .settings_file import read_object

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from azure.core.exceptions import ResourceNotFoundError
 
-from ..app.settings import EventHubsSettings
+from ..app.configuration.settings import EventHubsSettings
 from .services import Services
 
 if TYPE_CHECKING:

@@ -9,10 +9,10 @@ from typing import Annotated, Any
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel, to_snake
 
+from ..app.configuration.names import missing_names, name_settings, names_in, resolved_topology, settings_in
+from ..app.configuration.settings import Service
 from ..app.declarations import SETTING_REFERENCE, Declarations, Trigger
 from ..app.errors import SettingsError
-from ..app.names import missing_names, name_settings, names_in, resolved_topology, settings_in
-from ..app.settings import Service
 from .errors import InvalidRequest
 from .sample_deployment import sample_entries
 

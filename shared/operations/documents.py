@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..app import Service, SettingsError
-from ..app.names import resolve
+from ..app.configuration.names import resolve
 from ..app.once.declaration import DEFAULT_TABLE
 from ..idempotency import Document, TooLarge
 from ..idempotency.documents.filters import matches

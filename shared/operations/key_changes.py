@@ -4,8 +4,8 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from ..app.checks.shared_sources import OWN_OPTIONS
 from ..app.declarations import SETTING_REFERENCE, Declarations, default_name
-from ..app.shared_sources import OWN_OPTIONS
 from ..idempotency.routing import is_ignored
 from .errors import InvalidRequest
 from .key_records import FOR_TYPE, IGNORED_TYPES, TYPES, TYPES_FROM, KeyRecord, key_records

@@ -13,9 +13,9 @@ from typing import Annotated, Any, Literal, NewType, TypeAliasType, Union, get_a
 from pydantic_core import PydanticUndefined
 
 from ..app.declarations import ConsumerDeclaration, Declarations, Trigger
-from ..app.model_fields import ModelField, member_types, model_fields, model_validators
+from ..app.messages.model_fields import ModelField, member_types, model_fields, model_validators
 from ..app.once.declaration import OnceDeclaration
-from ..app.renaming import earlier_parameters
+from ..app.wiring.renaming import earlier_parameters
 from ..idempotency import Ignore, Include, Versions
 from ..idempotency.identity.selectors import Selector
 from ..idempotency.ordering.versions import whole_partition

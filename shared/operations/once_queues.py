@@ -8,7 +8,7 @@ from azure.functions import QueueMessage
 from azure.functions.servicebus import ServiceBusMessage
 
 from ..app import SettingsError
-from ..app.names import resolve
+from ..app.configuration.names import resolve
 from ..app.once import messages
 from ..idempotency import DeduplicationKey, Delivery, Rejection
 from .live.sources import Kind, Source, once_sources

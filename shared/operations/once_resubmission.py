@@ -11,9 +11,9 @@ from typing import Any
 from uuid import uuid4
 
 from ..app import Connections, Declarations, Service
-from ..app.clients import AzureClients
 from ..app.once.messages import KEY_PROPERTY
 from ..app.once.protected import Protected
+from ..app.wiring.clients import AzureClients
 from ..host_rules.app_settings import connection_name
 from ..host_rules.host_json import read_host_settings
 from ..idempotency import Delivery, Destination, DestinationKind, Outgoing, Reason

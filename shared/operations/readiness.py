@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ..app import Declarations, SettingsError, declarations_of
-from ..app.clients import CONNECTIONS, AzureClients
-from ..app.names import binding_settings, name_settings, resolve
+from ..app.configuration.names import binding_settings, name_settings, resolve
+from ..app.wiring.clients import CONNECTIONS, AzureClients
 from ..host_rules.host_json import read_host_settings
 from ..idempotency import TransientFailure
 from .refresh import template_warnings

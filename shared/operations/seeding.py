@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..app import Service
-from ..app.json_reader import InvalidJson, read_json
+from ..app.messages.json_reader import InvalidJson, read_json
 from ..idempotency import CommitConflict, Create, Operation, Rejection, Replace
 from ..idempotency.diagnostics.mistakes import Mistakes, ReportingTo
 from ..idempotency.documents.filters import matches

@@ -9,9 +9,9 @@ from typing import Any
 from uuid import uuid4
 
 from ..app import Declarations, Runtime, Service, SettingsError
+from ..app.configuration.names import resolve
+from ..app.configuration.settings import EventHubsSettings, ServiceBusSettings
 from ..app.declarations import SOURCE_KINDS
-from ..app.names import resolve
-from ..app.settings import EventHubsSettings, ServiceBusSettings
 from ..idempotency import Destination, DestinationKind, IdempotentConsumer, Outgoing, TransientFailure
 from ..relay.brokers import Brokers
 from ..relay.namespace import KeyedNamespace

@@ -20,7 +20,7 @@ from azure.servicebus.exceptions import (
 )
 
 from ..app import Adapters, Runtime, Service, SettingsError, declarations_of
-from ..app.discovery import connect_once
+from ..app.wiring.discovery import connect_once
 from ..host_rules.app_settings import connection_settings
 from ..idempotency import TransientFailure
 from ..parking.reading import BUSY_RETRIES

@@ -148,7 +148,9 @@ def _is_from_hook(path: Path) -> bool:
 
 
 def _references(settings: Mapping[str, str]) -> frozenset[str]:
-    from ..app.settings import is_secret_reference  # `--help` imports this module, and must not load the Azure SDKs.
+    from ..app.configuration.settings import (
+        is_secret_reference,  # `--help` imports this module, and must not load the Azure SDKs.
+    )
 
     return frozenset(name for name, value in settings.items() if is_secret_reference(value))
 

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..app.topology import Queue, Subscription, Topic, Topology
+from ..app.infrastructure.topology import Queue, Subscription, Topic, Topology
 
 
 def has_templates(folder: Path) -> bool:

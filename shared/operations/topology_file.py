@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any
 
 from ..app import Connections, DeclarationError, declarations_of
+from ..app.configuration.names import binding_settings, name_settings
 from ..app.declarations import Declarations
-from ..app.discovery import connect_once
-from ..app.names import binding_settings, name_settings
-from ..app.old_topology import OLD_FILE, old_file_conflict
-from ..app.topology import Topology
-from ..app.topology_checks import deployment_problems
+from ..app.infrastructure.checks import deployment_problems
+from ..app.infrastructure.old_topology import OLD_FILE, old_file_conflict
+from ..app.infrastructure.topology import Topology
+from ..app.wiring.discovery import connect_once
 from .deployment import add_settings, deployment_section
 from .errors import InvalidRequest
 from .key_changes import KEYS, KeyComparison, compare_keys

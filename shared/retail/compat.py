@@ -12,18 +12,9 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from ..app import (
-    Adapters,
-    Declarations,
-    Declared,
-    IdempotentApp,
-    Runtime,
-    SettingsError,
-    Topology,
-    openapi_document,
-    triggers,
-)
-from ..app.context import Scope
+from ..app import Adapters, Declarations, Declared, IdempotentApp, Runtime, SettingsError, Topology, openapi_document
+from ..app.wiring import triggers
+from ..app.wiring.context import Scope
 from ..idempotency import IndexedStore, Store, TransientFailure
 from ..parking.storage_account import Clients
 from ..relay.relay import OutboxRelay

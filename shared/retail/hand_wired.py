@@ -11,9 +11,9 @@ from types import ModuleType
 from typing import Any, NoReturn
 
 from ..app import ConsumerDeclaration, Container, Declarations, Declared, Trigger
-from ..app.context import Scope
-from ..app.discovery import read_topology
-from ..app.old_topology import OLD_FILE
+from ..app.infrastructure.old_topology import OLD_FILE
+from ..app.wiring.context import Scope
+from ..app.wiring.discovery import read_topology
 from ..parking.table import TableParkingLot
 from ..stores.late import LateStore
 from ..telemetry import Telemetry

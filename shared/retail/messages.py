@@ -13,7 +13,7 @@ from pydantic import AwareDatetime, BaseModel, BeforeValidator, ConfigDict, Fiel
 from pydantic.alias_generators import to_camel
 from pydantic_core import PydanticCustomError
 
-from ..app.parsing import describe, json_body
+from ..app.messages.parsing import describe, json_body
 from ..idempotency import Malformed
 
 ID = re.compile(r"\A(?!marker-|outbox-)[A-Za-z0-9][A-Za-z0-9._-]{0,63}\Z")

@@ -4,7 +4,7 @@ from datetime import timedelta
 from typing import Any, Protocol
 
 from ..app import IdempotentBlueprint
-from ..app.connection_strings import is_url
+from ..app.configuration.connection_strings import is_url
 from ..idempotency import Claims, Done, Effect, Json, Origin, UnitOfWork
 from .entities import order_events, orders
 from .events import OrderPlaced, order_of, payment_declined, payment_taken

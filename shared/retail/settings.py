@@ -11,8 +11,14 @@ from typing import Self
 from pydantic import BaseModel, ConfigDict, Field, field_validator
 
 from ..app import Connections
-from ..app.connection_strings import is_url
-from ..app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings, read_all
+from ..app.configuration.connection_strings import is_url
+from ..app.configuration.settings import (
+    CosmosSettings,
+    EventHubsSettings,
+    ServiceBusSettings,
+    StorageSettings,
+    read_all,
+)
 
 
 class PaymentsSettings(BaseModel):

@@ -1,10 +1,10 @@
 """Runs an app in memory for tests. `Harness` runs scenarios; `verify` finds races and faults that break a handler."""
 
 from .harness import Harness
-from .invariant import Run
 from .messages import EffectCall, Message, PublishedMessage, RejectedMessage, Request, Response, Tick
 from .report import LikelyMistakeWarning
-from .verification import Verification, verify
+from .verifier.invariant import Run
+from .verifier.verification import Verification, verify
 
 __all__ = [
     "EffectCall",

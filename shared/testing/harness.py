@@ -8,16 +8,16 @@ from datetime import datetime, timedelta
 from typing import Any, Self, TypedDict, Unpack
 from unittest.mock import patch
 
-from ..app.discovery import connect_once, declarations_of
 from ..app.once.runner import RUNNER
+from ..app.wiring.discovery import connect_once, declarations_of
 from ..idempotency import Outcome, Property, Rejected, TransientFailure
-from .calls import Invocation, from_user_code
-from .duplicate_detection import ADVICE, DuplicateDetection
-from .effects import FakeEffects
+from .fakes.calls import Invocation, from_user_code
+from .fakes.duplicate_detection import ADVICE, DuplicateDetection
+from .fakes.effects import FakeEffects
+from .fakes.routing import Envelope, known
+from .fakes.sandbox import START, Sandbox
 from .messages import EffectCall, Input, Message, PublishedMessage, RejectedMessage, Request, Response, Tick
 from .report import mention
-from .routing import Envelope, known
-from .sandbox import START, Sandbox
 
 _MAX_CHAIN = 1_000
 """The maximum number of published messages to deliver while the simulated clock stands still.

@@ -11,10 +11,10 @@ from itertools import groupby
 from pathlib import Path
 
 from ..idempotency import CommitConflict, Document
-from .calls import Call, CallKind, from_user_code
-from .comparison import show
+from .fakes.calls import Call, CallKind, from_user_code
+from .fakes.store import business_fields
 from .messages import Input, Message, Request, encode
-from .store import business_fields
+from .verifier.comparison import show
 
 _MAX_STEPS = 60
 _MAX_DETAILS = 12

@@ -8,10 +8,10 @@ import pytest
 
 from local.cosmos import Cosmos
 from shared.app import Connections, DeclarationError, IdempotentApp, Runtime
-from shared.app.topology import Topology
-from shared.app.topology_checks import deployment_problems
-from shared.app.topology_guarantees import Severity, weaknesses
-from shared.app.topology_limits import UNLIMITED_TTL
+from shared.app.infrastructure.checks import deployment_problems
+from shared.app.infrastructure.guarantees import Severity, weaknesses
+from shared.app.infrastructure.limits import UNLIMITED_TTL
+from shared.app.infrastructure.topology import Topology
 from shared.testing import Harness
 
 NO_DETECTION = {"duplicateDetectionHistoryTimeWindow": None}

@@ -27,9 +27,10 @@ from shared import (
     Retrying,
     TransientFailure,
 )
-from shared.app import Adapters, IdempotentApp, Runtime, handlers
+from shared.app import Adapters, IdempotentApp, Runtime
 from shared.app.declarations import Trigger
-from shared.app.thread_count import thread_count
+from shared.app.wiring import handlers
+from shared.app.wiring.thread_count import thread_count
 from shared.stores.memory import MemoryStore
 from tests.clock import ManualClock
 from tests.faulty_store import FaultyStore

@@ -13,7 +13,7 @@ from pydantic import BaseModel
 
 from shared import Occurrence
 from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint
-from shared.app.host_rules import host_problems
+from shared.app.checks.routes_and_schedules import host_problems
 from shared.idempotency.diagnostics.mistakes import LikelyMistake
 from shared.transports import service_bus
 from shared.transports.settlement import SettlementConverter

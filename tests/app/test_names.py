@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from shared.app import Adapters, IdempotentApp, Runtime, SettingsError
-from shared.app.names import name_settings, resolve, resolved_topology
+from shared.app.configuration.names import name_settings, resolve, resolved_topology
 from shared.idempotency import Delivery, Duplicate, Processed, TransientFailure
 from shared.operations.errors import InvalidRequest
 from shared.operations.replay.inputs import reader_of

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from pydantic import AfterValidator, AliasPath, BaseModel, BeforeValidator, Field, RootModel, StrictInt, model_validator
 
 from shared import Malformed
-from shared.app.parsing import body_parser, encode_body
+from shared.app.messages.parsing import body_parser, encode_body
 from shared.idempotency.identity.fingerprint import Fingerprint
 
 

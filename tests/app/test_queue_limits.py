@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from shared.app import IdempotentApp, Topology, declarations_of
-from shared.app.queue_limits import queue_limits
+from shared.app.wiring.queue_limits import queue_limits
 from shared.idempotency.retries.policy import QueueLimits
 from tests.app.bank import deposit
 

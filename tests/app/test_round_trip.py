@@ -44,9 +44,9 @@ from pydantic.alias_generators import to_camel
 
 from shared import Malformed
 from shared.app import DeclarationError, IdempotentApp
-from shared.app.parsing import body_parser, encode_body
-from shared.app.round_trip import problems_of
-from shared.app.runtime import Runtime
+from shared.app.checks.round_trip import problems_of
+from shared.app.messages.parsing import body_parser, encode_body
+from shared.app.wiring.runtime import Runtime
 from shared.idempotency import LikelyMistake, Processed, State
 from shared.testing import Harness, LikelyMistakeWarning
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shared.app import IdempotentApp, Runtime, SettingsError
-from shared.app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings
+from shared.app.configuration.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings
 from shared.idempotency import TransientFailure
 from shared.parking.storage_account import KeyedAccount, connect
 
@@ -371,7 +371,7 @@ async def test_the_storage_credential_is_that_of_the_host(identity, kind, argume
     """The SDK's credential is created, but never asked for a token."""
     real = getattr(azure.identity.aio, f"{kind}Credential")
     create = Mock(wraps=real)
-    monkeypatch.setattr(f"shared.app.clients.{kind}Credential", create)
+    monkeypatch.setattr(f"shared.app.wiring.clients.{kind}Credential", create)
     opened = Runtime(IdempotentApp(), named(blobServiceUri=BLOB) | identity).clients.storage()
     assert isinstance(opened.table.credential, real)
     assert [*create.call_args.args, *create.call_args.kwargs.items()] == arguments

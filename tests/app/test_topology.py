@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from pydantic import ValidationError
 
-from shared.app.topology import Topology
+from shared.app.infrastructure.topology import Topology
 from shared.idempotency import Destination, DestinationKind, WhenRefused
 
 FILE = Path(__file__).parents[2] / "topology.json"

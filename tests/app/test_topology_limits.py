@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from shared.app.topology import Topology
+from shared.app.infrastructure.topology import Topology
 
 FILE = Path(__file__).parents[2] / "topology.json"
 VALID: Mapping[str, Any] = json.loads(FILE.read_text())

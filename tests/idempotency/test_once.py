@@ -25,7 +25,7 @@ from shared.idempotency import (
 from shared.idempotency.errors import Contended
 from shared.idempotency.once import NO_FINGERPRINT, Once, Run
 from shared.stores.memory import MemoryStore
-from shared.testing.loop import Loop, VirtualClock
+from shared.testing.fakes.loop import Loop, VirtualClock
 from tests.faulty_store import FaultyStore
 from tests.listening import Listener
 

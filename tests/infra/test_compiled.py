@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from shared.app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings
+from shared.app.configuration.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings
 
 from .arm import Deployment
 from .compiler import compile_bicep

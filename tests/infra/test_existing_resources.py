@@ -5,8 +5,8 @@ import shutil
 
 import pytest
 
-from shared.app.topology import Topology
-from shared.app.topology_limits import UNLIMITED_TTL
+from shared.app.infrastructure.limits import UNLIMITED_TTL
+from shared.app.infrastructure.topology import Topology
 from shared.operations.templates import template_problems
 
 from .arm import Deployment

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from shared.app.topology import Topology
+from shared.app.infrastructure.topology import Topology
 from shared.idempotency.errors import Reason, SendRefusal
 from shared.idempotency.retries.policy import RESERVED_DELIVERIES, Holding
 from shared.relay.relay import _OVERDUE

@@ -193,7 +193,7 @@ async def test_put_refuses_a_deployed_target_without_a_request(tmp_path, monkeyp
 
     monkeypatch.setattr(socket, "getaddrinfo", refuse)
     monkeypatch.setattr(socket.socket, "connect", refuse)
-    monkeypatch.setattr("shared.app.clients.AzureClients.settings", refuse)
+    monkeypatch.setattr("shared.app.wiring.clients.AzureClients.settings", refuse)
     settings = {"ServiceBusConnection": "Endpoint=sb://localhost/;SharedAccessKeyName=a;SharedAccessKey=b"} | settings
     if source == "--settings":
         ran = await put(Terminal(tmp_path, settings, APP), "customers", VALID)

@@ -61,7 +61,7 @@ class FakeCredential(AsyncTokenCredential):
 def user(monkeypatch: pytest.MonkeyPatch) -> FakeCredential:
     """Replace the sign-in, so that no test looks for a real credential."""
     credential = FakeCredential("good")
-    for module in ("shared.operations.services", "shared.app.clients"):
+    for module in ("shared.operations.services", "shared.app.wiring.clients"):
         monkeypatch.setattr(f"{module}.DefaultAzureCredential", lambda: credential)
     return credential
 

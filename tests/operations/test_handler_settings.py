@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from shared.app import Setting, SettingsError
-from shared.app.settings import CosmosSettings
+from shared.app.configuration.settings import CosmosSettings
 from shared.cli.invocation import Invocation
 from shared.cli.output import Output
 from shared.idempotency import SystemClock

@@ -10,7 +10,7 @@ import azure.functions as func
 from azure.servicebus import ServiceBusMessage
 
 from shared.app import Adapters, Runtime
-from shared.app.triggers import functions_for
+from shared.app.wiring.triggers import functions_for
 from shared.idempotency import Processed
 from shared.transports import http_resource
 from tests.contract.conftest import ShiftedClock

@@ -14,7 +14,7 @@ from azure.servicebus.exceptions import ServiceBusServerBusyError
 
 from local.broker.requests import Requester, Response
 from shared.operations.throttle import Throttle
-from shared.testing.loop import Loop
+from shared.testing.fakes.loop import Loop
 from tests.hotel import booking
 from tests.terminal import WHY
 

@@ -9,7 +9,13 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from shared.app import Connections, Service, SettingsError
-from shared.app.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings, read_all
+from shared.app.configuration.settings import (
+    CosmosSettings,
+    EventHubsSettings,
+    ServiceBusSettings,
+    StorageSettings,
+    read_all,
+)
 from shared.operations.errors import InvalidRequest
 from shared.operations.settings_file import read_settings
 from shared.parking.storage_account import KeyedAccount, KeylessAccount, StorageAccount, connect

@@ -14,7 +14,7 @@ import pytest
 from local.cosmos import Cosmos
 from local.payments import Provider
 from local.payments.requests import Fault
-from shared.app.consumers import DEFAULT_RETENTION
+from shared.app.wiring.consumers import DEFAULT_RETENTION
 from shared.consumers import WEBHOOK_RETENTION
 from shared.idempotency import Duplicate, IdempotentConsumer, Line, Processed, SystemClock, TransientFailure
 from shared.transports import event_hubs

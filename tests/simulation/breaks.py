@@ -48,7 +48,7 @@ from shared.idempotency.retries import loop, policy
 from shared.idempotency.retries.policy import Action, decide
 from shared.idempotency.state.delivery_state import DeliveryState
 from shared.relay.relay import OutboxRelay
-from shared.testing.loop import Loop
+from shared.testing.fakes.loop import Loop
 
 from .database import MARKER
 from .outbox import Relay

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from shared.testing.choices import Choices, seeded
-from shared.testing.shrink import shortest
+from shared.testing.verifier.choices import Choices, seeded
+from shared.testing.verifier.shrink import shortest
 
 from .oracle import Violation
 from .plan import Plan, draw

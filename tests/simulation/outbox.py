@@ -26,7 +26,7 @@ from shared.idempotency import (
 from shared.relay import feed
 from shared.relay.outlet import Outlet
 from shared.relay.relay import OutboxRelay
-from shared.testing.loop import Loop
+from shared.testing.fakes.loop import Loop
 
 from .database import Commit, Database, Time
 from .oracle import Violation, new_markers

@@ -8,7 +8,7 @@ from functools import cache, cached_property
 
 from shared.idempotency import DeduplicationKey, Delivery, Fingerprint
 from shared.idempotency.retries.policy import QueueLimits
-from shared.testing.choices import Choices
+from shared.testing.verifier.choices import Choices
 
 from .database import START
 

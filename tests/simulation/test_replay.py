@@ -1,7 +1,7 @@
 """What was found is told in a few steps and can be replayed."""
 
 from shared.idempotency.effects.steps import Steps
-from shared.testing.shrink import shortest
+from shared.testing.verifier.shrink import shortest
 
 from .breaks import broken
 from .explore import Run, Search, again, story

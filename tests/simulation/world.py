@@ -24,8 +24,8 @@ from shared.idempotency import (
 )
 from shared.idempotency.documents.merging import UNCOMMITTED
 from shared.idempotency.errors import Released
-from shared.testing.choices import Choices
-from shared.testing.loop import Loop
+from shared.testing.fakes.loop import Loop
+from shared.testing.verifier.choices import Choices
 
 from . import faults
 from .broker import Broker, Copy

@@ -5,7 +5,7 @@ import pdb
 import sys
 import time
 
-from shared.testing import threads
+from shared.testing.fakes import threads
 from tests.testing.test_def_handlers import BODY, harness_for
 
 

@@ -24,8 +24,9 @@ from shared import (
     UnitOfWork,
 )
 from shared.app import DeclarationError, IdempotentApp
-from shared.testing import Harness, threads, verify
-from shared.testing.sandbox import START
+from shared.testing import Harness, verify
+from shared.testing.fakes import threads
+from shared.testing.fakes.sandbox import START
 
 BODY = {"owner": "a"}
 

@@ -14,8 +14,8 @@ from idempotent_consumers.testing import Request
 
 from shared.app import Runtime
 from shared.parking.reading import ParkedRows
+from shared.testing.fakes.store import business_fields
 from shared.testing.messages import encode
-from shared.testing.store import business_fields
 from tests.support.dev import ROOT, running_dev
 
 from .edge_cases import APP, CASES, PAST_THE_WINDOW, addressed, app, observation

@@ -11,8 +11,8 @@ from azure.functions.decorators.function_app import Function, FunctionBuilder
 
 from ...host_rules.host_json import invocation_limit
 from ...idempotency.diagnostics.mistakes import LikelyMistake, Mistakes, warn_once
+from ..configuration.names import resolve
 from ..errors import DeclarationError, SettingsError
-from ..names import resolve
 from .callers import guarded, refers_to
 from .protected import ATTRIBUTE, DEFAULT_WAIT, HTTP_WAIT, Protected
 

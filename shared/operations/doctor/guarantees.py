@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from functools import partial
 
 from ...app import Service, SettingsError
-from ...app.names import name_settings, resolved_topology
-from ...app.topology_checks import deployment_problems
-from ...app.topology_guarantees import Severity, weaknesses
+from ...app.configuration.names import name_settings, resolved_topology
+from ...app.infrastructure.checks import deployment_problems
+from ...app.infrastructure.guarantees import Severity, weaknesses
 from ..services import Services
 from .checks import Check, CheckFailed, CheckWarning, Role
 

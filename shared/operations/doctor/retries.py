@@ -6,8 +6,8 @@ from functools import partial
 from operator import methodcaller
 from pathlib import Path
 
-from ...app.queue_limits import queue_limits
-from ...app.topology import Queue, Subscription
+from ...app.infrastructure.topology import Queue, Subscription
+from ...app.wiring.queue_limits import queue_limits
 from ...idempotency import IdempotentConsumer, LatestStateConsumer
 from ...idempotency.retries.policy import RESERVED_DELIVERIES, QueueLimits
 from ...transports.service_bus import PATIENCE, QueueConsumer, SubscriptionConsumer

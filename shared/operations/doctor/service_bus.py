@@ -14,8 +14,8 @@ from pydantic import TypeAdapter
 from pydantic.alias_generators import to_camel
 
 from ...app import Declared, Service
-from ...app.topology import Queue, Rule, Subscription, Topic
-from ...app.topology_limits import iso_duration
+from ...app.infrastructure.limits import iso_duration
+from ...app.infrastructure.topology import Queue, Rule, Subscription, Topic
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..dead_letters import DeadLetters
 from ..services import Services

@@ -11,7 +11,7 @@ from azure.eventhub.aio import EventHubConsumerClient
 from azure.identity.aio import DefaultAzureCredential
 
 from ...app import Service
-from ...app.settings import EventHubsSettings
+from ...app.configuration.settings import EventHubsSettings
 from ..checkpoints import Reading, readings
 from ..errors import gather
 from ..services import Services

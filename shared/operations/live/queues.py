@@ -16,7 +16,7 @@ from azure.servicebus.exceptions import MessagingEntityNotFoundError, ServiceBus
 from azure.storage.queue.aio import QueueClient
 
 from ...app import Service
-from ...app.settings import StorageSettings
+from ...app.configuration.settings import StorageSettings
 from ...host_rules.app_settings import connection_settings
 from ...idempotency import TransientFailure
 from ..encoded_messages import keeping_content

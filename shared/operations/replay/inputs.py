@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ...app.configuration.names import resolve
 from ...app.errors import SettingsError
-from ...app.names import resolve
 from ...transports.event_hubs import StreamConsumer
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..consumer_names import consumer_meant

@@ -8,7 +8,7 @@ import azure.functions as func
 import pytest
 
 from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint
-from shared.app.discovery import connect_once
+from shared.app.wiring.discovery import connect_once
 from shared.idempotency import UnitOfWork
 
 UNLIMITED = {"strategy": "fixed_delay", "max_retry_count": "-1", "delay_interval": "00:00:05"}

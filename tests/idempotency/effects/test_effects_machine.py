@@ -37,7 +37,7 @@ from shared.idempotency import (
 from shared.idempotency.effects.declaration import idempotency_key
 from shared.idempotency.markers.claims import CLAIMED_UNTIL
 from shared.stores.memory import MemoryStore
-from shared.testing.loop import Loop
+from shared.testing.fakes.loop import Loop
 from tests.counter import delivery, parse
 from tests.faulty_store import FaultyStore, Step
 

@@ -8,7 +8,7 @@ import pytest
 from pydantic import TypeAdapter
 
 import function_app
-from shared.app.topology import Topology
+from shared.app.infrastructure.topology import Topology
 from shared.transports import service_bus
 from tests.infra.tree import ROOT, at, files, text, topology
 

@@ -4,8 +4,8 @@ import json
 import re
 from datetime import timedelta
 
-from shared.app import triggers
-from shared.app.topology import Topology
+from shared.app.infrastructure.topology import Topology
+from shared.app.wiring import triggers
 from shared.idempotency import Holding
 from shared.transports import event_hubs, service_bus
 from tests.infra.tree import ROOT, files

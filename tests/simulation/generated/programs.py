@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from itertools import count
 
-from shared.testing.choices import Choices
+from shared.testing.verifier.choices import Choices
 
 DOCUMENTS = ("a", "b")
 EFFECTS = ("charge", "ship", "refund")

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 
-from shared.testing.choices import Choices, seeded
-from shared.testing.shrink import shortest
+from shared.testing.verifier.choices import Choices, seeded
+from shared.testing.verifier.shrink import shortest
 from tests.effect_bench import run_virtually
 
 _LONGEST_LINE = 200

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import combinations
 
-from shared.testing.choices import Choices
+from shared.testing.verifier.choices import Choices
 
 HOTEL = "hotel"
 ACCOUNTS = ("a", "b")

@@ -1,0 +1,114 @@
+"""Finds the routes and schedules of an app that the Functions host would refuse or misread."""
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from ...host_rules.app_settings import find_setting
+from ...host_rules.host_json import read_host_settings
+from ...host_rules.routes import InvalidRoute, Route, parse_template
+from ...host_rules.schedules import InvalidSchedule, parse_schedule
+from ..declarations import Declarations, Trigger
+from ..wiring.discovery import GENERATED, declarations_of
+from ..wiring.routing import routing_problems
+
+_APP_SETTING = re.compile(r"%([^%]+)%")
+type _Binding = Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class HostProblem:
+    function: str
+    description: str
+    """Names the route or schedule, what the host does with it, and the remedy."""
+    is_error: bool = True
+    """False if the function runs, though probably not as intended, and the app is not strict."""
+
+    def __str__(self) -> str:
+        return f"{self.function}: {self.description}"
+
+
+def host_problems(app: object, environment: Mapping[str, str], folder: Path | None = None) -> list[HostProblem]:
+    """Check the app's generated and plain functions. `folder` contains its host.json.
+
+    A schedule is skipped if `environment` lacks one of the app settings that it refers to.
+    """
+    declarations = declarations_of(app)
+    settings = read_host_settings(environment, folder)
+    # Without host.json the prefix is unknown. An empty one accepts every route that any other accepts.
+    prefix = "" if settings is None else settings.get("extensions:http:routeprefix", "api")
+    need_monitor = {
+        each.function_name for each in declarations.consumers.values() if not {"every", "due"} & each.options.keys()
+    }
+    problems: list[HostProblem] = []
+    routes: dict[str, Route] = {}
+    for name, trigger in _bindings(app, declarations):
+        if trigger["type"] == "timerTrigger":
+            problems += _schedule_problems(name, str(trigger.get("schedule", "")), environment, name in need_monitor)
+        elif trigger["type"] == "httpTrigger":
+            route = Route.of(name, trigger)
+            if problem := _route_problem(route, trigger["name"], prefix, routes):
+                problems.append(HostProblem(name, f"The route {route.text!r} {problem}"))
+            else:
+                routes[name] = route
+    problems += [HostProblem(*each, is_error=False) for each in routing_problems(declarations, environment)]
+    return [replace(each, is_error=True) for each in problems] if declarations.strict else problems
+
+
+def _bindings(app: object, declarations: Declarations) -> Iterator[tuple[str, _Binding]]:
+    """Yield each binding as in function.json, with its function's name. Functions need not be generated yet."""
+    builders = getattr(app, "_function_builders", []).copy()
+    for function in (builder._function for builder in builders):
+        yield from ((function.get_function_name(), json.loads(text)) for text in function.get_raw_bindings())
+    if declarations.hand_wired or any(builder in GENERATED for builder in builders):
+        return
+    http = {"type": "httpTrigger", "name": "request"}
+    for each in declarations.consumers.values():
+        if each.trigger is Trigger.TIMER:
+            yield each.function_name, {"type": "timerTrigger", "schedule": each.source}
+        elif each.methods:
+            yield each.function_name, {**http, "route": each.source, "methods": each.methods}
+    for name, resource in declarations.resources.items():
+        for method in ("GET", "PUT") if resource.read else ("GET",):
+            yield f"{method.lower()}_{name}", {**http, "route": resource.route, "methods": [method]}
+    for name, endpoint in declarations.endpoints.items():
+        yield name, {**http, "route": endpoint.route, "methods": ["GET"]}
+
+
+def _route_problem(route: Route, trigger_name: str, prefix: str, loaded: Mapping[str, Route]) -> str | None:
+    reserved = route.reserved_word
+    if reserved:
+        return f"is not loaded by the host, which reserves every route that starts with {reserved!r}. Choose another."
+    for name, other in loaded.items():
+        if route.conflicts_with(other):
+            return f"conflicts with that of {name}, so the host loads only one. Change a route or its methods."
+    try:
+        parameters = parse_template(route.text).parameters
+    except InvalidRoute as error:
+        return f"is invalid, which stops the whole app from starting. {error}"
+    if prefix and route.text.startswith("/"):
+        return 'stops the whole app from starting. Remove the leading slash, or set routePrefix to "" in host.json.'
+    if any(each.name.lower() == trigger_name.lower() for each in parameters):
+        return f"fails every request, because the trigger is also named {trigger_name!r}. Rename the parameter."
+    return None
+
+
+def _schedule_problems(
+    name: str, declared: str, environment: Mapping[str, str], needs_monitor: bool
+) -> Sequence[HostProblem]:
+    text = _APP_SETTING.sub(lambda found: find_setting(environment, found[1]) or found[0], declared)
+    if _APP_SETTING.search(text) or "@Microsoft." in text:  # Only Azure can resolve a Key Vault reference.
+        return []
+    subject = f"The schedule {declared!r}"
+    try:
+        schedule = parse_schedule(text)
+    except InvalidSchedule as error:
+        return [HostProblem(name, f"{subject} is invalid, so the host disables the function. {error}")]
+    problems = [HostProblem(name, f"{subject} is probably a mistake. {each}", False) for each in schedule.misreadings]
+    if needs_monitor and not schedule.is_monitored:
+        cause = "fires more than once a minute, so the host supplies no scheduled time and every run fails."
+        problems.append(HostProblem(name, f"{subject} {cause} Pass every=Every(...) with the same interval."))
+    return problems

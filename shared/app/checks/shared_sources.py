@@ -1,0 +1,88 @@
+"""Checks the options of the handlers that share a source, and combines them into those of one consumer."""
+
+import inspect
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ..errors import DeclarationError, require
+
+OWN_OPTIONS = (
+    *("subject", "parse", "partition", "identity", "fingerprint", "meaning", "legacy_markers", "entity_id"),
+    *("versions", "publishes", "effects", "check_first", "transient"),
+)
+"""The options that each handler sets for itself. Any other option applies to the whole source."""
+_ADDITIVE = ("headers", "credential_parameters")
+_ALL_OR_NONE = ("entity_id", "latest_state")
+
+
+def subjects_in(options: Mapping[str, Any]) -> tuple[str, ...]:
+    given = options.get("subject", ())
+    return (given,) if isinstance(given, str) else tuple(dict.fromkeys(given))
+
+
+def check_routing_options(options: Mapping[str, Any]) -> None:
+    subject, selector, ignore = (
+        options.get("subject", "any"),
+        options.get("subject_from", id),
+        options.get("ignore", ()),
+    )
+    require(
+        isinstance(subject, str | list | tuple) and subject and all(each and isinstance(each, str) for each in subject),
+        'Pass subject= as a message type, or as a list of them, such as subject="Deposited".',
+    )
+    require(
+        callable(selector) and not (inspect.isclass(selector) or inspect.iscoroutinefunction(selector)),
+        'Pass subject_from= as a selector, such as BodyField("type"), or as a `def` function of the Delivery.',
+    )
+    require("subject" in options or "*" not in ignore, 'ignore=["*"] would ignore every message. Pass subject= too.')
+    _check_not_ignored(options)
+
+
+def shared_options(handlers: Sequence[tuple[str, Mapping[str, Any]]]) -> dict[str, Any]:
+    """Return the options of the whole source, given each handler's name and options. Raises `DeclarationError`."""
+    shared: dict[str, Any] = {}
+    owners: dict[object, tuple[str, Any]] = {}
+    for handler, options in handlers:
+        for subject in subjects_in(options):
+            if other := owners.get(("subject", subject)):
+                raise DeclarationError(f"{other[0]} and {handler} both take {subject!r}. Remove it from one subject=.")
+            owners["subject", subject] = handler, None
+        for effect in options.get("effects", ()):
+            first, known = owners.setdefault(("effect", effect.name), (handler, effect))
+            require(
+                known == effect,
+                f"{first} and {handler} declare different effects named {effect.name!r}. Rename one, or share it.",
+            )
+        for name in options.keys() - {*OWN_OPTIONS}:
+            value = options[name]
+            if name in _ADDITIVE:
+                shared[name] = (*shared.get(name, ()), *value)
+                continue
+            first, known = owners.setdefault(name, (handler, value))
+            require(
+                {*known} == {*value} if name == "ignore" else known == value,
+                f"{first} and {handler} share a source, so they cannot have different values for {name}=. "
+                + ("Use one container for both." if name == "container" else "Pass it to only one of them."),
+            )
+            shared[name] = known
+        for name in _ALL_OR_NONE:
+            require(
+                bool(options.get(name)) == bool(handlers[0][1].get(name)),
+                f"{handlers[0][0]} and {handler} share a source, so they must store their markers in the same way. "
+                f"Pass {name}= to both, or to neither.",
+            )
+    for _, options in handlers:
+        _check_not_ignored({**options, **shared})
+    return shared
+
+
+def function_name_for(consumer: str) -> str:
+    """Name the function after the consumer, so that adding, renaming or reordering handlers does not change it."""
+    name = re.sub(r"[^A-Za-z0-9_-]+", "_", consumer.removesuffix("/$Default")).strip("_")
+    return (name if name[:1].isalpha() and name.lower() != "host" else f"on_{name}")[:128]
+
+
+def _check_not_ignored(options: Mapping[str, Any]) -> None:
+    for subject in subjects_in(options):
+        require(subject not in options.get("ignore", ()), f"{subject!r} is in both subject= and ignore=. Remove one.")

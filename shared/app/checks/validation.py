@@ -1,0 +1,202 @@
+"""Validates a decorator's arguments and builds the consumer's declaration. Each error says how to fix it."""
+
+import inspect
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
+from datetime import timedelta
+from difflib import get_close_matches
+from typing import Any, get_args
+
+from azure.functions.decorators.function_app import FunctionBuilder
+from pydantic import PydanticUserError
+
+from ...idempotency import Delivery, Destination, Effect, Include, Occurrence
+from .. import options as accepted
+from ..declarations import ROUTE_PARAMETER, SOURCE_KINDS, ConsumerDeclaration, Trigger, default_name
+from ..errors import DeclarationError, require
+from ..handles import Container, Table
+from ..messages.fields import FieldType, alternatives
+from ..messages.parsing import body_parser
+from ..wiring.handlers import handler_types
+from .fingerprints import check_included
+from .key_fields import check_key_fields
+from .partitioning import check_partitioning
+from .shared_sources import check_routing_options
+from .unions import ambiguous_unions
+
+_OPTIONS: Mapping[Trigger, type] = {
+    Trigger.QUEUE: accepted.QueueOptions,
+    Trigger.SUBSCRIPTION: accepted.SubscriptionOptions,
+    Trigger.EVENT_HUB: accepted.EventHubOptions,
+    Trigger.HTTP: accepted.HttpOptions,
+    Trigger.WEBHOOK: accepted.WebhookOptions,
+    Trigger.TIMER: accepted.TimerOptions,
+}
+_FUNCTION_NAME = re.compile(r"(?!host\Z)[a-z][a-z0-9_-]{0,127}", re.IGNORECASE | re.ASCII)
+"""Matches the function names that the Functions host accepts."""
+SDK_DECORATOR = (
+    "A consumer's handler cannot have a decorator of the Functions SDK, because its function is generated. "
+    "Instead of @app.function_name, pass function_name=. Instead of @app.retry, pass holding=. "
+    "Instead of a binding, use work.get, work.publish or effects=."
+)
+_LISTS = {
+    "publishes": Destination,
+    "effects": Effect,
+    "methods": object,
+    "allowed_origins": str,
+    "headers": str,
+    "ignore": str,
+    "credential_parameters": str,
+}
+
+
+def declare(
+    trigger: Trigger, source: str | Destination, group: str, handler: Callable[..., Any], options: Mapping[str, Any]
+) -> ConsumerDeclaration:
+    """Validate a decorator's arguments and return the consumer's declaration. Raises `DeclarationError`."""
+    require(not isinstance(handler, FunctionBuilder), SDK_DECORATOR)
+    mentions_identity = "identity" in options
+    options = {name: value for name, value in options.items() if value is not None}
+    if isinstance(options.get("ignore"), str):
+        options = {**options, "ignore": [options["ignore"]]}
+    _check_options(trigger, options)
+    if isinstance(source, Destination):
+        require(source.kind is SOURCE_KINDS.get(trigger), f"Use the decorator for the {source.kind} {source.name!r}.")
+        source = source.name
+    message_type, result_type = handler_types(handler, options)
+    declaration = ConsumerDeclaration(
+        name=options.get("name", default_name(options.get("renamed_from", source), group)),
+        function_name=options.get("function_name", getattr(handler, "__name__", "")),
+        trigger=trigger,
+        source=source,
+        group=group,
+        container=options["container"],
+        handler=handler,
+        message_type=message_type,
+        result_type=result_type,
+        options=options,
+        mentions_identity=mentions_identity,
+    )
+    require(
+        _FUNCTION_NAME.fullmatch(declaration.function_name),
+        f"{declaration.function_name!r} is not a valid Azure function name. "
+        "Pass function_name= with a letter followed by letters, digits, - or _.",
+    )
+    _check_source(declaration)
+    problems = _check_pydantic_version(declaration)
+    _check_message(declaration)
+    if "parse" not in options and message_type is not Delivery:
+        problems += ambiguous_unions(message_type)
+    check_partitioning(declaration)
+    problems += check_key_fields(declaration)
+    return replace(declaration, likely_mistakes=tuple(problems))
+
+
+def check_distinct(consumers: Iterable[ConsumerDeclaration]) -> None:
+    """Raise `DeclarationError` if two consumers share a function name or would compete for the same messages."""
+    functions: set[str] = set()
+    readers: dict[tuple[str, ...], ConsumerDeclaration] = {}
+    for each in consumers:
+        require(
+            each.function_name.casefold() not in functions,
+            f"Two functions are named {each.function_name!r}. Rename one handler, or pass function_name=.",
+        )
+        functions.add(each.function_name.casefold())
+        source = ROUTE_PARAMETER.sub(lambda found: found[0].replace(found[1], "", 1), each.source).casefold()
+        for channel in () if each.trigger is Trigger.TIMER else each.methods or (each.trigger,):
+            first = readers.setdefault((channel, source, each.group.casefold()), each)
+            require(
+                first is each,
+                f"{first.function_name} and {each.function_name} both read {each.source!r}, so a copy of a message "
+                "could be processed by each. Give each its own queue, subscription, consumer group or route. "
+                "To share it, give each its own subject= and both the same name=.",
+            )
+
+
+def _check_options(trigger: Trigger, options: Mapping[str, Any]) -> None:
+    known = _OPTIONS[trigger].__annotations__
+    for name in options.keys() - known.keys():
+        choices = get_close_matches(name, known) or sorted(known)
+        raise DeclarationError(f"Unknown option {name}=. Use one of: {', '.join(choices)}.")
+    require(isinstance(options.get("container"), Container), "Pass container=app.container(name, partition_key=...).")
+    for name, needed in {"publishes": "a change feed", "effects": "an index to find in-doubt calls"}.items():
+        require(
+            not (options.get(name) and isinstance(options["container"], Table)),
+            f"{name}= needs {needed}, which Table storage does not have. Use app.container(...), or remove {name}=.",
+        )
+    if trigger is Trigger.TIMER:
+        require("name" in options, "Pass name=. It identifies the timer's runs even if the schedule changes.")
+    else:
+        require("partition" in options, "Pass partition=: a field of the message, or a function of the Delivery.")
+    for name, kind in _LISTS.items():
+        value = options.get(name, ())
+        items = {"publishes": "app.topic(...)", "effects": "Effect(...)"}.get(name, '"..."')
+        is_list = isinstance(value, Collection) and not isinstance(value, str)
+        require(is_list and all(isinstance(each, kind) for each in value), f"Pass a list: {name}=[{items}].")
+    check_routing_options(options)
+    for name in ("parse", "fingerprint", "meaning", "respond"):
+        require(not inspect.iscoroutinefunction(options.get(name)), f"Define the {name}= function without `async`.")
+    require(isinstance(options.get("retention", timedelta()), timedelta), "Pass retention= as a timedelta.")
+    earlier = options.get("renamed_from", "none")
+    require(earlier and isinstance(earlier, str), "Pass renamed_from= as the earlier name or route, in a string.")
+    require(options.get("status", 200) in range(200, 300), "Pass a status= from 200 to 299.")
+    require(
+        not (options.get("effects") and "entity_id" in options),
+        "effects= needs a marker before the entity exists, so it cannot be combined with entity_id=. Remove one.",
+    )
+    require(not {"due", "every"} <= options.keys(), "every= has no effect with due=. Remove one.")
+
+
+def _check_source(declaration: ConsumerDeclaration) -> None:
+    source = declaration.source
+    if declaration.trigger is Trigger.TIMER:
+        require(
+            len(source.split()) in (5, 6) or re.fullmatch(r".*%.+%.*|[0-9.]+:[0-9:.]+", source),
+            f"{source!r} is not a schedule. Use an NCRONTAB expression, such as '0 0 * * * *'.",
+        )
+    elif declaration.trigger in (Trigger.HTTP, Trigger.WEBHOOK):
+        require(source and not source.startswith("/"), "Write the route without a leading slash, such as 'orders'.")
+        require(
+            declaration.methods and set(declaration.methods) <= {"POST", "PUT", "PATCH", "DELETE", "GET", "OPTIONS"},
+            "Pass methods= with POST, PUT, PATCH or DELETE.",
+        )
+
+
+def _check_message(declaration: ConsumerDeclaration) -> None:
+    message_type, options = declaration.message_type, declaration.options
+    if "parse" not in options and message_type is not Delivery:
+        if declaration.trigger is Trigger.TIMER:
+            require(message_type is Occurrence, "A timer has no body. Annotate the first parameter with Occurrence.")
+        try:
+            body_parser(message_type)
+        except (PydanticUserError, NameError) as error:
+            raise DeclarationError(
+                f"Cannot parse a body as {message_type!r}. Annotate the first parameter with a fully defined pydantic "
+                "model, a dataclass, dict, str or bytes, or pass parse=."
+            ) from error
+        if isinstance(fingerprint := options.get("fingerprint"), Include):
+            check_included(fingerprint, message_type)
+
+
+def _check_pydantic_version(declaration: ConsumerDeclaration) -> list[str]:
+    """Refuse a `pydantic.v1` message type. One inside the message type fails only if it is sent, so it is returned."""
+    if "parse" in declaration.options:
+        return []
+    problem = (
+        "{} is a pydantic.v1 model, which pydantic 2 cannot parse. Derive it from pydantic.BaseModel, or pass parse=."
+    )
+    members = [each.annotation for each in alternatives(FieldType(declaration.message_type))]
+    if all(map(_is_v1_model, members)):
+        raise DeclarationError(problem.format(members[0].__name__))
+    for kind in members:  # The list grows to hold every type inside the message type.
+        fields = getattr(kind, "__pydantic_fields__", {}).values()
+        inner = [*get_args(kind), *(field.annotation for field in fields)]
+        inner += [field.type for field in getattr(kind, "__dataclass_fields__", {}).values()]
+        members += [each for each in inner if not any(each is known for known in members)]
+    return [problem.format(kind.__name__) for kind in members if _is_v1_model(kind)]
+
+
+def _is_v1_model(kind: Any) -> bool:
+    is_v1 = isinstance(kind, type) and any(base.__module__ == "pydantic.v1.main" for base in kind.__mro__)
+    return is_v1 and not hasattr(kind, "__get_pydantic_core_schema__")

@@ -1,0 +1,1 @@
+"""Reads and validates the app settings that name connections and entities."""

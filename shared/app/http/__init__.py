@@ -1,0 +1,1 @@
+"""Describes the app's HTTP routes in OpenAPI, and converts the documents of `app.resource`."""

@@ -1,0 +1,147 @@
+"""Describes how the settings of an app's consumers, queues, topics and containers weaken the library's guarantees."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import timedelta
+from enum import Enum, auto
+
+from ...idempotency import (
+    DestinationKind,
+    EntityAsMarker,
+    IdempotentConsumer,
+    InboxMarker,
+    LatestStateConsumer,
+    Versions,
+)
+from ...idempotency.diagnostics.mistakes import LikelyMistake, warn_once
+from ..checks.partitioning import partition_fields
+from ..declarations import ConsumerDeclaration, Declarations, Trigger
+from ..errors import DeclarationError
+from ..wiring.runtime import Runtime
+from .checks import deployment_problems
+from .topology import Topology
+
+
+class Severity(Enum):
+    NOTE = auto()
+    """Only `doctor` mentions it."""
+    WARNING = auto()
+    """Each worker also logs it. A strict app still starts, because the owner may be unable to change the resource."""
+    MISTAKE = auto()
+    """It fails `doctor`, and a strict app."""
+
+
+@dataclass(frozen=True, slots=True)
+class Weakness:
+    subject: str
+    detail: str
+    severity: Severity
+
+
+def report_topology(runtime: Runtime) -> None:
+    """Log what cannot be deployed and what weakens a guarantee. A strict app's mistakes are raised instead."""
+    try:
+        for problem in deployment_problems(runtime.declarations):
+            runtime.mistakes.report(problem)
+        for each in weaknesses(runtime):
+            if each.severity is Severity.MISTAKE:
+                runtime.mistakes.report(f"{each.subject}: {each.detail}")
+            elif each.severity is Severity.WARNING:
+                warn_once("%s: %s", each.subject, each.detail)
+    except LikelyMistake as error:
+        raise DeclarationError(str(error)) from error
+
+
+def weaknesses(runtime: Runtime) -> Iterator[Weakness]:
+    declarations = runtime.declarations
+    yield from _without_detection(declarations)
+    for name, declared in runtime.consumers.items():
+        if declaration := declarations.consumers.get(name):
+            yield from _early_expiry(declarations.topology, declaration, declared.consumer)
+            yield from _versions_across_types(declaration)
+
+
+def _without_detection(declarations: Declarations) -> Iterator[Weakness]:
+    topology, consumers = declarations.topology, declarations.consumers.values()
+    published = {(to.kind, to.name) for each in consumers for to in each.publishes}
+    for kind, trigger, entities in (
+        (DestinationKind.QUEUE, Trigger.QUEUE, topology.queues),
+        (DestinationKind.TOPIC, Trigger.SUBSCRIPTION, topology.topics),
+    ):
+        consumed = {each.source for each in consumers if each.trigger is trigger}
+        for name, entity in entities.items():
+            if entity.duplicate_detection_history_time_window:
+                continue
+            subject = f"{kind} {name} has no duplicate detection"
+            if (kind, name) in published and (kind is DestinationKind.TOPIC or name not in consumed):
+                detail = (
+                    "The outbox sends a message again if it cannot record that it was sent, and the broker then "
+                    "delivers both copies. They have the same message id, so each receiver must deduplicate by it."
+                )
+                yield Weakness(subject, detail, Severity.WARNING)
+            if name in consumed:
+                detail = (
+                    "Repeating an interrupted resubmission delivers two copies. The marker stops the second, but if "
+                    "the message is rejected again, it is dead-lettered twice."
+                )
+                yield Weakness(subject, detail, Severity.NOTE)
+
+
+def _early_expiry(topology: Topology, declaration: ConsumerDeclaration, consumer: object) -> Iterator[Weakness]:
+    container = topology.containers.get(declaration.container.name)
+    default_ttl = container.default_ttl if container else None
+    expiring = f"documents of container {declaration.container.name} expire after {default_ttl} s"
+    if default_ttl and isinstance(consumer, LatestStateConsumer):
+        detail = f"An expired document forgets its version, so {declaration.name} then stores even an older event."
+        yield Weakness(expiring, detail, Severity.NOTE)
+
+    placement = consumer.placement if isinstance(consumer, IdempotentConsumer) else None
+    if not (isinstance(placement, InboxMarker | EntityAsMarker) and (kept := placement.retention)):
+        return
+    if isinstance(placement, EntityAsMarker) and default_ttl and default_ttl < kept.seconds:
+        detail = (
+            f"With entity_id=, {declaration.name} keeps its markers in them and needs those for {kept.seconds} s. A "
+            "copy that arrives after its document has expired is processed again. Remove entity_id=, so that each "
+            "marker has its own time to live."
+        )
+        yield Weakness(expiring, detail, Severity.MISTAKE)
+    if kept.duration < _message_time_to_live(topology, declaration):
+        detail = (
+            f"The markers of {declaration.name} last {kept.duration.days} days, so a copy that is delivered later, "
+            "for example from a backlog, is processed again. Choose that period with retention=."
+        )
+        severity = Severity.NOTE if declaration.options.get("retention") else Severity.WARNING
+        yield Weakness(f"messages in {declaration.source} have an unlimited time to live", detail, severity)
+
+
+def _versions_across_types(consumer: ConsumerDeclaration) -> Iterator[Weakness]:
+    entity_fields: set[str] = set()
+    is_strict = False
+    for handler in consumer.handlers:
+        versions = handler.options.get("versions")
+        if isinstance(versions, Versions):
+            is_strict |= versions.strict
+            if isinstance(versions.entity, str) and versions.entity not in partition_fields(handler):
+                entity_fields.add(versions.entity)
+    if len(entity_fields) > 1:
+        detail = (
+            "Entities with equal ids share one version counter, so the messages of one can be dropped as stale. If "
+            "they are different entities, pass entity= a function that adds a prefix to the id. It starts new counters."
+        )
+        subject = f"the handlers of {consumer.name} name the entities {', '.join(sorted(entity_fields))}"
+        yield Weakness(subject, detail, Severity.WARNING)
+    if is_strict and consumer.options.get("ignore"):
+        detail = (
+            "An ignored message does not advance the version, so later versions wait for it until they are rejected. "
+            "Give each numbered type a handler with the same versions=, even if it does nothing."
+        )
+        yield Weakness(f"{consumer.name} has ignore= and versions without gaps", detail, Severity.WARNING)
+
+
+def _message_time_to_live(topology: Topology, declaration: ConsumerDeclaration) -> timedelta:
+    """Return how long Service Bus keeps a message for this consumer. It is zero for other triggers."""
+    if declaration.trigger is Trigger.QUEUE:
+        return topology.queue(declaration.source).default_message_time_to_live
+    if declaration.trigger is Trigger.SUBSCRIPTION:
+        return topology.topic(declaration.source).time_to_live(declaration.group)
+    return timedelta()

@@ -1,0 +1,239 @@
+"""Opens the app's Azure SDK clients on first use, and closes them when the app stops.
+
+An SDK is imported when the app declares something that needs it, so an app need not install the others.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from importlib import import_module
+from typing import TYPE_CHECKING, cast
+
+from azure.core.credentials_async import AsyncTokenCredential
+from azure.identity.aio import (
+    ClientSecretCredential,
+    DefaultAzureCredential,
+    ManagedIdentityCredential,
+    WorkloadIdentityCredential,
+)
+
+from ...idempotency import Clock, Hook, TransientFailure
+from ...parking import storage_account
+from ...parking.storage_account import KeyedAccount, KeylessAccount
+from ...relay.brokers import Brokers
+from ...relay.namespace import KeyedNamespace, KeylessNamespace, Namespace
+from ..checks.partitioning import stores_library_documents
+from ..configuration.names import resolve
+from ..configuration.settings import (
+    ConnectionSettings,
+    CosmosSettings,
+    EventHubsSettings,
+    NamespaceSettings,
+    Service,
+    ServiceBusSettings,
+    StorageSettings,
+    is_secret_reference,
+    read_all,
+)
+from ..declarations import Declarations, Trigger
+from ..errors import DeclarationError, SettingsError
+from ..handles import Container, Table
+from ..once.declaration import DEFAULT_TABLE
+
+if TYPE_CHECKING:
+    from azure.cosmos.aio import ContainerProxy, CosmosClient
+
+    from ...stores.cosmos import CosmosStore
+    from ...stores.cosmos_account import Account
+    from ...stores.table import TableStore
+
+_logger = logging.getLogger("idempotency.app")
+CONNECTIONS = (CosmosSettings, StorageSettings, ServiceBusSettings, EventHubsSettings)
+
+
+class AzureClients:
+    """Opens and owns the clients for Cosmos DB, Azure Storage, Service Bus and Event Hubs.
+
+    An invalid setting raises `TransientFailure`, so messages are retried until an operator fixes it.
+    """
+
+    def __init__(self, declarations: Declarations, environment: Mapping[str, str], *, check_all: bool) -> None:
+        _import_declared(declarations, environment)
+        self._declarations = declarations
+        self._environment = environment
+        self._unchecked = check_all
+        self._settings: dict[type[ConnectionSettings], ConnectionSettings] = {}
+        self._opened = AsyncExitStack()
+        self._connecting = asyncio.Lock()
+        self._cosmos: CosmosClient | None = None
+        self.brokers = Brokers(
+            partial(self._namespace, ServiceBusSettings), partial(self._namespace, EventHubsSettings), self.resolve
+        )
+        self._opened.push_async_callback(self.brokers.close)
+
+    def check_settings(self, *, skip_references: bool = False) -> None:
+        """Validate every setting that the app uses. Raises one `SettingsError` that lists all problems.
+
+        With `skip_references`, an `app.setting` that holds an unresolved reference is only logged.
+        """
+        checks = []
+        for name, setting in self._declarations.settings.items():
+            if skip_references and is_secret_reference(self._environment.get(name, "")):
+                _logger.error("App setting %s holds an unresolved reference. Handlers that read it will fail.", name)
+            else:
+                checks.append(partial(setting.read, self._environment))
+        self._check_connections(*checks)
+
+    def settings[S: ConnectionSettings](self, kind: type[S]) -> S:
+        """Return the settings of one connection. They are cached once they are valid."""
+        try:
+            if self._unchecked:
+                with suppress(SettingsError):
+                    self._check_connections()
+            if self._unchecked:  # The connection check failed. Raise one error that lists all invalid settings.
+                self.check_settings()
+            return self._read(kind)
+        except SettingsError as error:
+            raise TransientFailure(str(error)) from error
+
+    def resolve(self, name: str) -> str:
+        """Return the name that a declared resource has in Azure, by replacing each `%Setting%`."""
+        try:
+            return resolve(name, self._environment)
+        except SettingsError as error:
+            raise TransientFailure(str(error)) from error
+
+    async def cosmos(self) -> "CosmosClient":
+        """Return the shared Cosmos DB client."""
+        from ...stores.cosmos_account import open_client
+
+        async with self._connecting:
+            if self._cosmos is None:
+                self._cosmos = await self._opened.enter_async_context(open_client(self._account()))
+            return self._cosmos
+
+    async def container(self, name: str) -> "ContainerProxy":
+        """Return the client of a container in the app's database, without checking the container."""
+        database, name = self.resolve(self._declarations.topology.database), self.resolve(name)
+        return (await self.cosmos()).get_database_client(database).get_container_client(name)
+
+    async def open_store(self, container: Container, hook: Hook) -> "CosmosStore":
+        """Return a document store for a Cosmos DB container. Raises `ContainerUnusable` if it is misconfigured."""
+        from ...stores.cosmos import CosmosStore
+        from ...stores.cosmos_account import check_container, check_contents
+
+        key = container.partition_key
+        proxy = await self.container(container.name)
+        await check_container(proxy, key, self._declarations.topology.container(container.name).default_ttl)
+        consumers = [each for each in self._declarations.consumers.values() if each.container == container]
+        await check_contents(proxy, key, library_documents=any(map(stores_library_documents, consumers)))
+        return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook)
+
+    def open_table(self, table: Table, hook: Hook, clock: Clock) -> "TableStore":
+        """Return a document store that is backed by an Azure table. This makes no network request."""
+        from ...stores.table import TableStore
+
+        clients = self.storage(table=self.resolve(table.name))
+        self._opened.push_async_callback(clients.close)
+        return TableStore(
+            table=clients.table,
+            partition_property=table.partition_property,
+            hook=hook,
+            clock=clock,
+            creates_table=table == DEFAULT_TABLE,
+        )
+
+    def storage(
+        self, container: str = storage_account.CONTAINER, table: str = storage_account.TABLE
+    ) -> storage_account.Clients:
+        """Return new clients for a blob container and a table. The caller closes them."""
+        settings = self.settings(StorageSettings)
+        if settings.connection_string:
+            return storage_account.connect(
+                KeyedAccount(settings.connection_string.get_secret_value()), container, table
+            )
+        account = KeylessAccount(
+            settings.account_name or "",
+            blob_uri=settings.blob_service_uri,
+            table_uri=settings.table_service_uri,
+            credential=partial(_storage_credential, settings, self._declarations.connections.storage),
+        )
+        return storage_account.connect(account, container, table)
+
+    async def close(self) -> None:
+        """Close the shared clients."""
+        await self._opened.aclose()
+
+    def _check_connections(self, *other_checks: Callable[[], object]) -> None:
+        used = self._declarations.services
+        read_all(*(partial(self._read, kind) for kind in CONNECTIONS if kind.service in used), *other_checks)
+        self._unchecked = False
+
+    def _read[S: ConnectionSettings](self, kind: type[S]) -> S:
+        if kind not in self._settings:
+            name = self._declarations.connections[kind.service]
+            settings = kind.read(self._environment, name)
+            if isinstance(settings, StorageSettings):
+                settings.accepted_by(lambda text: storage_account.connect(KeyedAccount(text)), name)
+            self._settings[kind] = settings
+        return cast(S, self._settings[kind])
+
+    def _account(self) -> "Account":
+        from ...stores.cosmos_account import Account
+
+        settings = self.settings(CosmosSettings)
+        if settings.connection_string:
+            return Account.from_connection_string(settings.connection_string.get_secret_value())
+        return Account(settings.endpoint or "", client_id=settings.client_id)
+
+    def _namespace(self, kind: type[NamespaceSettings]) -> Namespace:
+        settings = self.settings(kind)
+        if settings.connection_string:
+            return KeyedNamespace(settings.connection_string.get_secret_value())
+        return KeylessNamespace(settings.host or "", settings.client_id)
+
+
+def _import_declared(declarations: Declarations, environment: Mapping[str, str]) -> None:
+    """Import now what the first message would need. Later, the import would block the event loop."""
+    services = declarations.services
+    triggers = {each.trigger for each in declarations.consumers.values()}
+    parses_storage_string = Service.STORAGE in services and environment.get(declarations.connections.storage)
+    if declarations.tables:
+        import_module("...stores.table", __package__)
+        import_module("...stores.table_purge", __package__)
+    if declarations.tables or parses_storage_string:
+        storage_account.import_sdks()
+    try:
+        if Service.COSMOS in services:
+            import_module("...stores.cosmos", __package__)
+            import_module("...stores.cosmos_account", __package__)
+        if triggers & {Trigger.QUEUE, Trigger.SUBSCRIPTION}:
+            import_module("...transports.settlement", __package__)
+    except ModuleNotFoundError as error:
+        raise DeclarationError(
+            f"{error}. This app needs the package's `app` extra: in requirements.txt, replace [once] with [app]."
+        ) from error
+
+
+def _storage_credential(settings: StorageSettings, name: str) -> AsyncTokenCredential:
+    """Create the credential that the Functions host would choose. This makes no request."""
+    client_id, tenant_id = settings.client_id, settings.tenant_id
+    try:
+        if settings.credential == "workloadidentity":
+            token_file = settings.token_file_path
+            return WorkloadIdentityCredential(tenant_id=tenant_id, client_id=client_id, token_file_path=token_file)
+        if settings.managed_identity_resource_id and not client_id:
+            # The async SDK sends this name unchanged, so it must be App Service's own.
+            return ManagedIdentityCredential(identity_config={"mi_res_id": settings.managed_identity_resource_id})
+        if not client_id:
+            return DefaultAzureCredential()
+        if settings.credential == "managedidentity":
+            return ManagedIdentityCredential(client_id=client_id)
+        if tenant_id and settings.client_secret:
+            return ClientSecretCredential(tenant_id, client_id, settings.client_secret.get_secret_value())
+        return DefaultAzureCredential(managed_identity_client_id=client_id)
+    except ValueError as error:  # such as a workload identity outside its cluster
+        problem = SettingsError(f"{name}: The credential cannot be created. {error}")
+        raise TransientFailure(str(problem)) from problem

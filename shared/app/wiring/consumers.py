@@ -1,0 +1,341 @@
+"""Builds a consumer from a decorated handler, together with the adapter (transport) for its kind of trigger."""
+
+import functools
+import json
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
+from decimal import Decimal
+from math import ceil
+from typing import Any
+
+from pydantic import SecretStr, ValidationError
+
+from ...idempotency import (
+    AfterRejection,
+    Clock,
+    CompletedMarkers,
+    Delivery,
+    Destination,
+    EntityAsMarker,
+    Hook,
+    IdempotentConsumer,
+    InboxMarker,
+    LatestStateConsumer,
+    Line,
+    Malformed,
+    NoStableKey,
+    Occurrence,
+    RetentionWindow,
+    Versions,
+)
+from ...idempotency.diagnostics.mistakes import Mistakes
+from ...idempotency.ordering.versions import entity_name, whole_partition
+from ...idempotency.outbox.owner import Owner
+from ...telemetry import Telemetry
+from ...transports.event_hubs import StreamConsumer
+from ...transports.http import HttpConsumer
+from ...transports.http_answers import Answer
+from ...transports.parking import ParkingLot
+from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
+from ...transports.timer import CatchUpConsumer, TimerConsumer
+from ...transports.webhooks import WebhookConsumer
+from ..checks.partitioning import partition_fields
+from ..declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
+from ..errors import DeclarationError
+from ..infrastructure.topology import Queue, Subscription, Topology
+from ..messages.fields import MessageReader, field_types
+from ..messages.model_fields import valid_part
+from ..messages.parsing import body_parser, describe, json_body, key_parser
+from ..options import Selector
+from .context import Scope
+from .handlers import handler_values
+from .producers import consumer_values, transport_values
+from .renaming import renaming
+from .routing import routed
+
+type Consumer = IdempotentConsumer[Any] | LatestStateConsumer[Any]
+type Declared = (
+    QueueConsumer[Any]
+    | SubscriptionConsumer[Any]
+    | StreamConsumer[Any]
+    | HttpConsumer[Any]
+    | WebhookConsumer[Any]
+    | TimerConsumer[Any]
+    | CatchUpConsumer[Any]
+)
+"""A consumer wrapped in the adapter for its trigger, such as a queue or an HTTP route."""
+type _Select = Callable[[Delivery], object]
+
+DEFAULT_RETENTION = RetentionWindow(28 * 86_400)
+"""The default marker TTL for HTTP routes, webhooks and timers. A queue with default settings gets the same TTL."""
+_CACHE_SIZE = 10_000
+"""How many markers a queue, subscription or event hub consumer caches by default, which takes about 10 MB. Other
+triggers have no cache by default, because only brokers redeliver messages in bulk."""
+_EVENT_GRID = "eventgrid.azure.net"
+_MASKED_SECRET = str(SecretStr("any value"))
+_MARKER_OPTIONS = {"entity_id", "retention", "cache_size", "after_rejection"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConsumerFactory:
+    """Builds consumers that share the same stores, telemetry and clock."""
+
+    topology: Topology
+    scope: Scope
+    parking: ParkingLot
+    telemetry: Telemetry
+    hook: Hook
+    clock: Clock
+    random: Callable[[], float]
+    owner_of: Callable[[Destination], Owner]
+    invocation_limit: float | None = None
+    mistakes: Mistakes = field(default_factory=Mistakes)
+    entity_containers: frozenset[str] = frozenset()
+    """The names of the containers in which some consumer declares `entity_id=`."""
+
+    def consumer(self, declaration: ConsumerDeclaration) -> Consumer:
+        """Build the consumer. Raises `ValueError` for options that cannot be combined."""
+        return routed(declaration, [self._for_handler(each) for each in declaration.handlers], self.topology)
+
+    def _for_handler(self, declaration: ConsumerDeclaration) -> Consumer:
+        options = declaration.options
+        for problem in declaration.likely_mistakes:
+            self._report(declaration, problem)
+        reader = MessageReader(_parser(declaration))
+        select = functools.partial(self._selector, declaration, reader)
+        values = {
+            **options,
+            **consumer_values(declaration, select),
+            "name": declaration.name,
+            "parse": reader.parse,
+            "partition": _partition(select, options.get("partition", lambda _: declaration.name)),
+            "store": self.scope.stores[declaration.container.name],
+            "stream": declaration.trigger is Trigger.EVENT_HUB,
+            "hook": self.hook,
+            "mistakes": self.mistakes,
+            "clock": self.clock,
+            "random": self.random,
+        }
+        if options.get("latest_state"):
+            unsupported = (_fields(IdempotentConsumer) | _MARKER_OPTIONS) - _fields(LatestStateConsumer)
+            if given := sorted(unsupported.intersection(options)):
+                raise DeclarationError(f"latest_state=True keeps no markers. Remove {', '.join(given)}.")
+            return _construct(LatestStateConsumer, values, state=declaration.handler)
+        retention = self._retention(declaration)
+        cache_size = options.get("cache_size", _CACHE_SIZE if declaration.trigger in SOURCE_KINDS else 0)
+        entity_id, legacy_parser = options.get("entity_id"), _legacy_parser(declaration)
+        return _construct(
+            IdempotentConsumer,
+            values,
+            **handler_values(declaration, self.scope, self.mistakes),
+            placement=EntityAsMarker(select(entity_id), retention) if entity_id else InboxMarker(retention),
+            entity_markers=declaration.container.name in self.entity_containers,
+            publishes=tuple(map(self.destination, declaration.publishes)),
+            versions=self._versions(declaration, select),
+            line=self._line(declaration),
+            renamed=renaming(declaration),
+            salvage=functools.partial(_salvage, reader, declaration.message_type),
+            legacy_fields=functools.partial(reader.copy_if_read_differently, legacy_parser) if legacy_parser else None,
+            cache=CompletedMarkers(cache_size, retention.duration) if cache_size else None,
+            traceparent=self.telemetry.traceparent,
+            invocation_limit=self.invocation_limit,
+        )
+
+    def transport(self, declaration: ConsumerDeclaration, consumer: Consumer) -> Declared:
+        """Wrap a consumer in the adapter for its trigger, such as `QueueConsumer` for a queue."""
+        source, telemetry = declaration.source, self.telemetry
+        session = self._session_entity(declaration)
+        of_handlers = [transport_values(each, self.scope) for each in declaration.handlers]
+        # An array of events has no type of its own, except for the subject by which a subscription selects it.
+        by_event_type = declaration.subjects and "subject_from" not in declaration.options
+        needs_events = by_event_type and declaration.trigger is not Trigger.SUBSCRIPTION
+        values = {
+            "consumer": consumer,
+            "parking": self.parking,
+            "session_lock": session.lock_duration if session else None,
+            "respond": functools.partial(Answer, declaration.options.get("status", 200)),
+            "allowed_origins": (_EVENT_GRID,),
+            **declaration.options,
+            **of_handlers[0],
+            "headers": list(dict.fromkeys(name for each in of_handlers for name in each["headers"])),
+            "split_event_grid": bool(needs_events) or any(each["split_event_grid"] for each in of_handlers),
+        }
+        match declaration.trigger:
+            case Trigger.QUEUE:
+                return _construct(QueueConsumer, values, queue=source, observe=telemetry.message)
+            case Trigger.SUBSCRIPTION:
+                values["subscription"] = declaration.group
+                return _construct(SubscriptionConsumer, values, topic=source, observe=telemetry.message)
+            case Trigger.EVENT_HUB:
+                return _construct(StreamConsumer, values, hub=source, observe=telemetry.batch)
+            case Trigger.HTTP:
+                return _construct(HttpConsumer, values, route=source, observe=telemetry.request)
+            case Trigger.WEBHOOK:
+                return _construct(WebhookConsumer, values, route=source, observe=telemetry.request)
+            case Trigger.TIMER:
+                if due := declaration.options.get("due"):
+                    return _construct(CatchUpConsumer, values, due=self.scope.bind_generator(due))
+                return _construct(TimerConsumer, values, schedule=declaration.name)
+
+    def destination(self, entity: Destination) -> Destination:
+        """Return a copy of `entity`, a queue, topic or event hub that the app publishes to.
+
+        The copy has `requires_session` set if either the code or topology.json enables Service Bus sessions for it.
+        It also has the tier that topology.json declares, and the owner that its messages record.
+        """
+        sessions = entity.requires_session or self.topology.requires_session(entity.name, entity.kind)
+        tier = entity.tier or self.topology.tier(entity.kind)
+        values = {name: getattr(entity, name) for name in _fields(Destination)}
+        return _construct(Destination, values, requires_session=sessions, tier=tier, owner=self.owner_of(entity))
+
+    def _report(self, declaration: ConsumerDeclaration, problem: str) -> None:
+        self.mistakes.report(f"Consumer {declaration.name!r}: {problem}")
+
+    def _selector(self, declaration: ConsumerDeclaration, reader: MessageReader, given: Selector) -> _Select:
+        if callable(given):
+            return given
+        if not isinstance(given, str):
+            raise DeclarationError(f"Replace {given!r} with the name of a field, or a function of the Delivery.")
+        if given in declaration.route_parameters:
+            return lambda delivery: delivery.properties.get(given)
+        read = reader.field(given, _key_parser(declaration, given))
+
+        def select(delivery: Delivery) -> object:
+            if (value := read(delivery)) == _MASKED_SECRET:
+                self._report(
+                    declaration,
+                    f"{given!r} reads as asterisks, as a SecretStr does, so different messages share one key. "
+                    "Name another field, or a property that returns a hash of get_secret_value().",
+                )
+            return value
+
+        return select
+
+    def _versions(self, declaration: ConsumerDeclaration, select: Callable[[Selector], _Select]) -> Versions | None:
+        if (given := declaration.options.get("versions")) is None:
+            return None
+        versions = given if isinstance(given, Versions) else Versions(given)
+        entity, in_partition = versions.entity, partition_fields(declaration)
+        if entity is whole_partition:
+            of = repr(versions.of) if isinstance(versions.of, str) else "..."
+            intended = repr(in_partition[-1]) if in_partition else 'lambda _: ""'
+            self._report(
+                declaration,
+                "versions= keeps one counter for the whole partition, so a high version of one entity makes the "
+                f'messages of all others stale. Pass Versions({of}, entity="<the field with its id>"). If a partition '
+                f"is one entity, pass entity={intended}, which keeps the stored counter.",
+            )
+        elif entity in in_partition:
+            entity = whole_partition
+        elif isinstance(entity, str):
+            entity = functools.partial(_entity_in, entity, select(entity))
+        return replace(versions, of=select(versions.of), entity=select(entity))
+
+    def _retention(self, declaration: ConsumerDeclaration) -> RetentionWindow:
+        needed = None
+        if declaration.trigger is Trigger.QUEUE:
+            needed = self.topology.queue(declaration.source).retention()
+        elif declaration.trigger is Trigger.SUBSCRIPTION:
+            needed = self.topology.topic(declaration.source).retention(declaration.group)
+        elif declaration.trigger is Trigger.EVENT_HUB:
+            needed = self.topology.event_hub(declaration.source).retention()
+        if (chosen := declaration.options.get("retention")) is None:
+            return needed or DEFAULT_RETENTION
+        if needed and chosen < needed.duration:
+            raise DeclarationError(
+                f"A copy from {declaration.source!r} can arrive for {needed.duration}, after its marker has expired. "
+                "Raise retention=, or lower the entity's time to live and resubmission allowance in topology.json."
+            )
+        return RetentionWindow(ceil(chosen.total_seconds()))
+
+    def _session_entity(self, declaration: ConsumerDeclaration) -> Queue | Subscription | None:
+        entity: Queue | Subscription | None = None
+        if declaration.trigger is Trigger.QUEUE:
+            entity = self.topology.queue(declaration.source)
+        elif declaration.trigger is Trigger.SUBSCRIPTION:
+            entity = self.topology.topic(declaration.source).subscriptions[declaration.group]
+        return entity if entity and entity.requires_session else None
+
+    def _line(self, declaration: ConsumerDeclaration) -> Line | None:
+        after_rejection = declaration.options.get("after_rejection")
+        if entity := self._session_entity(declaration):
+            return Line(entity.max_delivery_count, AfterRejection(after_rejection or AfterRejection.STOP))
+        if after_rejection:
+            raise DeclarationError("after_rejection= applies to sessions. Pass sessions=True, or remove it.")
+        return None
+
+
+def _parser(declaration: ConsumerDeclaration) -> Callable[[Delivery], Any]:
+    custom: Callable[[Delivery], Any] | None = declaration.options.get("parse")
+    if custom:
+        return functools.partial(_parse_with, custom, declaration.message_type)
+    if declaration.message_type is Delivery:
+        return lambda delivery: delivery
+    if declaration.trigger is Trigger.TIMER:
+        return Occurrence.of
+    parse = body_parser(declaration.message_type)
+    return lambda delivery: parse(delivery.body)
+
+
+def _legacy_parser(declaration: ConsumerDeclaration) -> Callable[[bytes], Any] | None:
+    """Return the parser of version 0.2.0, if that can read a decimal of the message differently."""
+    if "parse" in declaration.options or declaration.message_type in (Delivery, Occurrence):
+        return None
+    return key_parser(declaration.message_type)
+
+
+def _key_parser(declaration: ConsumerDeclaration, path: str) -> Callable[[bytes], Any] | None:
+    """A field that is itself a decimal has kept the key of version 0.2.0. The type of a property is unknown, so it has.
+
+    A field that is derived from a decimal has had another key since 0.3.0, and `legacy_fields` finds its old marker.
+    """
+    parser = _legacy_parser(declaration)
+    return parser if parser and {Decimal, Any} & {*field_types(declaration.message_type, path)} else None
+
+
+def _parse_with(parse: Callable[[Delivery], Any], message_type: Any, delivery: Delivery) -> Any:
+    try:
+        return parse(delivery)
+    except ValidationError as error:
+        raise Malformed(describe(error, message_type)) from None
+    except json.JSONDecodeError as error:
+        raise Malformed(f"The body is not valid JSON at line {error.lineno}, column {error.colno}.") from None
+    except UnicodeDecodeError as error:
+        raise Malformed(f"The body is not valid {error.encoding} at byte {error.start}.") from None
+    except RecursionError:
+        raise Malformed("The body is nested too deeply.") from None
+
+
+def _salvage(reader: MessageReader, message_type: Any, delivery: Delivery) -> Delivery:
+    return reader.copy_with_fields(delivery, valid_part(message_type, json_body(delivery.body)))
+
+
+def _entity_in(field: str, read: _Select, delivery: Delivery) -> str:
+    return entity_name(field, read(delivery))
+
+
+def _levels(partition: Any) -> Sequence[Any]:
+    return partition if isinstance(partition, tuple | list) else (partition,)
+
+
+def _partition(select: Callable[[Selector], _Select], given: Selector | tuple[Selector, ...]) -> _Select:
+    levels = [_required(each, select(each)) if isinstance(each, str) else select(each) for each in _levels(given)]
+    return levels[0] if len(levels) == 1 else lambda delivery: tuple(level(delivery) for level in levels)
+
+
+def _required(field: str, read: _Select) -> _Select:
+    def select(delivery: Delivery) -> object:
+        if (value := read(delivery)) is None:
+            raise NoStableKey(f"The message has no partition, because {field!r} is missing or null.")
+        return value
+
+    return select
+
+
+def _fields(cls: Any) -> set[str]:
+    return {each.name for each in fields(cls) if each.init}
+
+
+def _construct[T](cls: type[T], values: Mapping[str, Any], **overrides: Any) -> T:
+    """Create an instance of the dataclass `cls` from `values`, ignoring keys that are not its fields."""
+    return cls(**{name: values[name] for name in _fields(cls).intersection(values)} | overrides)

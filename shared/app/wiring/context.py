@@ -1,0 +1,85 @@
+"""Gives a running handler access to the stores, settings and dependencies of the `Runtime` that called it.
+
+They are kept in a context variable, so that one app can run against Azure and in a test at the same time.
+"""
+
+import functools
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager, aclosing
+from contextvars import ContextVar
+from dataclasses import dataclass, field, replace
+from typing import Any, cast
+
+from ...stores.late import SearchedStore
+from ...stores.without_tombstones import WithoutTombstones
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The document stores, app settings and shared dependencies that are available to a running handler.
+
+    Handlers read them through `Container.store`, `Setting.value` and `Dependency.value`.
+    """
+
+    stores: Mapping[str, SearchedStore]
+    environment: Mapping[str, str]
+    on_close: Callable[[Callable[[], Awaitable[object]]], object]
+    settings_advice: str
+    dependencies: dict[Any, Any] = field(default_factory=dict)
+    locks: dict[Any, AbstractContextManager[object]] = field(default_factory=dict)
+    """The lock that a thread holds while it creates a dependency."""
+
+    def bind[**P, R](self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+        """Wrap an async function so that `current_scope()` returns this scope, without tombstones, while it runs."""
+        stores = {name: cast(SearchedStore, WithoutTombstones(store)) for name, store in self.stores.items()}
+        scope = replace(self, stores=stores)
+
+        @functools.wraps(function)
+        async def bound(*args: P.args, **kwargs: P.kwargs) -> R:
+            outer = _current.get()
+            _current.set(scope)
+            try:
+                return await function(*args, **kwargs)
+            finally:
+                # Restore the previous value with `set`, not `reset`. `reset` would raise if this coroutine were closed
+                # from another context before it finished.
+                if _current.get() is scope:
+                    _current.set(outer)
+
+        return bound
+
+    def bind_generator[**P, R](self, function: Callable[P, AsyncGenerator[R]]) -> Callable[P, AsyncGenerator[R]]:
+        """Wrap an async generator function so that `current_scope()` returns this scope while the generator runs."""
+
+        @self.bind
+        async def start(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[R]:
+            return function(*args, **kwargs)
+
+        async def bound(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[R]:
+            async with aclosing(await start(*args, **kwargs)) as items:
+                step = self.bind(items.__anext__)
+                while True:
+                    try:
+                        yield await step()
+                    except StopAsyncIteration:
+                        return
+
+        return bound
+
+
+_current: ContextVar[Scope | None] = ContextVar("idempotent_consumers.scope", default=None)
+
+
+def set_scope(scope: Scope) -> None:
+    """Make `current_scope()` return this scope for the rest of the current context."""
+    _current.set(scope)
+
+
+def current_scope() -> Scope:
+    """Return the stores, settings and dependencies of the running handler. Raises `LookupError` outside one."""
+    if scope := _current.get():
+        return scope
+    raise LookupError(
+        "Stores, settings and dependencies are available only while the app runs a handler, `look_up` or `due`. "
+        "In a test, send the message through Harness(app)."
+    )

@@ -1,0 +1,93 @@
+"""Finds the consumers that an app object declares, and the app's topology.json."""
+
+import inspect
+from functools import reduce
+from pathlib import Path
+from weakref import WeakKeyDictionary
+
+from pydantic import ValidationError
+
+from ...idempotency.diagnostics.mistakes import Mistakes
+from ..declarations import Declarations
+from ..errors import DeclarationError
+from ..infrastructure.merge import describe_faults
+from ..infrastructure.topology import Topology
+from ..once.bindings import connect
+
+GENERATED: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
+"""Maps each generated Azure function to the consumers and resources that were declared on its app or blueprint.
+
+A plain `FunctionApp` keeps a blueprint's functions but not the blueprint, so its declarations are looked up here.
+"""
+BESIDE_ONCE: WeakKeyDictionary[object, Declarations] = WeakKeyDictionary()
+"""The same for the user's own functions on a blueprint that uses `once`, for which no function may be generated."""
+
+_SKIPPED_PACKAGES = (__package__, __name__.rsplit(".", 2)[0], "azure.functions.decorators")
+"""Packages whose frames are not the app's script. The Functions SDK has its own file named function_app.py."""
+
+
+def declarations_of(app: object) -> Declarations:
+    """Return the consumers and resources declared on `app`.
+
+    `app` may be an `IdempotentApp`, an `IdempotentBlueprint`, or a plain `FunctionApp` that registers such blueprints.
+    """
+    if isinstance(own := getattr(app, "declarations", app), Declarations):
+        return own
+    builders = getattr(app, "_function_builders", ())
+    found = dict.fromkeys(known[each] for each in builders for known in (GENERATED, BESIDE_ONCE) if each in known)
+    if not found:
+        raise DeclarationError(
+            f"This {type(app).__name__} declares no idempotent consumers. "
+            "Use an IdempotentApp, or register an IdempotentBlueprint on it."
+        )
+    merged = reduce(Declarations.merged, found)
+    for name, consumer in merged.consumers.items():
+        if any(each.consumers.get(name, consumer) is not consumer for each in found):
+            raise DeclarationError(
+                f"Separate blueprints read {consumer.source!r}, so their functions would compete for its messages. "
+                "Register them on an IdempotentApp, or on one IdempotentBlueprint that the FunctionApp registers."
+            )
+    return merged
+
+
+def connect_once(app: object, mistakes: Mistakes | None = None) -> None:
+    """Tell each `once` function of the app its bindings, and check them. Raises `DeclarationError`."""
+    declarations, builders = declarations_of(app), list.copy(getattr(app, "_function_builders", []))
+    if builders and declarations.once:
+        connect(declarations.once.values(), builders, mistakes or Mistakes(strict=declarations.strict))
+
+
+def default_topology_file() -> Path | None:
+    """Find topology.json in the folder of the `function_app.py` being imported, or else of the calling module."""
+    script = _app_script()
+    file = script.with_name("topology.json")
+    return file if script.suffix == ".py" and file.is_file() else None
+
+
+def given_topology_file(path: Path) -> Path:
+    """Resolve a relative `topology=`. A new instance imports the app before it changes to the app's folder."""
+    script = _app_script()
+    beside = script.parent / path
+    if script.name != "function_app.py" and path.is_file():  # A test or a tool means its working directory.
+        return path
+    return beside if beside.is_file() and beside != path.absolute() else path
+
+
+def _app_script() -> Path:
+    callers = []
+    frame = inspect.currentframe()
+    while frame:
+        if frame.f_globals.get("__package__") not in _SKIPPED_PACKAGES:
+            callers.append(frame.f_code.co_filename)
+        frame = frame.f_back
+    return Path(next((name for name in callers if Path(name).name == "function_app.py"), callers[0])).absolute()
+
+
+def read_topology(file: Path) -> Topology:
+    """Read a topology file. Raises `DeclarationError`, which names the file and each invalid setting."""
+    try:
+        return Topology.read(file)
+    except ValidationError as error:
+        raise DeclarationError(f"Cannot load {file}: {describe_faults(error)}") from None
+    except (OSError, ValueError) as error:
+        raise DeclarationError(f"Cannot load {file}: {str(error).removeprefix(f'{file}: ')}") from None

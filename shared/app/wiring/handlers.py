@@ -1,0 +1,137 @@
+"""Checks a handler's signature, and adapts the handler to the form that the core calls."""
+
+import functools
+import inspect
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any, get_type_hints
+
+from ...idempotency import Done, LookUp, SyncUnitOfWork, UnitOfWork
+from ...idempotency.diagnostics.mistakes import Mistakes
+from ...idempotency.effects.callables import start_look_up
+from ...idempotency.errors import ordinary
+from ...idempotency.storage.serialization import to_json
+from ...idempotency.threads.handler_thread import HandlerThread
+from ...idempotency.threads.handler_threads import HandlerThreads
+from ..declarations import ConsumerDeclaration
+from ..errors import DeclarationError, require
+from .context import Scope
+from .thread_count import thread_count
+from .thread_scope import run_in_thread
+
+_NOT_AWAITED = (
+    "The handler is a `def` that returns an awaitable, so its code would not run. "
+    "Define the handler, and the wrapper of each of its decorators, as `async def`."
+)
+_YIELDS = "The handler is a generator, so its code would not run. Use `return` instead of `yield`."
+
+
+def handler_values(declaration: ConsumerDeclaration, scope: Scope, mistakes: Mistakes) -> dict[str, Any]:
+    """Return the arguments of `IdempotentConsumer` that hold the user's code."""
+    handler, threads = declaration.handler, None
+    if not inspect.iscoroutinefunction(handler):
+        handler, threads = _in_thread(handler), HandlerThreads(thread_count(declaration.trigger, scope.environment))
+    return {
+        "handler": scope.bind(_returning_json(handler, mistakes)),
+        "effects": tuple(
+            replace(effect, look_up=scope.bind(_async_look_up(effect.look_up, threads))) if effect.look_up else effect
+            for effect in declaration.effects
+        ),
+        "threads": threads,
+        "check_first": declaration.options.get("check_first", threads is not None),
+    }
+
+
+def handler_types(handler: Callable[..., Any], options: Mapping[str, Any]) -> tuple[Any, Any]:
+    latest_state = bool(options.get("latest_state"))
+    is_async = inspect.iscoroutinefunction(handler)
+    form = "def handler(message) -> State" if latest_state else f"{'async ' * is_async}def handler(message, work)"
+    require(callable(handler) and not (is_async and latest_state), f"Define the handler as `{form}`.")
+    if not (is_async or latest_state):
+        _check_runs_when_called(handler)
+    signature = inspect.signature(handler)
+    try:
+        signature.bind(*range(1 if latest_state else 2))
+    except TypeError:
+        raise DeclarationError(f"The handler has the wrong parameters. Define it as `{form}`.") from None
+    first, *others = signature.parameters.values()
+    message = first.annotation
+    require(
+        _resolve(message, handler) not in (UnitOfWork, SyncUnitOfWork)
+        and not (first.name == "work" and message is signature.empty),
+        f"The handler's parameters are swapped: the message comes first. Define it as `{form}`.",
+    )
+    require(
+        not (is_async and others and others[0].annotation is SyncUnitOfWork),
+        "An async handler gets a UnitOfWork. To get a SyncUnitOfWork, remove `async`.",
+    )
+    require(
+        message is not signature.empty or "parse" in options,
+        "Annotate the first parameter with a pydantic model, a dataclass, dict, str or bytes (Occurrence for a timer).",
+    )
+    try:
+        result = _resolve(signature.return_annotation, handler)
+    except DeclarationError:  # the return type is needed only for the OpenAPI document
+        result = Any
+    return _resolve(message, handler), result
+
+
+def _check_runs_when_called(handler: Callable[..., Any]) -> None:
+    """Refuse a handler that is not `async def`, but whose call only creates a coroutine or a generator."""
+    inner = inspect.unwrap(getattr(handler, "func", handler))
+    for each in (inner, type(inner).__call__):
+        require(not inspect.iscoroutinefunction(each), _NOT_AWAITED)
+    require(not (inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler)), _YIELDS)
+
+
+def _resolve(annotation: Any, handler: Callable[..., Any]) -> Any:
+    """Evaluate one of the handler's type annotations.
+
+    Evaluating them all at once could fail, because the others may name types that are imported only for type checking.
+    """
+    if annotation is inspect.Signature.empty:
+        return Any
+    namespace = getattr(inspect.unwrap(getattr(handler, "func", handler)), "__globals__", {})
+    try:
+        return get_type_hints(SimpleNamespace(__annotations__={"it": annotation}), namespace, include_extras=True)["it"]
+    except NameError as error:
+        raise DeclarationError(f"Define or import {error.name} at module level, above the handler.") from None
+
+
+def _in_thread(handler: Callable[..., Any]) -> Callable[..., Awaitable[Any]]:
+    @functools.wraps(handler)
+    async def handle(message: object, work: UnitOfWork) -> Any:
+        thread = work.thread or HandlerThread()
+        result = await run_in_thread(thread, functools.partial(handler, message, SyncUnitOfWork(work, thread)))
+        if inspect.iscoroutine(result):
+            result.close()
+        if inspect.isawaitable(result):
+            raise TypeError(_NOT_AWAITED)
+        if inspect.isgenerator(result) or inspect.isasyncgen(result):
+            raise TypeError(_YIELDS)
+        return result
+
+    return handle
+
+
+def _async_look_up(look_up: LookUp, threads: HandlerThreads | None) -> Callable[[str], Awaitable[Done | None]]:
+    if threads is None or inspect.iscoroutinefunction(look_up):
+        return functools.partial(start_look_up, look_up)
+
+    async def ask(idempotency_key: str) -> Done | None:
+        try:
+            answer = await run_in_thread(threads.new_thread(), functools.partial(look_up, idempotency_key))
+        except SystemExit as error:
+            raise ordinary(error) from error
+        return await answer if inspect.isawaitable(answer) else answer
+
+    return ask
+
+
+def _returning_json(handler: Callable[..., Any], mistakes: Mistakes) -> Callable[..., Any]:
+    @functools.wraps(handler)
+    async def handle(message: object, work: UnitOfWork) -> Any:
+        return to_json(await handler(message, work), mistakes.check_result)
+
+    return handle

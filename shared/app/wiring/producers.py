@@ -1,0 +1,109 @@
+"""Validates the decorator options `identity`, `fingerprint`, `verify`, `handshake` and `caller`.
+
+It also converts these options into constructor arguments for the consumer and for the adapter of its trigger.
+"""
+
+import inspect
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import azure.functions as func
+from pydantic import TypeAdapter
+
+from ...idempotency import ApplicationProperty, BodyField, Delivery, EventAttribute, Header, SystemProperty, Versions
+from ...idempotency.identity.selectors import Composite, Selector
+from ..declarations import SOURCE_KINDS, ConsumerDeclaration, Trigger
+from ..errors import DeclarationError
+from ..messages.core_schemas import Node, Schema, converts_input
+from .context import Scope
+
+type _Select = Callable[[Delivery], object]
+
+_ROUTES = {Trigger.HTTP, Trigger.WEBHOOK}
+_TRIGGERS: Mapping[type, set[Trigger]] = {
+    BodyField: {*SOURCE_KINDS, *_ROUTES},
+    ApplicationProperty: set(SOURCE_KINDS),
+    SystemProperty: set(SOURCE_KINDS),
+    Header: _ROUTES,
+    EventAttribute: {*SOURCE_KINDS, Trigger.WEBHOOK},
+}
+_FUNCTIONS = {
+    "fingerprint": 'Ignore("field") or Include("field")',
+    "verify": "a function of the request, such as GitHubSignature(secret)",
+    "handshake": "a function of the request, such as graph_handshake",
+    "caller": "a function of the request",
+}
+_CALLBACKS = ("verify", "handshake", "caller")
+_OBJECTS = frozenset({"dict", "typed-dict", "model-fields", "dataclass-args", "none"})
+_WRAPPERS = frozenset(
+    {"model", "dataclass", "union", "tagged-union", "nullable", "function-after", "definitions", "definition-ref"}
+)
+"""The types of pydantic's schema nodes that accept only what the nodes below them accept."""
+
+
+def consumer_values(declaration: ConsumerDeclaration, select: Callable[[Any], _Select]) -> dict[str, Any]:
+    """Return the `identity` keyword argument for the consumer's constructor, or {} if that option is not set.
+
+    Raises `DeclarationError` for options that would reject every message, such as `identity=Header(...)` on a queue.
+    """
+    options = declaration.options
+    for selector in _selectors(declaration):
+        if declaration.trigger not in _TRIGGERS.get(type(selector), set(Trigger)):
+            usable = [kind.__name__ for kind, triggers in _TRIGGERS.items() if declaration.trigger in triggers]
+            raise DeclarationError(f"This trigger has no {selector}. Use {' or '.join(usable) or 'a function'}.")
+    for name, example in _FUNCTIONS.items():
+        if name in options and (not callable(options[name]) or inspect.isclass(options[name])):
+            raise DeclarationError(f"Pass {name}= as {example}.")
+    if "identity" not in options:
+        return {}
+    parts = _parts(options["identity"])
+    if not parts:
+        raise DeclarationError("identity= is empty. Name at least one part.")
+    return {"identity": select(parts[0]) if len(parts) == 1 else Composite(tuple(map(select, parts)))}
+
+
+def transport_values(declaration: ConsumerDeclaration, scope: Scope) -> dict[str, Any]:
+    """Return the arguments for the trigger's adapter that are derived from options.
+
+    The callbacks are wrapped so that they can read the app's settings and dependencies, as a handler can.
+    """
+    options = declaration.options
+    selected = [each.name for each in _selectors(declaration) if isinstance(each, Header)]
+    callbacks = {name: scope.bind(_awaitable(options[name])) for name in _CALLBACKS if name in options}
+    headers = [*options.get("headers", ()), *selected]
+    return {"headers": headers, "split_event_grid": _splits_event_grid(declaration), **callbacks}
+
+
+def _splits_event_grid(declaration: ConsumerDeclaration) -> bool:
+    """Split an Event Grid array only for a consumer that cannot have processed one whole, so that no key changes."""
+    if any(isinstance(each, EventAttribute) for each in _selectors(declaration)):
+        return True
+    if declaration.trigger not in _TRIGGERS[EventAttribute]:
+        return False
+    if "parse" in declaration.options or declaration.message_type is Delivery:
+        return False
+    schema = Schema(TypeAdapter(declaration.message_type).core_schema)
+    return _rejects_arrays(schema, schema.root)
+
+
+def _rejects_arrays(schema: Schema, node: Node) -> bool:
+    if node["type"] in _WRAPPERS and not converts_input(node):
+        return all(_rejects_arrays(schema, child) for child in schema.children(node))
+    return node["type"] in _OBJECTS
+
+
+def _awaitable(callback: Callable[[func.HttpRequest], Any]) -> Callable[[func.HttpRequest], Any]:
+    async def call(request: func.HttpRequest) -> Any:
+        result = callback(request)
+        return await result if inspect.isawaitable(result) else result
+
+    return call
+
+
+def _parts(option: object) -> list[Any]:
+    return list(option) if isinstance(option, tuple | list) else [option]
+
+
+def _selectors(declaration: ConsumerDeclaration) -> list[Selector]:
+    given = [(each.of, each.entity) if isinstance(each, Versions) else each for each in declaration.options.values()]
+    return [part for option in given for part in _parts(option) if isinstance(part, Selector)]

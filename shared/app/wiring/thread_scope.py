@@ -1,0 +1,85 @@
+"""Gives a thread of a `def` handler what an async handler has: stores, dependencies and the invocation's id."""
+
+import sys
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from ...idempotency.threads.handler_thread import HandlerThread
+from ..handles import close_dependency
+from .context import Scope, current_scope, set_scope
+
+_WORKER_FOR_3_12 = "azure_functions_worker.dispatcher"
+
+
+async def run_in_thread[R](thread: HandlerThread, function: Callable[[], R]) -> R:
+    """Call `function` in the thread, with a blocking form of the current scope."""
+    scope, invocation_id = current_scope(), _invocation_id()
+
+    def call() -> R:
+        stores: Any = {name: _BlockingStore(store, thread) for name, store in scope.stores.items()}
+        set_scope(replace(scope, stores=stores, dependencies=_Dependencies(scope)))
+        with invocation_id:
+            return function()
+
+    return await thread.run(call)
+
+
+class _BlockingStore:
+    """Has the methods of a store, without `await`. The store itself is used only on the event loop."""
+
+    def __init__(self, store: object, thread: HandlerThread) -> None:
+        self._store = store
+        self._thread = thread
+
+    def __getattr__(self, name: str) -> Any:
+        if not callable(member := getattr(self._store, name)):
+            return member
+        return lambda *args, **kwargs: self._thread.request(lambda: _result_of(member(*args, **kwargs)))
+
+
+async def _result_of(call: Awaitable[object] | AsyncIterator[object]) -> object:
+    return [each async for each in call] if isinstance(call, AsyncIterator) else await call
+
+
+class _Dependencies(dict[Any, Any]):
+    """A view of the shared dependencies that creates a missing one, once however many threads ask for it."""
+
+    def __init__(self, scope: Scope) -> None:
+        self._scope = scope
+
+    def __contains__(self, _dependency: object) -> bool:
+        return True
+
+    def __missing__(self, dependency: Any) -> Any:
+        scope = self._scope
+        with scope.locks.setdefault(dependency, threading.RLock()):
+            if dependency not in scope.dependencies:
+                created = dependency.factory()
+                scope.dependencies.setdefault(dependency, created)  # an async handler does not take the lock
+                if dependency.close:
+                    scope.on_close(partial(close_dependency, dependency.close, created))
+        return scope.dependencies[dependency]
+
+
+def _invocation_id() -> AbstractContextManager[None]:
+    """Return a context manager that attributes a thread's logs to the current invocation.
+
+    The worker for Python 3.12 keeps the id on the task or in a thread-local. Later workers use a context variable.
+    """
+    worker = sys.modules.get(_WORKER_FOR_3_12)
+    local = getattr(worker, "_invocation_id_local", None) or threading.local()
+    current = getattr(worker, "get_current_invocation_id", lambda: None)()
+
+    @contextmanager
+    def attributed() -> Iterator[None]:
+        local.invocation_id = current
+        try:
+            yield
+        finally:
+            local.invocation_id = None
+
+    return attributed()

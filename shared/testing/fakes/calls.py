@@ -1,0 +1,81 @@
+"""Records function invocations and their outgoing calls, such as database requests.
+
+The `verify` test helper can pause an invocation or inject a fault at each of these calls.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from ...idempotency import Outcome
+from ..messages import Response
+
+_PACKAGE = Path(__file__).parents[2]
+_LIBRARY = [_PACKAGE / name for name in ("app", "idempotency", "stores", "testing", "transports")]
+
+type Partition = tuple[str, str | None]
+"""A container and a partition key value; None stands for a query across all partitions."""
+
+
+class CallKind(Enum):
+    READ = auto()
+    READ_MARKER = auto()
+    COMMIT = auto()
+    EFFECT = auto()
+    LOOK_UP = auto()
+    ACKNOWLEDGE = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request to the store, an external service or the broker."""
+
+    kind: CallKind
+    execute: Callable[[], Awaitable[Any]]
+    describe: Callable[[], str]
+    """Returns a phrase for the failure report, such as "reads 'balance'"."""
+
+
+type Gate = Callable[[Call], Awaitable[Any]]
+"""A function that intercepts each outgoing call. It can delay the call, fail it, or drop its response."""
+
+
+@dataclass(slots=True, eq=False)
+class Invocation:
+    """What happened during one invocation of a function."""
+
+    outcomes: list[Outcome] = field(default_factory=list)
+    response: Response | None = None
+    error: Exception | None = None
+    """The exception that ended the invocation, including one that an HTTP route turned into a 5xx response."""
+    reached_handler: bool = False
+    retrying: bool = False
+    """Whether the invocation has waited to retry after a transient failure."""
+    skipped_steps: set[str] = field(default_factory=set)
+    """The names of the external calls that the handler found, with `work.completed_effect`, to be already made."""
+    compensating_steps: set[str] = field(default_factory=set)
+    """The external calls that are assumed to undo an earlier call, such as a refund for a charge.
+
+    A call is counted if the handler makes it after `work.completed_effect` has found a call from an earlier attempt.
+    """
+    partitions: set[Partition] = field(default_factory=set)
+
+
+INVOCATION: ContextVar[Invocation] = ContextVar("invocation")
+
+
+@cache
+def is_library_code(file: str) -> bool:
+    return any(map(Path(file).is_relative_to, _LIBRARY))
+
+
+def from_user_code(error: Exception) -> Exception:
+    """Return the exception with the library's leading frames removed, so its traceback starts in the user's code."""
+    traceback = error.__traceback__
+    while traceback and is_library_code(traceback.tb_frame.f_code.co_filename):
+        traceback = traceback.tb_next
+    return error.with_traceback(traceback or error.__traceback__)

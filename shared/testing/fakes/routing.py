@@ -1,0 +1,192 @@
+"""Finds the functions that receive a test's message or request, as the brokers and the Functions host would."""
+
+import itertools
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from urllib.parse import unquote, urlsplit
+
+from azure.functions.timer import TimerRequest
+
+from ...app.declarations import SOURCE_KINDS, Declarations, Trigger, default_name
+from ...host_rules.routes import InvalidRoute, parse_template
+from ...transports.timer import Every, due_in
+from ..messages import Input, Message, Request, Tick, encode
+from ..report import mention
+
+_USE_CALL = "For a function with @app.once, use Harness.call(function, ...)."
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A function to which a test can send a message or request.
+
+    It is either a consumer or an HTTP function that the app generates, such as the GET endpoint of a resource.
+    """
+
+    name: str
+    source: str
+    trigger: Trigger | None = None
+    """The consumer's trigger type, or None for a generated HTTP function that is not a consumer."""
+    methods: Collection[str] = ()
+    group: str = ""
+    subjects: Collection[str] = ()
+    """The subjects that the subscription's rules accept. Empty if it accepts every message."""
+    sessions: bool = False
+    catches_up: bool = False
+    every: Every | None = None
+    old_names: Collection[str] = ()
+    """The addresses that the source had before it was renamed."""
+
+    @property
+    def alias(self) -> str | None:
+        """The consumer's name, unless it is also an address that no longer exists."""
+        return None if self.name in self.old_names else self.name
+
+
+@dataclass(frozen=True, slots=True)
+class Envelope:
+    """A message, request or timer run that is addressed to one function.
+
+    Its body is already encoded and its id is set, so every delivery of it is identical.
+    """
+
+    target: Target
+    input: Input
+    sent_at: datetime
+    sequence_number: int = 0
+    lane: Hashable = None
+    """Identifies the session or Event Hubs partition key. Envelopes that share it are delivered serially, in order."""
+    route_params: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def identity(self) -> Hashable:
+        """A cache key made of the target function, the input, the send time and the sequence number."""
+        return self.target.name, repr(self.input), self.sent_at, self.sequence_number
+
+
+class Router:
+    def __init__(self, declarations: Declarations) -> None:
+        self._targets = list(_targets(declarations))
+        self._receivers = [each for each in self._targets if each.trigger in SOURCE_KINDS]
+        self._is_strict = declarations.strict
+        self._has_once = bool(declarations.once)
+        self._numbers = itertools.count(1)
+
+    def address(self, sent: Input, now: datetime) -> Sequence[Envelope]:
+        """Return a copy of `sent` addressed to each function that receives it. Raises `LookupError` if none does."""
+        number = next(self._numbers)
+        match sent:
+            case Message():
+                return self._message(sent, now, number)
+            case Request():
+                return [self._request(sent, now, number)]
+            case Tick():
+                timers = {each.name: each for each in self._targets if each.trigger is Trigger.TIMER}
+                timer = timers[known("timer", sent.name, timers)]
+                due = sent.due or (due_in(TimerRequest(), now, timer.every) if timer.every else now)
+                return [Envelope(timer, Tick(sent.name, due), max(now, due))]
+
+    def subscribers(self, message: Message, now: datetime) -> Sequence[Envelope]:
+        """Return a copy of a published message addressed to each of the app's own consumers that receives it."""
+        return _envelopes([each for each in self._receivers if each.source == message.source], message, now, 0)
+
+    def _message(self, message: Message, now: datetime, number: int) -> Sequence[Envelope]:
+        name = message.source
+        # A message that is addressed to one subscription is already in it, so the rules do not apply.
+        targets = [each for each in self._receivers if each.source == name] or [
+            replace(each, subjects=())
+            for each in self._receivers
+            if name in (each.alias, f"{each.source}/{each.group}")
+        ]
+        for each in () if targets else self._receivers:
+            if name in each.old_names:
+                raise LookupError(f"{name!r} was renamed, and nothing reads it any more. Send to {each.source!r}.")
+        if not targets:
+            if self._has_once:
+                sources = sorted({each.source for each in self._receivers})
+                raise LookupError(f"No consumer reads {name!r}; consumers read {sources}. {_USE_CALL}")
+            known("consumer of the queue, topic or event hub", name, {each.source for each in self._receivers})
+        body, content_type = encode(message.body)
+        id = f"generated-{number}" if message.message_id is None else message.message_id
+        message = replace(message, body=body, message_id=id, content_type=message.content_type or content_type)
+        if envelopes := _envelopes(targets, message, now, number):
+            return envelopes
+        subjects = sorted({subject for each in targets for subject in each.subjects})
+        raise LookupError(
+            f"No subscription of {name!r} accepts subject={message.subject!r}. Use one of {subjects}. "
+            f"To get past the rules, send it to '{name}/{targets[0].group}'."
+        )
+
+    def _request(self, request: Request, now: datetime, number: int) -> Envelope:
+        method, url = request.method.upper(), urlsplit(request.path)
+        body, content_type = encode(request.body)
+        key = f"generated-{number}" if request.idempotency_key is None else request.idempotency_key
+        headers = {name: value for name, value in (("content-type", content_type), ("idempotency-key", key)) if value}
+        headers["content-length"] = str(len(body))
+        headers |= {name.lower(): value for name, value in request.headers.items()}
+        routes = [each for each in self._targets if method in each.methods]
+        routes.sort(key=lambda each: [("{*" in part, "{" in part, ":" not in part) for part in each.source.split("/")])
+        given = url.path.lstrip("/")
+        for path in (given.removeprefix("api/"), given):
+            matches = [(each, params) for each in routes if (params := _parameters(each.source, path)) is not None]
+            if len(matches) > 1:
+                problem = (
+                    f"{method} {url.path} matches the routes {[each.source for each, _ in matches]}. The Functions "
+                    "host takes the first match, not the most specific one. Change a route, or add a constraint."
+                )
+                if self._is_strict:
+                    raise LookupError(problem)
+                mention(problem)
+            for target, params in matches:
+                full = url._replace(scheme="http", netloc="localhost", path=f"/api/{path.rstrip('/')}").geturl()
+                return Envelope(target, Request(method, full, body, headers=headers), now, route_params=params)
+        declared = [f"{method} {each.source}" for each in self._targets for method in each.methods]
+        advice = f" {_USE_CALL}" if self._has_once else ""
+        raise LookupError(f"The app has no route for {method} {url.path}. It declares: {declared}.{advice}")
+
+
+def known(kind: str, name: str, names: Collection[str]) -> str:
+    """Return `name`. Raises `LookupError` if it is not one of `names`."""
+    if name not in names:
+        raise LookupError(f"The app has no {kind} {name!r}. It declares: {sorted(names)}.")
+    return name
+
+
+def _envelopes(targets: Sequence[Target], message: Message, now: datetime, number: int) -> list[Envelope]:
+    envelopes = []
+    for target in targets:
+        if target.subjects and message.subject not in target.subjects:
+            continue
+        key = message.partition_key if target.trigger is Trigger.EVENT_HUB else None
+        if target.sessions and not (key := message.session_id):
+            raise ValueError(f"{target.name!r} uses sessions, so each message needs a session_id.")
+        envelopes.append(Envelope(target, message, now, number, (target.name, key) if key else None))
+    return envelopes
+
+
+def _parameters(route: str, path: str) -> dict[str, str] | None:
+    """Return the values of the route's parameters, or None if the path does not match it or the route is invalid."""
+    try:
+        return parse_template(route).match(f"/{path}", unquote)
+    except InvalidRoute:
+        return None
+
+
+def _targets(declarations: Declarations) -> Iterator[Target]:
+    topology = declarations.topology
+    for each in declarations.consumers.values():
+        target = Target(each.name, each.source, each.trigger, each.methods, each.group)
+        if each.key_source != each.source:
+            target = replace(target, old_names=(each.key_source, default_name(each.key_source, each.group)))
+        if each.trigger is Trigger.QUEUE:
+            target = replace(target, sessions=topology.queue(each.source).requires_session)
+        elif each.trigger is Trigger.SUBSCRIPTION:
+            subscription = topology.topic(each.source).subscriptions[each.group]
+            target = replace(target, sessions=subscription.requires_session, subjects=subscription.subjects)
+        yield replace(target, catches_up=bool(each.options.get("due")), every=each.options.get("every"))
+    for name, resource in declarations.resources.items():
+        for method in ("GET", "PUT") if resource.read else ("GET",):
+            yield Target(f"{method.lower()}_{name}", resource.route, methods=[method])
+    for name, endpoint in declarations.endpoints.items():
+        yield Target(name, endpoint.route, methods=["GET"])

@@ -1,0 +1,268 @@
+"""Runs an app with every Azure service replaced by an in-memory fake. `Harness` and `verify` both use it."""
+
+import asyncio
+import logging
+import sys
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from functools import cached_property
+from http import HTTPStatus
+from random import Random
+from typing import Any
+
+from ...app import Adapters, Runtime, declarations_of
+from ...app.once.runner import RUNNER
+from ...app.wiring.consumers import Consumer
+from ...app.wiring.routing import routing_problems
+from ...app.wiring.triggers import functions_for
+from ...idempotency import (
+    DeliveryEnded,
+    Holding,
+    IdempotentConsumer,
+    Outgoing,
+    Rejected,
+    Retrying,
+    TransientFailure,
+    UnitOfWork,
+)
+from ...idempotency.outbox.origin import producers_trace
+from ...transports import http_answers
+from ...transports.signatures import SIGNATURE_CLOCK
+from ..messages import PublishedMessage, RejectedMessage, Response
+from .calls import INVOCATION, Call, Gate, Invocation
+from .effects import FakeEffects
+from .loop import Loop, VirtualClock
+from .once import MemoryRunner
+from .routing import Envelope, Router, known
+from .store import GatedStore, GatedTable
+from .threads import OneThreadAtATime
+from .triggers import http_request, trigger
+from .unawaited import UnawaitedWork
+
+START = datetime(2026, 1, 1, 12, tzinfo=UTC)
+"""The default start time of the simulated clock. It is fixed so that tests give the same result every day."""
+_FAIL_FAST = Holding(seconds=0, tries=sys.maxsize, longest=timedelta.max)
+"""A retry policy that raises a handler's unexpected exception to the test at once.
+
+It never rejects the message, however often the handler fails.
+"""
+
+
+class Sandbox:
+    def __init__(
+        self,
+        app: object,
+        effects: FakeEffects,
+        dependencies: Mapping[Any, object] | None,
+        settings: Mapping[str, str] | None,
+        now: datetime,
+        *,
+        documents: Sequence[tuple[str, object, object]] = (),
+        expire: bool = True,
+    ) -> None:
+        """`documents` are the containers' initial contents, which `reset` restores.
+
+        If `expire` is false, documents and webhook signatures never expire.
+        """
+        if now.utcoffset() is None:
+            raise ValueError("now= needs a time zone. Pass tzinfo=UTC.")
+        if not all(isinstance(each, tuple | list) and len(each) == 3 for each in documents):
+            raise TypeError("Each entry of documents= must be (container, partition, document).")
+        self._declarations = declarations = declarations_of(app)
+        consumers = declarations.consumers.values()
+        self.destinations = {*declarations.entities, *(to.name for each in consumers for to in each.publishes)}
+        self.effect_names = {effect.name for each in consumers for effect in each.effects}
+        for name in effects.fakes:
+            known("effect", name, self.effect_names)
+        self.effects = effects
+        self.dependencies = dependencies or {}
+        self.topology = declarations.topology
+        self.router = Router(declarations)
+        self.loop = Loop()  # type: ignore[abstract]  # it has no I/O methods
+        self.clock = VirtualClock(self.loop, now.astimezone(UTC))
+        self.gate: Gate = _in_turn
+        self.unawaited = UnawaitedWork(self.loop)
+        self._threads = OneThreadAtATime(self.loop)
+        store_clock = self.clock if expire else replace(self.clock, loop=Loop())  # type: ignore[abstract]
+        self.stores = {
+            name: (GatedTable if name in declarations.tables else GatedStore)(
+                name, each.partition_property, store_clock, self._pass_gate, self._publish
+            )
+            for name, each in declarations.containers.items()
+        }
+        self._documents = documents
+        self._signature_clock = store_clock
+        self._jitter = Random()  # noqa: S311 - retry jitter must be repeatable, so `reset` seeds it
+        adapters = Adapters(
+            store=lambda container: self.stores[container.name],
+            sender=lambda _: _Sink(),
+            parking=_Sink(),
+            hook=self._observe,
+            clock=self.clock,
+            random=self._jitter.random,
+            dependencies=self.dependencies,
+            settings_advice="Pass settings={name: value} to Harness or verify.",
+            customize=lambda _, consumer: self._customize(consumer),
+        )
+        self._runtime = Runtime(declarations, settings or {}, adapters)
+        self.mistakes = self._runtime.mistakes
+        for function, mistake in routing_problems(declarations, {}):
+            self.mistakes.report(f"{function}: {mistake}")
+        http_answers._logger.addFilter(_capture_http_error)
+        self.reset()
+
+    def reset(self) -> None:
+        """Restore the initial documents, and clear everything recorded since, so that a new test run can start."""
+        self.rejected: list[RejectedMessage] = []
+        self._published: list[tuple[Invocation, PublishedMessage]] = []
+        self.once = (
+            MemoryRunner(self._declarations, self.clock, self.rejected.append) if self._declarations.once else None
+        )
+        self._jitter.seed(0)
+        self.loop.reset()
+        self.effects.reset()
+        self.unawaited.reset()
+        for store in self.stores.values():
+            store.reset()
+        for container, partition, document in self._documents:
+            self.store(container).seed(partition, document)
+
+    def store(self, container: str) -> GatedStore:
+        return self.stores[known("container", container, self.stores)]
+
+    def documents(self, container: str, partition: object = None) -> list[dict[str, Any]]:
+        store = self.store(container)
+        partitions = store.partitions if partition is None else [partition]
+        return [document for each in partitions for document in store.documents(each)]
+
+    def take_published(self) -> list[tuple[Invocation, PublishedMessage]]:
+        """Return the messages that were committed to the outbox since the last call of this method."""
+        taken, self._published = self._published, []
+        return taken
+
+    def take_reports(self) -> dict[str, None]:
+        """Return the likely mistakes that the library has reported since the last call of this method."""
+        taken, self.mistakes.reported = self.mistakes.reported, {}
+        return taken
+
+    async def invoke(self, envelope: Envelope, count: int, invocation: Invocation) -> None:
+        """Deliver a test message or request (`envelope`) to its function, and record the result in `invocation`.
+
+        Call this from a task on `self.loop`.
+        """
+        INVOCATION.set(invocation)
+        RUNNER.set(self.once)
+        SIGNATURE_CLOCK.set(self._signature_clock)
+        try:
+            if envelope.target.trigger:
+                declared = self._runtime.consumers[envelope.target.name]
+                # Copy the consumer to drop its in-memory state, as if each delivery reached a different instance.
+                response = await trigger(replace(declared, consumer=replace(declared.consumer)), envelope, count)
+            else:
+                response = await self._functions[envelope.target.name](http_request(envelope))
+        except Exception as error:  # noqa: BLE001 - the caller reads `invocation.error` and raises or reports it
+            invocation.error = invocation.error or error
+            return
+        if response:
+            response.headers.setdefault("Content-Type", response.mimetype)
+            invocation.response = Response(response.status_code, response.headers, response.get_body())
+            if response.status_code == HTTPStatus.SERVICE_UNAVAILABLE:
+                invocation.error = invocation.error or TransientFailure("The route responded with 503.")
+
+    def close(self) -> None:
+        """Close the dependencies that handlers created, on the loop that created them."""
+        self.loop.reset()
+        if (closing := self.run(self._runtime.close())).done():
+            closing.result()
+
+    def run[R](self, call: Awaitable[R]) -> asyncio.Future[R]:
+        """Run `call` in virtual time until it is done, or waits for something that is not on this loop."""
+        task = asyncio.ensure_future(call, loop=self.loop)
+        self.loop.run_until_idle()
+        while not task.done() and (timer := self.loop.next_timer()) is not None:
+            self.loop.advance_to(timer)
+            self.loop.run_until_idle()
+        return task
+
+    @cached_property
+    def _functions(self) -> Mapping[str, Callable[..., Any]]:
+        functions = [builder._function.get_user_function() for builder in functions_for(self._runtime)]
+        return {each.__name__: each for each in functions}
+
+    def _customize(self, consumer: Consumer) -> Consumer:
+        if not isinstance(consumer, IdempotentConsumer):
+            return replace(consumer, holding=_FAIL_FAST)
+        if consumer.threads:
+            self._threads.add(consumer.threads)
+        faked = self.effects.install(consumer, self._pass_gate)
+
+        async def handler(message: object, work: UnitOfWork) -> Any:
+            INVOCATION.get().reached_handler = True
+            with self.unawaited.watching(work):
+                return await faked.handler(message, work)
+
+        return replace(
+            faked,
+            handler=handler,
+            holding=_FAIL_FAST,
+            invocation_limit=None,
+            cache=None,
+            dispatch=None,
+            traceparent=producers_trace,
+        )
+
+    async def _pass_gate(self, call: Call) -> Any:
+        return await self.gate(call)
+
+    def _publish(self, message: PublishedMessage) -> None:
+        self._published.append((INVOCATION.get(), message))
+
+    def _observe(self, event: object) -> None:
+        invocation = INVOCATION.get(None)
+        if invocation is None:
+            return
+        match event:
+            case Retrying():
+                invocation.retrying = True
+            case DeliveryEnded(error=Exception() as error):
+                invocation.error = invocation.error or error
+            case DeliveryEnded(outcome=outcome, delivery=delivery) if outcome:
+                invocation.outcomes.append(outcome)
+                if isinstance(outcome, Rejected):
+                    self.rejected.append(
+                        RejectedMessage(
+                            event.consumer, delivery.message_id, outcome.reason, outcome.description, delivery.body
+                        )
+                    )
+
+
+class _Sink:
+    """Replaces both the sender of outgoing messages and the store for rejected events.
+
+    It discards everything, because the sandbox keeps its own records.
+    """
+
+    async def park(self, event: object) -> bool:  # noqa: ARG002 - the interface requires the unused `event` argument
+        return True
+
+    async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
+        return messages
+
+    async def close(self) -> None:
+        pass
+
+
+async def _in_turn(call: Call) -> Any:
+    """Execute a call after yielding to the event loop, so that concurrent invocations interleave."""
+    await asyncio.sleep(0)
+    return await call.execute()
+
+
+def _capture_http_error(record: logging.LogRecord) -> bool:
+    """Log filter: save the exception behind a 500 response instead of logging it, so that the test can raise it."""
+    invocation = INVOCATION.get(None)
+    if invocation and record.exc_info and isinstance(error := record.exc_info[1], Exception):
+        invocation.error = error
+        return False
+    return True

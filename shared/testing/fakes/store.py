@@ -1,0 +1,179 @@
+"""Provides an in-memory replacement for a Cosmos DB container, whose documents a test can inspect.
+
+Each call to the container passes through a `Gate` function, which can delay the call or make it fail.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from dataclasses import fields
+from datetime import datetime
+from functools import partial
+from typing import Any, cast
+
+from ...idempotency import Clock, Delete, Document, Operation, Place, Unsent, Upsert
+from ...idempotency.documents.ids import document_id, is_reserved
+from ...idempotency.markers.marker import FIELD, MARKER_PREFIX
+from ...idempotency.markers.tombstones import is_tombstone
+from ...idempotency.storage.partition_key import PartitionKey
+from ...idempotency.storage.serialization import to_json
+from ...idempotency.storage.store import Where
+from ...stores import table_rows
+from ...stores.items import Limits
+from ...stores.memory import MemoryStore
+from ...stores.unindexed import Unindexed
+from ..messages import PublishedMessage
+from ..verifier.comparison import show
+from .calls import INVOCATION, Call, CallKind, Gate
+
+_BOOKKEEPING = ("version", "line")
+"""The `type` values of the documents in which the library tracks entity versions and Service Bus sessions."""
+
+
+class GatedStore:
+    """An in-memory replacement for a Cosmos DB container.
+
+    Each call passes through `gate`, which can delay it or make it fail. Committed outbox messages go to `publish`.
+    """
+
+    _limits = Limits()
+
+    def __init__(
+        self, name: str, partition_key: str, clock: Clock, gate: Gate, publish: Callable[[PublishedMessage], None]
+    ) -> None:
+        self.partition_property = partition_key
+        self._key = PartitionKey.parse(partition_key)
+        self._name, self._clock, self._gate, self._publish = name, clock, gate, publish
+        self.reset()
+
+    def reset(self) -> None:
+        self._memory = MemoryStore(self.partition_property, self._clock, container=self._name, limits=self._limits)
+        self._ids: dict[str, set[str]] = {}
+
+    @property
+    def partitions(self) -> list[str]:
+        return sorted(self._ids)
+
+    def seed(self, partition: object, document: object) -> None:
+        body, text = to_json(document), self._key.text(partition)
+        if not isinstance(body, dict) or "id" not in body:
+            raise ValueError(f"A document for {self._name!r} must be a dict or a model with an id field.")
+        id = document_id(body["id"])
+        if (
+            (stored := _run_sync(self._memory.read(text, id)))
+            and FIELD in stored.body
+            and not is_tombstone(stored.body)
+        ):
+            body = {**body, FIELD: stored.body[FIELD]}
+        _run_sync(self._commit(text, [Upsert(id, body)]))
+
+    def documents(self, partition: object) -> list[dict[str, Any]]:
+        """Return the documents of a partition in id order. Markers and other internal documents are left out."""
+        text = self._key.text(partition)
+        stored = (_run_sync(self._memory.read(text, id)) for id in sorted(self._ids.get(text, ())))
+        return [body for document in stored if document and (body := business_fields(document))]
+
+    async def read(self, partition: str, id: str, **options: Any) -> Document | None:
+        kind = CallKind.READ_MARKER if id.startswith(MARKER_PREFIX) else CallKind.READ
+        execute = partial(self._memory.read, partition, id, **options)
+        return await self._call([partition], execute, lambda: f"reads {_name(id)}", kind)
+
+    async def read_many(self, partition: str, ids: Sequence[str], **options: Any) -> Mapping[str, Document]:
+        execute = partial(self._memory.read_many, partition, ids, **options)
+        return await self._call([partition], execute, lambda: f"reads {', '.join(map(_name, ids))}")
+
+    async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
+        execute, partitions = partial(self._memory.read_across, places), [partition for partition, _ in places]
+        return await self._call(partitions, execute, lambda: f"reads {', '.join(_name(id) for _, id in places)}")
+
+    async def find(self, partition: str, where: Where, **options: Any) -> Sequence[Document]:
+        execute = partial(self._memory.find, partition, where, **options)
+        return await self._call([partition], execute, lambda: f"queries {show(dict(where))}")
+
+    async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
+        def describe() -> str:
+            return "commits " + ", ".join(map(self._describe, operations))
+
+        return await self._call([partition], partial(self._commit, partition, operations), describe, CallKind.COMMIT)
+
+    async def unsent(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
+        return await self._memory.unsent(since, until)
+
+    async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
+        return await self._memory.claimed(since, until)
+
+    async def lowest(self, member: str, *, above: str, below: str) -> str | None:
+        execute = partial(self._memory.lowest, member, above=above, below=below)
+        return await self._call([None], execute, lambda: f"queries the lowest {member}")
+
+    async def highest(self, member: str) -> str | None:
+        return await self._call([None], partial(self._memory.highest, member), lambda: f"queries the highest {member}")
+
+    async def having(self, member: str, value: str) -> AsyncIterator[Document]:
+        async def execute() -> list[Document]:
+            return [each async for each in self._memory.having(member, value)]
+
+        for document in await self._call([None], execute, lambda: f"queries {show({member: value})}"):
+            yield document
+
+    async def _call[R](
+        self,
+        partitions: Sequence[str | None],
+        execute: Callable[[], Awaitable[R]],
+        describe: Callable[[], str],
+        kind: CallKind = CallKind.READ,
+    ) -> R:
+        INVOCATION.get().partitions.update((self._name, partition) for partition in partitions)
+        return cast(R, await self._gate(Call(kind, execute, describe)))
+
+    async def _commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
+        etags = await self._memory.commit(partition, operations)
+        for operation in operations:
+            if message := _published(operation):
+                self._publish(message)
+            elif not operation.id.startswith(MARKER_PREFIX):
+                self._ids.setdefault(partition, set()).add(operation.id)
+        return etags
+
+    def _describe(self, operation: Operation) -> str:
+        if isinstance(operation, Delete) or is_tombstone(operation.body):
+            return f"the deletion of {_name(operation.id)}"
+        if message := _published(operation):
+            return f"a message to {message.destination}"
+        if body := business_fields(Document(operation.id, operation.body, "")):
+            return f"{operation.id!r} = {show({name: value for name, value in body.items() if name != 'id'})}"
+        return "its claim" if "claim" in operation.body.get(FIELD, ()) else _name(operation.id)
+
+
+class GatedTable(Unindexed, GatedStore):
+    """A `GatedStore` with the size limits and query restrictions of Table storage."""
+
+    _limits = table_rows.LIMITS
+
+
+def business_fields(document: Document) -> dict[str, Any] | None:
+    """Return the document as a handler sees it, or None if it is one of the library's own, such as a marker."""
+    body = document.whole
+    is_bookkeeping = body.get("type") in _BOOKKEEPING and "consumer" in body
+    if is_bookkeeping or is_tombstone(body) or is_reserved(document.id):
+        return None
+    return {name: value for name, value in body.items() if name != FIELD}
+
+
+def _published(operation: Operation) -> PublishedMessage | None:
+    unsent = None if isinstance(operation, Delete) else Unsent.read(operation.body, partition="", etag="")
+    if unsent is None or unsent.message is None:
+        return None
+    values = {each.name: getattr(unsent.message, each.name) for each in fields(unsent.message)}
+    return PublishedMessage(destination=unsent.destination, **values)
+
+
+def _name(id: str) -> str:
+    return "its marker" if id.startswith(MARKER_PREFIX) else repr(id)
+
+
+def _run_sync[R](call: Coroutine[Any, Any, R]) -> R:
+    """Run a `MemoryStore` coroutine synchronously. This works because those coroutines never suspend."""
+    try:
+        call.send(None)
+    except StopIteration as end:
+        return cast(R, end.value)
+    raise AssertionError("MemoryStore suspended")

@@ -1,0 +1,144 @@
+"""Defines `verify`, which processes a few messages many times, in different orders and with injected faults."""
+
+import asyncio
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any
+
+from ..fakes.effects import FakeEffects
+from ..fakes.routing import Envelope
+from ..fakes.sandbox import START, Sandbox
+from ..messages import Input, Message, Request, Tick, unbatched
+from ..report import mention, report
+from .invariant import Invariant
+from .search import Failure, Search
+
+_LABELS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+"""The letters that identify the input messages in a failure report.
+
+`verify` therefore accepts at most 26 messages. Reproducing a race rarely takes more than three.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Verification:
+    """The statistics of a successful `verify`."""
+
+    schedules: int
+    """How many times the messages were run, each time with its own order of handler calls and injected faults."""
+    faults: Mapping[str, int]
+    """How often each kind of fault was injected."""
+    outcomes: Mapping[str, int]
+    """Delivery counts across all runs, by outcome (such as `Processed`) or rejection reason (such as `Refused`)."""
+    warnings: Sequence[str] = ()
+    """The likely mistakes that were noticed. Each is also shown as a `LikelyMistakeWarning`."""
+
+
+async def verify(
+    app: Any,
+    messages: Iterable[tuple[str, object] | Message | Request | Tick],
+    *,
+    documents: Iterable[tuple[str, object, object]] = (),
+    ignore: Collection[str] = (),
+    invariant: Invariant | None = None,
+    effects: Mapping[str, object] | None = None,
+    dependencies: Mapping[Any, object] | None = None,
+    settings: Mapping[str, str] | None = None,
+    now: datetime = START,
+    schedules: int = 200,
+    seed: int = 0,
+) -> Verification:
+    """Run the app's handlers under duplicates, concurrent delivery, crashes and lost responses.
+
+    Each run follows a schedule: one ordering of the handlers' calls, with the faults to inject. External calls that
+    are declared as effects are always faked, so neither they nor the look-ups of their results reach a real service.
+
+    Raises `AssertionError`, with the shortest failing schedule found, in these cases:
+
+    * A handler raises an exception.
+    * An effect is repeated, or is made without a matching commit.
+    * The documents and published messages could not have resulted from processing each message once, one at a time.
+    * An effect was called with arguments that do not fit those documents.
+    * Two different published messages have the same id.
+    * A task or helper that was not awaited uses the unit of work.
+    * The invariant does not hold.
+
+    Likely mistakes, such as a result that no serial order gives, are warnings. They fail a strict app.
+
+    * `app`: the app or blueprint to run.
+    * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
+    * `documents`: a `(container, partition, document)` tuple for each document that exists at the start.
+    * `ignore`: names or dotted paths of fields that may differ between runs, such as timestamps.
+    * `invariant`: a function or coroutine function that receives the `Run` of each schedule. It fails by raising, or by
+      returning a false value other than None.
+    * `effects`: fakes for external calls, as for `Harness`.
+    * `dependencies`: replacement objects, as for `Harness`.
+    * `settings`: values for `app.setting`, by name.
+    * `now`: the time at which the virtual clock starts.
+    * `schedules`: the number of random schedules to run after those with a single race or fault.
+    * `seed`: the seed for the random schedules.
+    """
+    __tracebackhide__ = True
+    inputs = [_input(each) for each in messages]
+    if not 0 < len(inputs) <= len(_LABELS):
+        raise ValueError(f"verify takes 1 to {len(_LABELS)} messages, but got {len(inputs)}.")
+    if isinstance(ignore, str):
+        raise TypeError(f"ignore takes a list of field names. Pass ignore=[{ignore!r}].")
+    if schedules < 0:
+        raise ValueError(f"schedules must be 0 or more, but is {schedules}.")
+    if invariant is not None and not callable(invariant):
+        raise TypeError(f"invariant takes a function of a Run, not {type(invariant).__name__}.")
+    fakes = FakeEffects(effects or {}, repeatable=True)
+    sandbox = Sandbox(app, fakes, dependencies, settings, now, documents=list(documents), expire=False)
+    labelled = dict(zip(_LABELS, inputs, strict=False))
+    plan = {label: dict(_address(sandbox, label, each, now)) for label, each in labelled.items()}
+    search = Search(sandbox, ignore, seed, invariant, plan)
+
+    def describe(failure: Failure, *, is_shortest: bool) -> str:
+        messages = {label: labelled[label] for label in failure.plan}
+        return report(failure.violation, messages, failure.steps, seed, is_shortest=is_shortest)
+
+    def warnings() -> tuple[str, ...]:
+        return (*search.reports, *(describe(each, is_shortest=False) for each in search.suspicions.values()))
+
+    with closing(sandbox):
+        for failure in search.explore(plan, schedules):
+            if failure:
+                short = await search.shorten(failure)
+                also = [f"Also noticed: {each}" for each in warnings() if each not in short.violation.details]
+                text = "\n\n".join([describe(short, is_shortest=True), *also])
+                raise AssertionError(text) from short.violation.cause
+            await asyncio.sleep(0)  # Yield to the event loop, so that the caller's timeout can cancel the search.
+    for warning in warnings():
+        mention(warning)
+    return Verification(search.runs, dict(search.faults), dict(search.outcomes), warnings())
+
+
+def _input(given: object) -> Input:
+    match given:
+        case Message() | Request() | Tick():
+            return given
+        case (str(source), body):
+            return Message(source, body)
+    raise TypeError(
+        f"Each message must be a pair (source, body), a Message, a Request or a Tick, not this {type(given).__name__}."
+        " For a subject, an id or properties, use Message."
+    )
+
+
+def _address(sandbox: Sandbox, label: str, sent: Input, now: datetime) -> Iterator[tuple[str, Envelope]]:
+    """Yield a copy of the input for each function that receives it, with the label that identifies it in a report.
+
+    A CloudEvents batch is split into its events, because each commits separately. They are delivered in order.
+    """
+    parts = unbatched(sent)
+    for index, part in enumerate(parts):
+        envelopes = sandbox.router.address(part, now)
+        for each in envelopes:
+            receiver = f" ({each.target.name})" if len(envelopes) > 1 else ""
+            if len(parts) == 1:
+                yield f"{label}{receiver}", each
+            else:
+                yield f"{label}[{index}]{receiver}", replace(each, lane=each.lane or f"{label}{receiver}")
